@@ -1,4 +1,4 @@
-/** Runs checks and Jest for hack/test-main.ts, and keeps the score. */
+/** Runs checks and Jest for hack/test-main.ts, and counts the results. */
 import { spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

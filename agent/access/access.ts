@@ -23,7 +23,7 @@ import type { AccessStore, Kept } from './store.ts';
 
 /** The agent renews its own certificate after this fraction of its lifetime. */
 const renewAfterShare = 2 / 3;
-/** One day for clock skew, and one for following a log. */
+/** Lifetime of a one-off certificate: one day to allow for clock skew, and one for a long `logs --follow`. */
 const passLifeMs = 2 * dayMs;
 
 interface Own {

@@ -92,7 +92,9 @@ export function installationOf(parts: { readonly access: AgentAccess; readonly p
   };
 }
 
-/** Removed definitions count while they remain in the register, because they are sent to every agent too. */
+/**
+ * Removed definitions count towards the limit while they remain in the register, because every agent receives them too.
+ */
 function tooMany(kind: 'stores' | 'schedules', known: readonly DefinitionRecord[]): Failure {
   const present = presentDefinitions(known).length;
   return new Failure({

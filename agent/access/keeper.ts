@@ -9,9 +9,8 @@ const pollEveryMs = 60_000;
 /** Retry interval while a node lacks our register, such as after a start, when other agents may be starting too. */
 const againAfterMs = scaled(10_000);
 /**
- * Shorter retry interval for two cases. A fenced node may not know of its fence, and must be stopped within 10 s of
- * becoming reachable, including the time to stop it. Or no agent has replied yet: if all start at once, none may be
- * listening.
+ * A shorter retry interval, used in two cases. A fenced node may not know that it is fenced, and must be stopped within
+ * 10 s of becoming reachable. And when all agents start at once, none may be listening yet.
  */
 const soonAgainAfterMs = scaled(3_000);
 /** Debounces bursts of changes, such as a revocation and the other agents' replies to it. */

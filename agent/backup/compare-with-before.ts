@@ -11,8 +11,8 @@ import { snapshotOf } from './retain.ts';
 import type { StoredSnapshot } from './retain.ts';
 
 /**
- * Limit on manifests to read. Beyond this many from similarly named clusters or other signers, the store is someone
- * else's.
+ * Limit on manifests to read. If this many belong to similarly named clusters or other signers, assume that the store
+ * isn't ours.
  */
 const mostRead = 20;
 

@@ -23,7 +23,7 @@ export async function noteIfDamaged(
 ): Promise<boolean> {
   const { sha256 } = manifest.stored ?? manifest;
   if ((await digestOf(store, name, signal)).sha256 === sha256) return false;
-  // One bad transfer must not condemn a good backup.
+  // Read it a second time, so that one bad transfer doesn't mark a good backup as damaged.
   const found = await digestOf(store, name, signal);
   if (found.sha256 === sha256) return false;
   const note = `${name}${damageSuffix}`;

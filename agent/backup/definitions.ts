@@ -148,7 +148,7 @@ export function definitionRoutes(
   }
 }
 
-/** Increments are read from the member's own file. */
+/** Checks that the agent can read the member's database file, which increments require. */
 async function whyNoFile(etcd: Pick<NodeEtcd, 'endpoint'>, node: string): Promise<string | undefined> {
   try {
     const path = await (await etcd.endpoint()).findDatabase?.();
@@ -184,7 +184,7 @@ function changed(
   const again = { ...wish, version, by, at, ...(since === undefined ? {} : { since }) };
   // Compare with the raw record: a newer version may have written fields that this one doesn't know.
   if (isDeepStrictEqual(before, again)) return before;
-  // While it was paused nothing was due.
+  // No backups were due while the schedule was paused.
   const goesOn = paused !== true && cron === wish.cron && timeZone === wish.timeZone;
   return { ...wish, ...made, ...(goesOn ? { since: since ?? at } : {}) };
 }

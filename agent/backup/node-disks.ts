@@ -52,7 +52,10 @@ export class NodeDisks {
     return device === ofRoot || (await this.#isEtcds(device)) ? reservedBytes(await statfs(place)) : 0;
   }
 
-  /** `--overwrite` bumps a definition's version, which we take as accepting the directory as it is now. */
+  /**
+   * Identifies the store's current definitions. `--overwrite` bumps the version, which we treat as accepting the
+   * directory as it is now.
+   */
   #definitionsOf(url: string): string {
     return presentDefinitions(this.#parts.installation.register().stores)
       .filter((each) => each['url'] === url)

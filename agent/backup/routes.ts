@@ -69,9 +69,10 @@ export function backupRoutes(backups: Backups): Routes {
       const schedule = scheduleNamed(schedulesOf(backups), request.schedule);
       return eventReply(asked.signal, async (tell: Tell, signal) => {
         const { compress, encryptTo, withPki, name } = schedule;
-        // To the millisecond, so that two runs in one second don't count as two backups of one tick.
+        // Use millisecond precision, so that two runs in the same second don't count as duplicates.
         const tick = new Date().toISOString();
-        // Otherwise the role `backup` could delete every old backup by asking for new ones.
+        // Mark the backup as extra. Otherwise the `backup` role could push every old backup out of retention by
+        // requesting new ones.
         const extra = asked.caller.by === 'network' && asked.caller.role === 'backup';
         const wish = {
           store: { name: schedule.store },

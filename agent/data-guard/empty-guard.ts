@@ -20,7 +20,7 @@ import type { MemoryParts } from './memory-parts.ts';
 import { stillListed } from './still-listed.ts';
 
 /**
- * How long to hold back an etcd that is configured to found a cluster: just enough for a booting node's network to come
+ * How long to delay an etcd that is configured to start a new cluster: just enough for a booting node's network to come
  * up.
  */
 const founderWaitsMs = 30_000;

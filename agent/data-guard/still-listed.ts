@@ -19,7 +19,7 @@ export async function stillListed(
   if (credentials === undefined) return 'unknown';
   const asked = await Promise.all(known.otherPeerUrls.map((url) => askPeer(url, credentials)));
   const answers = asked.filter((answer) => answer !== undefined);
-  // Ignore a peer that lists only itself: it may have lost its data and founded a new cluster with the old ID.
+  // Ignore a peer that lists only itself: it may have lost its data and started a new cluster with the old ID.
   const heard = answers.filter(({ members }) => members.length > 1 || known.otherPeerUrls.length === 1);
   if (heard.length === 0) return 'unknown';
   const own = heard.filter(({ clusterId }) => clusterId === known.clusterId);

@@ -14,8 +14,8 @@ import { streamBroken, joinSmall, silenceMs } from './snapshot-stream.ts';
 /** A small window makes etcd block early. Whatever it has sent by then is discarded. */
 const windowBytes = 64 * 1024;
 /**
- * Well above the data in flight when etcd blocks. etcd could send a smaller database completely and end the
- * transaction.
+ * Minimum database size, well above what etcd sends before it blocks. A smaller database could be sent completely,
+ * which would end the transaction.
  */
 const smallestBytes = 4 * 1024 * 1024;
 const pieceBytes = 512 * 1024;

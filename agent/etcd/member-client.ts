@@ -25,7 +25,7 @@ export interface MemberEndpoint extends GrpcTarget {
   readonly openScratch?: (sizeBytes: number) => Promise<FileHandle | undefined>;
   /** Gets the result of each page check: the damage, or undefined for a sound database. Never rejects. */
   readonly onChecked?: (damage: string | undefined) => Promise<void>;
-  /** Other etcds on this machine, whose data this member doesn't hold. */
+  /** The other etcds on this machine. Their data isn't part of this member's snapshots. */
   readonly without?: readonly string[];
 }
 

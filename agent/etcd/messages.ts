@@ -136,7 +136,7 @@ export type KeyPageReply = v.InferOutput<typeof keyPageReply>;
 export const hashReply = v.object({
   header: replyHeader,
   hash: v.number(),
-  /** -1 where nothing was ever compacted. */
+  /** -1 if nothing has been compacted yet. */
   compactRevision: v.pipe(v.string(), v.regex(/^-?\d+$/), v.transform(Number), v.safeInteger()),
 });
 

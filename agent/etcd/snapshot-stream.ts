@@ -6,7 +6,10 @@ import { BlockBuffers, givingBack } from '../../core/protocol/block-buffers.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { SnapshotBlobs } from './snapshot-blobs.ts';
 
-/** Enough that etcd is never kept waiting on loopback; small enough that a slow link costs no memory. */
+/**
+ * Flow-control window: large enough that etcd never waits on loopback, and small enough that a slow link uses little
+ * memory.
+ */
 const windowBytes = 1024 * 1024;
 const pieceBytes = 128 * 1024;
 /** etcd sends the first bytes immediately, and stalls only if its disk does. */

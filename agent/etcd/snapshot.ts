@@ -36,7 +36,10 @@ export interface OpenSnapshot {
 }
 
 export interface SnapshotOptions {
-  /** The reader's own hash, if it hashes each piece before it asks for the next: saves hashing everything twice. */
+  /**
+   * The reader's own hash, which avoids hashing everything twice. The reader must hash each piece before requesting the
+   * next.
+   */
   readonly hashed?: SnapshotHash | undefined;
   /** Delivers a damaged database too. The verdict still reports the damage. */
   readonly allowDamaged?: boolean | undefined;

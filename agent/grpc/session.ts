@@ -13,7 +13,9 @@ export interface TlsCredentials {
   readonly ca?: Buffer;
   readonly certificate?: Buffer;
   readonly key?: Buffer;
-  /** The name to check the server's certificate against, where it is not valid for the address we connect to. */
+  /**
+   * The name to verify the server's certificate against, if the certificate isn't valid for the address we connect to.
+   */
   readonly serverName?: string;
 }
 

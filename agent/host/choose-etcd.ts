@@ -24,7 +24,7 @@ export interface ChooseOptions {
   readonly candidates: readonly Candidate[];
   /** `--etcd-servers` of the node's API server. Empty if there is none, or it is stopped. */
   readonly servers: readonly string[];
-  /** Sources that an earlier reading of `--etcd-servers` showed to be separate etcds. */
+  /** The sources that an earlier look at `--etcd-servers` identified as separate etcds. */
   readonly knownOthers: readonly string[];
   /** The user's choice: an address, a unit or a manifest. */
   readonly wanted?: string | undefined;

@@ -12,7 +12,9 @@ export interface EtcdCredentials {
   /** Absent if etcd requires no client certificate and none was found. */
   readonly certificate?: Buffer;
   readonly key?: Buffer;
-  /** The name to check the server's certificate against, where it is not valid for the address that we connect to. */
+  /**
+   * The name to verify the server's certificate against, if the certificate isn't valid for the address we connect to.
+   */
   readonly serverName?: string;
   /** The client certificate's path, for messages. */
   readonly certificateFile?: string;

@@ -49,7 +49,10 @@ export class DamageMark {
     return inode === undefined || inode === (await this.#inode()) ? damage : undefined;
   }
 
-  /** True until a check passes, even if the file was replaced: a defragmentation copies bad records into a new file. */
+  /**
+   * Stays true until a check passes, even if the file was replaced, because defragmentation copies bad records into the
+   * new file.
+   */
   async isSuspect(): Promise<boolean> {
     return (await this.#read()) !== undefined;
   }

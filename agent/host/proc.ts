@@ -30,7 +30,7 @@ export async function processStart(root: HostRoot, pid: number): Promise<Process
 /** A process's arguments or environment variables. */
 export async function stringsOf(pid: number, what: 'cmdline' | 'environ', root: HostRoot): Promise<readonly string[]> {
   const text = (await root.readTextIfThere(`/proc/${pid}/${what}`).catch(() => undefined)) ?? '';
-  // Each ends in a zero byte.
+  // Each string ends in a zero byte.
   return text.split('\0').slice(0, -1);
 }
 

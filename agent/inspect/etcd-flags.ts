@@ -4,7 +4,7 @@ import type { Workload } from '../../core/operation/workload.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import { etcdConfigurationOf, tryFlags } from '../host/options/etcd-configuration.ts';
 
-/** A sample member list: if this one can be set, any can. */
+/** A sample member list for testing whether the flags can be edited. */
 const anyMembers: EtcdFlags = {
   'initial-cluster': 'cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380',
   'initial-cluster-state': 'existing',

@@ -10,7 +10,7 @@ import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import type { Manifests } from '../host/static-pod/manifest-directory.ts';
 import { controlPlaneOf, isSamePod } from './workloads.ts';
 
-/** A sample list with a comma: if this one can be set, any can. */
+/** A sample list, with a comma, for testing whether the flag can be edited. */
 const anyServers = 'https://10.0.0.1:2379,https://10.0.0.2:2379';
 
 /** The API server's --etcd-servers, and whether it can be edited. @param stopped workloads whose manifests were moved aside. */

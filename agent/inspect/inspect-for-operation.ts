@@ -293,8 +293,8 @@ async function placesOf(
 }
 
 /**
- * A directory on the same file system, reachable by a rename: a sibling or, for a mount point, a subdirectory. etcd
- * only warns about unknown entries there.
+ * Picks a directory on the same file system, so that a rename works: a sibling or, for a mount point, a subdirectory.
+ * etcd only warns about unknown entries in its data directory.
  */
 async function folderBeside(directory: string, mounts: ReadonlySet<string>, root: HostRoot): Promise<string> {
   const real = await root.canonical(directory);

@@ -58,7 +58,8 @@ type Raft = NonNullable<NodeState['raft']>;
 
 async function fromRunningMember(files: MemberFiles, status: StatusReply): Promise<Raft> {
   const { header, raftIndex: commitIndex, raftAppliedIndex: appliedIndex } = status;
-  // Status doesn't include the last entry. The file has it, because entries are flushed before they are acknowledged.
+  // etcd's status doesn't include the last entry, so read it from the log. Entries are flushed before they are
+  // acknowledged.
   const last = await readLog(files).then(
     (log) => log.last,
     () => undefined,

@@ -95,7 +95,7 @@ export class StoppedSnapshots {
     try {
       await copyWhole(from, copy, { node, root, signal });
       const { wal } = await readHeld(filesOfCopy(copy));
-      // As in recover: the commit index on disk lags behind acknowledged writes.
+      // Raise the commit index as `recover` does, because the value on disk lags behind acknowledged writes.
       await raiseCommit(filesOfCopy(copy).wal, wal, wal.last.index);
       await makeFolders(folder);
       const next = `the data itself is unchanged: kubectl etcd logs ${node}; save a snapshot from another member`;

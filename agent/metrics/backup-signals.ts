@@ -10,9 +10,9 @@ import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 export interface BackupSignal {
   readonly schedule: string;
   readonly nextTickMs: number | undefined;
-  /** The latest tick whose deadline has passed. */
+  /** The latest scheduled time whose deadline has passed. */
   readonly mustHaveRunMs: number | undefined;
-  /** The newest tick that can be restored, whichever node took its backup. */
+  /** The scheduled time of the newest restorable backup, whichever node took it. */
   readonly lastDoneMs: number | undefined;
   /** The newest backup that this node took. */
   readonly lastBackup: Done | undefined;

@@ -83,7 +83,8 @@ async function clear(
   const files = own.flatMap(({ does }) => {
     if (does.kind === 'receive') return [does.file, `${does.file}.part`];
     if (does.kind !== 'safeguard') return [];
-    // Partial snapshots are useless, and a withdrawn operation changed nothing, so it needs no safeguard.
+    // Delete partial snapshots, which are useless. A withdrawn operation changed nothing, so its safety snapshot can go
+    // too.
     const whole = [does.file, `${does.file}.copy`, `${does.file}.damaged`];
     return [...whole.map((file) => `${file}.part`), ...(outcome === 'withdrawn' ? whole : [])];
   });

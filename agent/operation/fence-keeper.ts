@@ -16,7 +16,8 @@ import type { WorkloadControl } from '../host/workload-control.ts';
 /** Keep checking, because someone may restart a unit or put a manifest back. */
 const pollEveryMs = scaled(3_000);
 /**
- * Without a fence, any change wakes the keeper. This interval is for forgetting a lifted fence once etcd runs again.
+ * Polling interval without a fence. Changes wake the keeper anyway, so this only serves to forget a lifted fence once
+ * etcd runs again.
  */
 const idlePollEveryMs = 60_000;
 /** As in the stop step: acknowledged writes are already in the write-ahead log. */
@@ -54,7 +55,10 @@ export class FenceKeeper {
   #kept: KeptFence | undefined;
   /** Why the last attempt to stop everything failed. */
   #problem: string | undefined;
-  /** Whether this process has stopped everything once. Before a restart, the agent may have got only halfway. */
+  /**
+   * Whether this process has stopped every workload at least once. The previous agent process may have stopped only
+   * some.
+   */
   #isSure = false;
 
   constructor(parts: FenceParts) {
@@ -171,8 +175,8 @@ export class FenceKeeper {
   }
 
   /**
-   * The workloads already stopped. After an earlier, lifted fence, only those that are still aside and haven't been
-   * replaced.
+   * The workloads that are already stopped. After a fence was lifted, includes only those whose manifests are still
+   * aside and haven't been replaced.
    */
   async #stoppedBefore(present: readonly Workload[]): Promise<readonly Workload[]> {
     const { workloads = [], lifted = false } = this.#kept ?? {};

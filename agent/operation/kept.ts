@@ -104,8 +104,8 @@ export async function deleteKept(
   const outcomes = new Map(known.map((each) => [each.plan.id, outcomeOf(each)]));
   const clusters = new Map(known.map(({ plan }) => [plan.id, clusterBefore(plan, node)]));
   const doomed = (await keptByOperations(operations, ids)).filter(({ operation }) => ids.includes(operation));
-  // If a fence holds the manifest that ran last, only that copy is needed. An operation on a fenced node may list that
-  // same file.
+  // If a fence has kept the manifest that ran last, only that copy is needed. An operation on a fenced node may list
+  // the same file.
   const held = await operations.fenceKeeper.movedAside();
   const isHeldElsewhere = ({ path, inPlaceOf }: Kept) =>
     held.some((other) => other.inPlaceOf === inPlaceOf) && !held.some((other) => other.path === path);

@@ -61,7 +61,7 @@ export class StepRunner {
   }
 
   async #perform(operation: string, step: PlacedStep, way: Way, events: Broadcast): Promise<StepEvent> {
-    // Read the operation only now: it may have been closed or turned back while the step was queued.
+    // Read the operation only now: it may have been closed, or switched to rollback, while the step was queued.
     const kept = await this.#store.read(operation);
     const { journal } = kept;
     if (kept.closed) throw alreadyClosed(operation, this.#node);

@@ -195,8 +195,9 @@ export class OperationStore {
   }
 
   /**
-   * Replaces the plan of an open operation, to continue without dead nodes. The old plan is kept. @throws {Failure} `unknown-operation`;
-   * `operation-differs` if it is not newer, or drops what has begun here.
+   * Replaces the plan of an open operation, to continue without dead nodes. The old plan is kept.
+   * @throws {Failure} `unknown-operation`; `operation-differs` if the plan isn't newer, or drops a step that has
+   * started here.
    */
   async change(wanted: Plan): Promise<void> {
     const { plan: known, journal, closed } = await this.read(wanted.id);

@@ -2,7 +2,10 @@ import type { KeptOperation, NodeState } from '../../core/operation/messages.ts'
 import { allSteps } from '../../core/operation/plan.ts';
 import type { NodeOperations } from './node-operations.ts';
 
-/** Which cluster replaced which, by operations on this node. Data of a cluster that was replaced on purpose may be moved aside. */
+/**
+ * Lists which cluster replaced which, according to this node's operations. It is safe to move aside the data of a
+ * cluster that was replaced on purpose.
+ */
 export async function listSuccessions({
   store,
 }: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeState['succeeded']>> {

@@ -49,7 +49,7 @@ export function nodeEtcd(told: Told): NodeEtcd {
       const log = (await host().catch((thrown: unknown) => hostOfLogs(thrown, root, node))).logs({ ...query, signal });
       for await (const chunk of log as AsyncIterable<Buffer | string>) yield Buffer.from(chunk);
     },
-    // No state directory: a one-off request must not change the record of which etcd instances aren't ours.
+    // Pass no state directory, so that a one-off request can't change the record of which etcds aren't the cluster's.
     named: (etcd) => nodeEtcd({ node, hostRoot, processDirectory, etcd }),
   };
 }

@@ -27,7 +27,7 @@ const readOnly: ReadonlySet<string> = new Set(
   ].map((each) => `GET ${each}`),
 );
 
-/** Reading all of etcd's data, and starting a backup as the schedules do anyway. */
+/** What the `backup` role may also do: read all of etcd's data, and start a backup. */
 const backup: ReadonlySet<string> = new Set([
   ...[path.snapshot, path.snapshotOfStopped, path.keys, path.range, usagePath, writesPath].map((each) => `GET ${each}`),
   `POST ${changesPath}`,

@@ -1,6 +1,7 @@
 /**
- * A safety net: logs a promise rejection that nobody handles, instead of letting Node end the agent, perhaps in the middle of a restore. Each such
- * line is a bug. An uncaught exception still ends the process: it may have left any state behind, and the journal lets the next agent continue.
+ * Logs unhandled promise rejections, which would otherwise end the agent, perhaps in the middle of a restore. Each one
+ * is a bug. An uncaught exception still ends the process, because its state can't be trusted; the next agent resumes
+ * from the journal.
  */
 export function stayAlive(say: (line: string) => void): void {
   process.on('unhandledRejection', (reason) => {

@@ -28,7 +28,7 @@ export interface CommandContext {
   readonly signal: AbortSignal;
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
-  /** Runs another command of this program. @throws {Failure} that command's. */
+  /** Runs another command of this program. @throws {Failure} if that command fails. */
   readonly runCommand?: (
     words: readonly string[],
     replaced: Pick<CommandContext, 'terminal' | 'open'>,

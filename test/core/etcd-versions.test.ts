@@ -12,7 +12,7 @@ test.each<[EtcdTrait, yes: string, no: string]>([
   ['etcdctlRestores', '3.3.10 3.5.30', '3.6.0 3.7.0'],
   ['etcdutlRestores', '3.5.0 3.7.0', '3.4.30'],
   ['restoreBumpsRevision', '3.4.27 3.5.10 3.6.0', '3.4.26 3.5.0 3.5.9'],
-])('%s holds for %s but not for %s', (trait, yes, no) => {
+])('the trait %s applies to etcd %s but not to %s', (trait, yes, no) => {
   const which = (versions: string) => versions.split(' ').filter((version) => etcdIs(version, trait));
   expect(which(`${yes} ${no}`)).toEqual(yes.split(' '));
 });

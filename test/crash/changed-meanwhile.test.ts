@@ -185,7 +185,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'rolls back an added voting member without costing the remaining member its quorum',
+    'rolls back the addition of a voting member without losing quorum',
     async () => {
       for (const name of ['n3', 'n2']) expectCode(await scene.plugin('member', 'remove', name, ...consent), 0);
       const id = await scene.killPluginAt('promote', ['member', 'add', 'n2', ...consent], 'done');
@@ -211,7 +211,7 @@ async function beginAnew(scene: Scene, name: string): Promise<void> {
 }
 
 testAll(
-  'refuses to rejoin the last copies of the data into the empty cluster of a wiped node',
+  "refuses to rejoin the members with the last copies of the data to a wiped node's empty cluster",
   async () => {
     const scene = await Scene.open();
     try {
@@ -236,7 +236,7 @@ testAll(
 );
 
 testAll(
-  "keeps a removed member's data after the others lose their disks, however much their empty cluster has written",
+  "keeps a removed member's data if the others lose their disks, even once their new cluster has a higher revision",
   async () => {
     const scene = await Scene.open();
     try {
@@ -256,7 +256,7 @@ testAll(
 );
 
 testAll(
-  'recovery from a lagging member skips the revisions that watchers saw, and accepts writes',
+  'recovering from a lagging member bumps the revision past those that watchers saw, and accepts writes',
   async () => {
     const scene = await Scene.open();
     try {

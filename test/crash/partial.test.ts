@@ -201,7 +201,7 @@ test('restores one of three nodes only after the others are down and declared de
 }, 120_000);
 
 testAll(
-  'rollback lifts the fence and brings back the old cluster even if one of the fencing nodes is dead too',
+  'rollback lifts the fence and restores the old cluster, even if a node that recorded the fence has died too',
   async () => {
     await scene.cluster.powerOff('n3');
     const id = await scene.killPluginAt('fence', ['restore', snapshot, ...consent, '--dead', 'n3'], 'done');
@@ -252,7 +252,7 @@ testAll(
 );
 
 testAll(
-  'enrolling a reinstalled member that has the name of a fenced node stops nothing',
+  "doesn't stop a reinstalled member that has the same name as a fenced node",
   async () => {
     await restoreOntoFirst();
     const directory = scene.folder('n2');

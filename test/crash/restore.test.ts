@@ -107,7 +107,7 @@ describe('an interrupted restore', () => {
   );
 
   testAll(
-    'resumes from before the first stop only if nothing was written since',
+    "resumes a restore that hadn't stopped anything yet only if nothing has been written since",
     async () => {
       const later = writeLater();
       const id = await restoreKilledAt('prepare.n1.build');

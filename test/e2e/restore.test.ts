@@ -101,7 +101,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'without API servers, refuses while a kubelet is stopped, but restores after kubelet restarts and a reboot',
+    'with the API servers down, refuses if a kubelet is stopped, but works after a kubelet restart or a reboot',
     async () => {
       await restoring.writeLater();
       await wipeAll();

@@ -78,7 +78,7 @@ describe('a static pod', () => {
   };
 
   test(
-    'can be stopped and started repeatedly without leaving containers that trigger a back-off',
+    "can be stopped and started repeatedly without triggering the kubelet's restart back-off",
     async () => {
       const tookMs: number[] = [];
       for (let round = 1; round <= 4; round += 1) {
@@ -95,7 +95,7 @@ describe('a static pod', () => {
   );
 
   test(
-    'places an ignored manifest once more, then restarts the kubelet once',
+    'if the kubelet ignores a manifest, puts it in place again, and then restarts the kubelet once',
     async () => {
       await control.stop(graceSeconds, options);
       await stage.shell(node, 'systemctl stop kubelet');
@@ -118,7 +118,7 @@ describe('a static pod', () => {
   );
 
   test(
-    'start and stop both find a manifest that a kill left under its temporary name',
+    'start and stop both find a manifest that a killed agent left under its temporary name',
     async () => {
       const folder = await root.here('/etc/kubernetes/manifests');
       const away = () => rename(join(folder, 'kube-scheduler.yaml'), join(folder, '.kube-scheduler.yaml.again'));

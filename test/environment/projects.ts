@@ -20,7 +20,7 @@ const folders: Readonly<Record<string, Project>> = {
 const needsMoreThanUnit = [
   // Not `import * as`: the simulation imports the module that way in order to replace it.
   /^import \{[^}]*\} from 'node:child_process'/m,
-  // Only root can give a file away.
+  // Only root can change a file's owner.
   /^import \{[^}]*\bl?chown(Sync)?\b[^}]*\} from 'node:fs/m,
   // For tests in which only the product starts a process.
   /^(\/\*\*| \*).*@integration\b/m,

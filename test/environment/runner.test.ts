@@ -1,4 +1,4 @@
-/** The pure parts of hack/test.sh: a run must never look greener than it was. */
+/** Tests the pure parts of hack/test.sh. A run must never report a better result than it had. */
 import { describe, expect, test } from '@jest/globals';
 import { resolve } from 'node:path';
 import { coverageByRoom } from '../../hack/test-coverage.ts';

@@ -53,7 +53,7 @@ test('recover refuses a peer URL that is neither in the member list nor on the m
   done(await scene.plugin('recover', '--dry-run'));
 }, 60_000);
 
-test('-o json lists the remedy, and with --fix what ran', async () => {
+test('-o json lists the remedy, and with --fix also the commands that ran', async () => {
   const before = await scene.plugin('doctor', '-o', 'json');
   expect(JSON.parse(before.stdout)).toMatchObject({
     findings: expect.arrayContaining([expect.objectContaining({ rule: 'quorum-lost', remedies: [start] })]),
@@ -109,7 +109,7 @@ esac`;
   120_000,
 );
 
-test('member start refuses a member that answers, and one without data', async () => {
+test('member start refuses a member that is already running or has no data', async () => {
   expect(await scene.plugin(...start.args, ...confirmed)).toMatchObject({
     code: 5,
     stderr: expect.stringContaining('is running'),

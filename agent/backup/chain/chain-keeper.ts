@@ -9,7 +9,7 @@ import { askOthers } from '../others.ts';
 import { viewCluster } from '../view-cluster.ts';
 
 const checksEveryMs = 5 * 60_000;
-/** How long each node waits for the previous node to start. */
+/** How long each node waits for the previous node to start the backup. */
 const turnMs = 3_000;
 /** Retry interval while another node is taking the backup, or this node isn't allowed to. */
 const asksAgainMs = 15_000;
@@ -85,7 +85,8 @@ export class ChainKeeper {
     checks.othersDrills = others.flatMap(({ state }) => state.runs.filter(({ kind }) => kind === 'drill'));
     const { needsFull, links } = await checks.check(this.#schedule, signal);
     if (this.#schedule.paused === true) return undefined;
-    // A new schedule waits for its first tick. One that had backups has lost them, or has moved to another store.
+    // A new schedule waits for its first scheduled run. If a schedule has had backups before, they were lost or its
+    // store has changed.
     const hadBackups = records.all.some((run) => this.#isOwnBackup(run) && run.result !== 'failed');
     return needsFull ?? (links.length === 0 && hadBackups ? 'the store has none' : undefined);
   }

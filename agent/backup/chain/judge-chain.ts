@@ -75,7 +75,7 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
   const hasOtherKey = (some: readonly StoredSnapshot[]) =>
     some.some(({ manifest }) => !isEncryptedTo(manifest, recipients));
   const before = (): StoredSnapshot | string => {
-    // Increments bypass extra backups, so that deleting one of those takes no increments with it.
+    // Increments never build on an extra backup, so that deleting an extra backup breaks no chain.
     const last = counted.find(({ manifest }) => manifest.schedule?.extra !== true);
     if (last === undefined) return 'it is the first';
     const followed = follow(last);
@@ -97,8 +97,9 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
 }
 
 /**
- * In an idle cluster, a full backup from before a change of key fits the increments after it. That chain does not
- * count, because the current key cannot open it. Blames the full backup for the current key, if that one is unusable.
+ * In an idle cluster, a full backup from before a key change can match the increments after it. That chain doesn't
+ * count, because the current key can't decrypt it. Reports the full backup for the current key as the cause, if it is
+ * unusable.
  */
 function lockedBase(
   [base, first]: readonly StoredSnapshot[],

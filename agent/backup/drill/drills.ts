@@ -40,7 +40,7 @@ export interface Uploaded {
 
 type Tell = (event: DrillEvent) => void;
 
-/** Called as soon as it is known which backup is drilled: a failure must be able to name it too. */
+/** Called as soon as the backup has been chosen, so that a failure can name it too. */
 type OnChosen = (chosen: Chosen | undefined) => void;
 type Chosen = Pick<SnapshotManifest, 'schedule'> & Partial<Pick<SnapshotManifest, 'time'>>;
 

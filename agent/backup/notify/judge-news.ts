@@ -9,7 +9,7 @@ export interface News {
   readonly text: string;
 }
 
-/** Another node takes over within two minutes. A failure that it makes up for isn't worth a notification. */
+/** Another node takes over within two minutes. If it succeeds, the first failure isn't worth a notification. */
 const madeUpWithinMs = 5 * 60_000;
 
 /**

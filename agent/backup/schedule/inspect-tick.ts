@@ -50,8 +50,8 @@ export async function inspectTick(
   const runsOf = ({ runs, increments = [] }: BackupState) => (kind === 'increment' ? increments : runs);
   const isDamaged = (await parts.etcd.damage?.current()) !== undefined;
   const able = others.filter(({ state }) => state.damage === undefined && state.openOperation === undefined);
-  // A damaged member defers to every healthy one, for increments too: the node that takes them also takes the full
-  // backup that a new chain needs.
+  // A damaged member defers to every healthy one. This includes increments, because the node that takes them also takes
+  // the full backup for a new chain.
   const isRemote = role === undefined && (await backups.isRemote());
   // With external etcd, only API server nodes have the PKI. All other work is cheaper on a member's node.
   const needsPki = kind === 'backup' && schedule.withPki === true;

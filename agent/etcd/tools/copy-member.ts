@@ -44,7 +44,7 @@ export async function copyMember(
   const told = setInterval(() => {
     sizeOf(dataDir)
       .then((done) => onProgress(Math.min(done, totalBytes), totalBytes))
-      // Only progress: the copy reports its own errors.
+      // Ignore errors here: this only reports progress, and the copy reports its own errors.
       .catch(() => undefined);
   }, pollEveryMs);
   try {

@@ -6,7 +6,10 @@ import { setPriority } from 'node:os';
  */
 const niceness = 10;
 
-/** Lowers a process's priority. Linux has one per thread, and new threads inherit it, so all existing ones are lowered one by one. */
+/**
+ * Lowers a process's priority. Linux keeps a priority per thread, so each existing thread is lowered; new threads
+ * inherit it.
+ */
 export async function lowerPriority(pid: number): Promise<void> {
   for (const thread of await readdir(`/proc/${pid}/task`).catch(() => []))
     try {

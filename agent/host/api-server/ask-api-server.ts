@@ -31,8 +31,8 @@ export async function waitUntilReady(place: ApiServerPlace, { root, node, progre
       body: messageOf(thrown),
     }));
     if (answer.status === 200) return;
-    // An API server that keeps rejecting our credentials is up. Wait a while, because it also rejects everyone during
-    // startup.
+    // An API server that keeps rejecting our credentials counts as up, but only after a while: it also rejects everyone
+    // during startup.
     refusedSinceMs = [401, 403].includes(answer.status) ? (refusedSinceMs ?? performance.now()) : undefined;
     if (refusedSinceMs !== undefined && performance.now() - refusedSinceMs > refusedForMs) return;
     if (performance.now() > endMs)

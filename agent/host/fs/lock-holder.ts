@@ -20,7 +20,7 @@ export async function lockHolder(path: string, root: HostRoot): Promise<number |
   return undefined;
 }
 
-/** makedev(3) of glibc. */
+/** Builds a device number like glibc's makedev(3). */
 function device(major: bigint, minor: bigint): bigint {
   return ((major & 0xfffff000n) << 32n) | ((major & 0xfffn) << 8n) | ((minor & 0xffffff00n) << 12n) | (minor & 0xffn);
 }

@@ -66,7 +66,7 @@ async function* oneFile(options: {
     const lines = decoder.push(block);
     if (lines.length > 0) yield lines;
     if (block.length > 0) continue;
-    // We reached the end of the file again after noticing the rotation, so no line is lost.
+    // We read to the end of the file once more after noticing the rotation, so no line is lost.
     if (following === undefined || next !== undefined) {
       const rest = decoder.end();
       if (rest.length > 0) yield rest;
@@ -131,7 +131,7 @@ async function startOfLastLines(file: FileHandle, lines: number): Promise<number
   return 0;
 }
 
-/** The reason comes before a stack trace of several dozen lines. */
+/** Enough lines to get past a stack trace, which may follow the reason by several dozen lines. */
 const enoughLines = 200;
 
 const enoughBytes = 256 * 1024;

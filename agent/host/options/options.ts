@@ -102,7 +102,7 @@ function tlsFiles(options: EtcdOptions, dataDir: string, onHost: (path: string) 
   };
 }
 
-/** The address at which a process on the same node reaches etcd: loopback if it listens there, else the first. */
+/** The URL for reaching etcd from the same node: a loopback URL if it has one, otherwise the first. */
 export function reachableUrl(listen: readonly string[]): string {
   const candidates = listen.map((url) => new URL(url)).map(throughLoopback);
   const chosen =
@@ -144,7 +144,7 @@ function quotaBytes(options: EtcdOptions): number {
   const bytes = Number(text);
   if (!/^-?\d+$/.test(text)) throw unreadableOption('quota-backend-bytes', `"${text}" is not a number`);
   if (bytes === 0) return defaultQuotaBytes;
-  // Negative turns the quota off.
+  // A negative value turns the quota off.
   return bytes < 0 ? Number.MAX_SAFE_INTEGER : Math.min(bytes, Number.MAX_SAFE_INTEGER);
 }
 

@@ -65,7 +65,7 @@ export function staticPodEtcds(manifests: Manifests, { root, node }: HostNode): 
   return [...own, ...ofKops];
 }
 
-/** etcd as a static pod of the kubelet, as kubeadm makes it. */
+/** Driver for an etcd that runs as a static pod, as under kubeadm. */
 function staticPodEtcd(
   { root, node }: HostNode,
   { namespace, podName, name }: Pick<PodContainer, 'namespace' | 'podName' | 'name'>,

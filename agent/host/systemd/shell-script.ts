@@ -116,8 +116,8 @@ class Walk {
         }
         return true;
       case 'unset':
-        // Ignore a conditional unset. Scripts use it when a flag sets the same option, since etcd refuses both, and the
-        // flag wins anyway.
+        // Ignore a conditional `unset`. Scripts use it when a flag sets the same option, and the flag takes precedence
+        // anyway.
         if (!isConditional) for (const word of words) this.#variables.delete(word);
         return true;
       case 'set':

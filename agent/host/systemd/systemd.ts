@@ -15,7 +15,7 @@ import { findUnit, servicesNamed } from './service.ts';
 export const unitName = 'etcd.service';
 /** Excludes our own agent's unit, which would otherwise be parsed on every request. */
 const maybeEtcd = /(?<!kubectl-)etcd/;
-/** The options that locate a running etcd. Changes to other options don't affect us before its next start. */
+/** The options that we need to locate a running etcd. Changes to other options don't matter until it restarts. */
 const finds = /^(?:name|config-file)$|-(?:dir|urls|file)$/;
 
 /** Every unit that starts an etcd, whatever its name. Always includes `etcd.service` if it exists. */

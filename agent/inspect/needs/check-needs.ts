@@ -35,7 +35,7 @@ export async function checkNeeds({ purpose, needs }: NeedsRequest, on: CheckedNo
     }
   const uses = findings.flatMap((each) => (typeof each === 'string' || each instanceof Failure ? [] : [each]));
   const tooSmall = unmetSpace(uses, { node, purpose });
-  // A disk that is too small for the data need not be reported again as too full to start on.
+  // If a disk is too small for the data, don't also report it as too full to start etcd.
   const others = findings
     .filter((each) => each instanceof Failure)
     .filter(({ reason }) => reason !== 'no-room' || tooSmall.length === 0);

@@ -12,7 +12,7 @@ import { findListeningProcesses, isDescendantOf } from './port-holders.ts';
 
 type On = Pick<CheckedNode, 'root' | 'node'>;
 
-/** etcd exits if it cannot listen on any one of these. The values are its defaults. */
+/** The listen options and their defaults. etcd exits if it can't listen on any one of them. */
 const listenOptions: Readonly<Record<string, string>> = {
   'listen-peer-urls': 'http://localhost:2380',
   'listen-client-urls': 'http://localhost:2379',
@@ -85,7 +85,7 @@ async function checkPort({ option, url, address, port }: Listener, start: NextSt
   const { root, node } = on;
   for (const pid of await findListeningProcesses(address, port)) {
     if (await mayBeOwn(pid, start, on)) continue;
-    // An etcd that crashes in a loop may have exited before we asked whose process it is.
+    // Check again: a crash-looping etcd may have exited before we identified its process.
     if (!(await findListeningProcesses(address, port)).includes(pid)) continue;
     const [program = 'unknown'] = await stringsOf(pid, 'cmdline', root);
     return [
@@ -93,7 +93,7 @@ async function checkPort({ option, url, address, port }: Listener, start: NextSt
         reason: 'port-taken',
         what: `etcd could not start: another process listens on port ${port}`,
         node,
-        // Only the program: its arguments may hold secrets.
+        // Show only the program name, since its arguments may contain secrets.
         why: `process ${pid} (${program.split(' ')[0] ?? ''}) conflicts with --${option} ${url}`,
         next: `on ${node}: ps -fp ${pid} shows what it is; stop it, or move it to another port`,
       }),
@@ -106,7 +106,7 @@ async function checkPort({ option, url, address, port }: Listener, start: NextSt
 async function mayBeOwn(pid: number, { etcd: { dataDir }, pids }: NextStart, { root }: On): Promise<boolean> {
   const own = await pids();
   if (own === undefined || (await isDescendantOf(pid, own))) return true;
-  // It may outlive its manifest or its description for a moment.
+  // An etcd process may keep running briefly after its manifest or description is removed.
   if ((await stringsOf(pid, 'cmdline', root)).includes(`--data-dir=${dataDir}`)) return true;
   return (await lockHolder(await root.here(`${dataDir}/member/snap/db`), root)) === pid;
 }

@@ -2,10 +2,15 @@ import { refusal, type Failure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
 import type { HostNode, HostRoot } from '../../host/fs/root.ts';
 
-/** etcd and its tools map the database, so the kernel can reclaim most of what they use. This is what they need whatever its size. */
+/**
+ * The memory that etcd and its tools need regardless of database size. They mmap the database, so the kernel can
+ * reclaim the rest.
+ */
 const leastBytes = 64 * 1024 ** 2;
 
-/** Refuses to start one of etcd's programs on a node where that would make the kernel kill something, possibly etcd itself. */
+/**
+ * Refuses to start etcd or one of its tools if that would trigger the OOM killer, which might kill the running etcd.
+ */
 export async function checkMemory({ root, node }: HostNode): Promise<Failure[]> {
   const availableBytes = await availableMemory(root);
   if (availableBytes === undefined || availableBytes >= leastBytes) return [];

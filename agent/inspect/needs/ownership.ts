@@ -27,7 +27,7 @@ export async function checkOwnership(
   for (const { directory, from } of checked) {
     const folder = await nearestFolder(from, on);
     const { uid: owner, mode } = await stat(await on.root.here(folder));
-    // We don't know etcd's groups. An ACL shows in the group bits too.
+    // We don't know etcd's groups, so accept any group write permission. An ACL also shows up in the group bits.
     if (owner === uid || (mode & 0o022) !== 0) continue;
     found.push(
       refusal({

@@ -34,11 +34,11 @@ async function sizeOfDatabase(database: Database, dataDir: string, on: CheckedNo
   if ('bytes' in database) return database.bytes;
   using client = otherMember(database.url, await on.etcd.endpoint());
   const { dbSize, errors } = await client.status(answerWithinMs);
-  // Under NOSPACE nothing gets worse, and the member may have to come back before `defrag` can run.
+  // If NOSPACE is already raised, this makes nothing worse, and the member may have to rejoin before `defrag` can run.
   return errors.some((error) => error.includes('NOSPACE')) ? undefined : dbSize;
 }
 
-/** Not the size of the file, which etcd grows ahead of need. */
+/** The database's size, which is smaller than its file because etcd preallocates space. */
 async function onDisk(dataDir: string, { root }: CheckedNode): Promise<number> {
   await using source = await openFile(await root.here(`${dataDir}/member/snap/db`));
   return (await readSummary(source)).databaseBytes;

@@ -31,7 +31,7 @@ export async function defragmentationSpace(
   const { dataDir } = found.etcd;
   const disk = await databaseDisk(dataDir, on);
   const { dbSize, dbSizeInUse } = await ownStatus(on);
-  // etcd 3.3 does not report what is in use.
+  // etcd 3.3 doesn't report the size in use.
   const asItIs = defragmentationUse(dbSizeInUse || dbSize);
   // Reading the whole database takes a while, so do it only if the answer depends on it.
   const { bytes, explain } =
@@ -62,7 +62,7 @@ async function databaseDisk(dataDir: string, { root }: CheckedNode) {
   return await diskOf(await root.here(`${dataDir}/member/snap`));
 }
 
-/** 0 if the file cannot be read: the check right before the step then has the exact figure. */
+/** Returns 0 if the file can't be read. The check right before the step will then get the exact figure. */
 async function liveBytes({ etcd, signal }: CheckedNode): Promise<number> {
   await using held = await HeldDatabase.of(await etcd.endpoint(), signal);
   return held === undefined ? 0 : await readLiveBytes(held.source(), signal);

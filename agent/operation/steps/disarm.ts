@@ -9,7 +9,8 @@ export const disarmStep: OneWayStep<'disarm'> = {
     using client = new MemberClient(await context.etcd());
     const alarms = await client.alarms(answerWithinMs);
     const { members } = await client.members(answerWithinMs);
-    // An alarm is obsolete if its member is gone, or is the only member and so cannot differ from any other.
+    // An alarm is obsolete if its member is gone, or if it is the only member and so can't be inconsistent with
+    // another.
     const isVoid = (memberId: string) => members.length === 1 || !members.some(({ id }) => id === memberId);
     for (const { memberId, alarm } of alarms)
       if (alarm === 'NOSPACE' || (all && isVoid(memberId))) await client.disarm(memberId, alarm, answerWithinMs);

@@ -20,8 +20,8 @@ const answerWithinMs = 10_000;
 type ForceNewCluster = StepOf<'force-new-cluster'>;
 
 /**
- * Makes a copy of the stopped member the only member of its cluster, with --force-new-cluster; `exchange` then puts it in place. The flag appears in
- * no manifest, and the data itself is not changed.
+ * Turns a copy of the stopped member into a single-member cluster with --force-new-cluster. The `exchange` step then
+ * moves the copy into place. The flag never appears in a manifest, and the original data isn't changed.
  */
 export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
   apply: async (step, context) => {

@@ -11,15 +11,16 @@ import { findStopObstacles } from '../../host/static-pod/stop-obstacles.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
- * Tries everything that will happen while all is stopped: each rename (to find mounts and subvolumes), the edit of etcd's manifest, stopping and
- * starting, and the free space.
+ * Rehearses everything that will happen while etcd is stopped: each rename (to detect mounts and subvolumes), the
+ * manifest edit, stopping and starting, and the use of disk space.
  */
 export const rehearseStep: StepDriver<'rehearse'> = {
   apply: async (step, context) => {
     const { places, workloads } = step;
     const [reason] = [...(await findStopObstacles(workloads, context)), ...(await findFullDisks(places, context))];
     if (reason !== undefined) throw reason;
-    // Otherwise the trial would create a missing directory for root, and an etcd with its own user could not write to it.
+    // Create these first. Otherwise the rehearsal would create them owned by root, and a non-root etcd couldn't write
+    // there.
     for (const directory of [places.dataDir, places.walDir])
       if (directory !== undefined) await makeFolderLikeParent(directory, context.root);
     for (const [from, to] of plannedMoves(step)) await tryRename(from, to, context);

@@ -63,7 +63,7 @@ async function saveFromMember({ file }: StepOf<'safeguard'>, { etcd, node, folde
     const summary = await readSummary(saved).catch(() => undefined);
     await rename(part, damagedOf(path));
     await syncPath(folder);
-    // Without `file`, no version lists it as a snapshot to restore.
+    // Omit `file`, so that no version of the plugin offers this snapshot for a restore.
     const warning = `${damageWarning(node, damagedOf(file))} (${damage})`;
     return { warning, clusterId, ...defined({ revision: summary?.revision }) };
   }

@@ -69,7 +69,10 @@ export async function waitUntilServing(
   }
 }
 
-/** A wiped node may run an empty cluster at its old address and under its old id, but with fewer members. @returns the member that differs. */
+/**
+ * Finds a member whose member list differs. A wiped node may run an empty cluster at its old address and with its old
+ * ID.
+ */
 async function findDivided(
   endpoints: StepOf<'settle'>['endpoints'],
   own: MemberEndpoint,

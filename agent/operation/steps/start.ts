@@ -11,8 +11,8 @@ import { untilServes } from './until-serves.ts';
 const graceSeconds = 2;
 
 /**
- * Starts the stopped workloads: etcd with the new cluster's flags, the API server with the new members. Undo stops them
- * and makes the original manifest the one that will be put back.
+ * Starts the stopped workloads: etcd with the new cluster's flags, and the API server with the new members. Undo stops
+ * them and reverts the manifests.
  */
 export const startStep: StepDriver<'start'> = {
   apply: async (step, context) => {

@@ -1,4 +1,4 @@
-/** What an agent or a backup reports about past changes. Keys are latin1, one character per byte. */
+/** The past changes that an agent or a backup reports. Keys are latin1, one character per byte. */
 import * as v from 'valibot';
 import { count } from '../../protocol/values.ts';
 
@@ -24,7 +24,7 @@ export type ChangesQuery = v.InferOutput<typeof changesQuery>;
 const change = v.object({
   key: v.string(),
   revision: count,
-  /** Set for the deletion of all keys from `key` to before this one. Only a log has these. */
+  /** Set for a range deletion, which covers [`key`, `end`). Only logs report these. */
   end: v.optional(v.string()),
   /** The revision of the version that it replaced: 0 if there was none, absent if unknown. */
   previous: v.optional(count),
@@ -33,11 +33,17 @@ const change = v.object({
 });
 export type Change = v.InferOutput<typeof change>;
 
-/** A source has every change after `from` and up to `to`. If it is whole, it also has the state at `from`. */
+/**
+ * A source has every change after `from`, up to and including `to`. With `isWhole`, it also has the full state at
+ * `from`.
+ */
 const span = v.object({ from: count, to: count, isWhole: v.boolean() });
 export type Span = v.InferOutput<typeof span>;
 
-/** etcd records no times, but Kubernetes writes the time into its leases every few seconds. */
+/**
+ * A revision with a known time. etcd records no times, but Kubernetes writes the time into its leases every few
+ * seconds.
+ */
 const tick = v.object({ revision: count, timeMs: v.number() });
 export type Tick = v.InferOutput<typeof tick>;
 

@@ -13,8 +13,8 @@ interface Place {
 }
 
 /**
- * The changes in a member's write-ahead log, from its last gap or damage up to what its database has applied. Keeps about
- * 150 bytes per write in memory, and no values.
+ * The changes in a member's write-ahead log, from the last gap or damage up to the last entry applied to the database.
+ * Uses about 150 bytes of memory per write, and holds no values.
  */
 export async function changesInLog(
   folder: WalFolder,

@@ -4,14 +4,14 @@
  */
 import { isInRange, possibleWrites, type Action, type Delete, type Put } from '../../wal/request.ts';
 
-/** A request that may have taken a revision. */
+/** A request that may have created a revision. */
 export interface LoggedWrite<Place> {
   /** Undefined if the request isn't understood, or only revokes a lease. */
   readonly key: string | undefined;
   readonly end: string;
-  /** Where the value of a put is. */
+  /** The location of a put's value. */
   readonly place: Place | undefined;
-  /** The revision that the key had to have; undefined for an unconditional write. */
+  /** The revision that the write required the key to have; undefined for an unconditional write. */
   readonly expected: number | undefined;
   outcome: 'done' | 'maybe' | 'failed';
   /** 0 until it is known. */
@@ -59,7 +59,7 @@ export class LogWrites<Place> {
     number(all.slice(start), after, revision + 1);
     const from = (all.find(({ outcome }) => outcome === 'done')?.revision ?? revision + 1) - 1;
     const isUsable = (write: LoggedWrite<Place>) =>
-      // The database has a key's last version, with its exact revision.
+      // Skip the estimate for a key's last version: the database has that version, with its exact revision.
       write.place === undefined
         ? write.outcome !== 'failed'
         : write.outcome === 'done' && !(write.isEstimate && this.#keys.get(write.key ?? '')?.last === write);
@@ -98,7 +98,7 @@ export class LogWrites<Place> {
     return pushed;
   }
 
-  /** A key's first write in the log has failed if the next one expects a revision from before the log's beginning. */
+  /** Marks a key's first write in the log as failed if the next write expects a revision from before the log begins. */
   #judgeFirstWrites(lastRevision: number): void {
     const first = this.#writes.findIndex(({ outcome, revision }) => outcome === 'done' && revision > 0);
     const known = this.#writes[first]?.revision ?? lastRevision + 1;
@@ -110,7 +110,10 @@ export class LogWrites<Place> {
   }
 }
 
-/** Numbers the writes between two known revisions. If the count is right, it also tells whether the doubtful ones succeeded. */
+/**
+ * Assigns revisions to the writes between two known revisions. The size of that gap may also show whether the uncertain
+ * writes succeeded.
+ */
 function number(writes: readonly LoggedWrite<unknown>[], after: number | undefined, before: number): void {
   const sure = writes.filter(({ outcome }) => outcome === 'done').length;
   const count = after === undefined ? undefined : before - after - 1;
@@ -125,7 +128,10 @@ function number(writes: readonly LoggedWrite<unknown>[], after: number | undefin
   }
 }
 
-/** Kubernetes makes every write conditional on the key's revision, and does nothing else. */
+/**
+ * The revision that a write is conditional on. Kubernetes always uses this one form of transaction; any other form
+ * gives `other`.
+ */
 function expectedBy(action: Action, { key }: Put | Delete): number | 'other' | undefined {
   if (action.kind !== 'transaction') return undefined;
   const [only, ...more] = action.comparisons;

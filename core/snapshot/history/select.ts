@@ -9,7 +9,8 @@ interface Lease {
 }
 
 /**
- * Yields the changes that a query selects, the ticks on both sides of each and at both ends of the source, and then the span.
+ * Yields the changes that a query selects, then the span. Also yields the nearest ticks before and after each change,
+ * and the source's first and last ticks.
  * @param awaited deleted keys whose last version has not been found yet. Pass the same set for each older source.
  */
 export async function* selectChanges(

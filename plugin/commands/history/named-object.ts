@@ -1,4 +1,4 @@
-/** Finds the key of the object that the user named, which may be gone together with its definition. */
+/** Finds the key of the object that the user named, even if its CRD has been deleted too. */
 import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
 import { textAt } from '../../../core/kubernetes/fields.ts';
 import { keysOf, parseKeyName, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
@@ -15,7 +15,7 @@ export function definitionsPrefix(prefix: string): string {
   return `${prefix}/apiextensions.k8s.io/customresourcedefinitions/`;
 }
 
-/** A custom resource may be named by its short name, which only its definition knows. */
+/** The user may have typed a custom resource's short name, which only its CRD can resolve. */
 export function patternsFor({ typed, name, prefix }: NamedObject): Pattern[] {
   const isBuiltIn = (resource: string) =>
     resource === definitionsResource || (!resource.includes('.') && groupResourceOf(resource).group !== undefined);
@@ -23,7 +23,7 @@ export function patternsFor({ typed, name, prefix }: NamedObject): Pattern[] {
   return [{ name: keyBytes(name) }, ...definitions];
 }
 
-/** Undefined if no source has seen it. */
+/** Undefined if no source has the object. */
 export function keyOfNamed(timeline: Timeline, named: NamedObject): string | undefined {
   const keys = timeline.keys();
   const among = (typed: string) => keysOf({ ...named, typed }).find((key) => keys.includes(key));

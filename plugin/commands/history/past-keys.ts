@@ -6,7 +6,10 @@ import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { createdText, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
 import type { State, Version } from './timeline.ts';
 
-/** A version's value. Backups hold Secrets as they are stored, so the agent decrypts them if it has the key and may. */
+/**
+ * A version's value. Backups hold Secrets still encrypted, so the agent decrypts them if it has the key and the user is
+ * allowed to.
+ */
 export async function plainValue(version: Version, session: AgentSession, signal: AbortSignal): Promise<Buffer> {
   const value = version.value?.() ?? Buffer.alloc(0);
   if (encryptionOf(value) === undefined) return value;
@@ -16,7 +19,7 @@ export async function plainValue(version: Version, session: AgentSession, signal
   return facts instanceof Failure || facts.decrypted === undefined ? value : Buffer.from(facts.decrypted, 'base64');
 }
 
-/** A past state, for `put-back` to read. A key whose value no source has is listed with an empty value. */
+/** Presents a past state to `put-back`. A key whose value is unknown is listed with an empty value. */
 export class PastKeys implements KeyReader {
   readonly title: string;
   readonly #states: ReadonlyMap<string, State>;

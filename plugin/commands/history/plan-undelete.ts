@@ -4,17 +4,17 @@ import type { State, Timeline, Version } from './timeline.ts';
 
 export interface Moment {
   readonly revision: number;
-  /** False if no source has the beginning of the deletion, so later changes may have been missed. */
+  /** False if no source covers the start of the deletion, so later changes may have been missed. */
   readonly isLast: boolean;
 }
 
-/** The last revision at which the key was alive and not marked for deletion; undefined if no deletion has been seen. */
+/** The last revision at which the key existed and wasn't marked for deletion. Undefined if no deletion was found. */
 export function beforeDeletion(timeline: Timeline, key: string): Moment | undefined {
   const versions = timeline.versionsOf(key);
   const now = timeline.sources[0]?.span.to ?? 0;
   const isAlive = (version: Version) => version.value !== undefined && deletionTimeOf(version) === undefined;
   const last = versions.at(-1);
-  // An object that is gone from etcd without a trace was deleted at a time that no source covers.
+  // If the object is missing from etcd but no deletion was found, it was deleted at a time that no source covers.
   if (last !== undefined && isAlive(last) && !last.sources.some(({ kind }) => kind === 'etcd'))
     return { revision: Math.min(timeline.knownUntil(last, undefined), now), isLast: false };
   let begin = versions.findLastIndex((version) => !isAlive(version));
@@ -28,7 +28,7 @@ export function beforeDeletion(timeline: Timeline, key: string): Moment | undefi
   return { revision, isLast: alive?.value !== undefined && revision === exact };
 }
 
-/** Whether a key's first version with a `deletionTimestamp` is the write that set it, which changes nothing else. */
+/** Whether this version is the write that set `deletionTimestamp`. That write changes nothing else. */
 function isMarking(timeline: Timeline, version: Version): boolean {
   const requestedMs = Date.parse(deletionTimeOf(version) ?? '');
   const earlier = timeline.ticks.filter((tick) => tick.revision < version.revision && tick.timeMs < requestedMs);
@@ -36,7 +36,9 @@ function isMarking(timeline: Timeline, version: Version): boolean {
   return closest >= 0 && timeline.covers(closest, version.revision);
 }
 
-/** The state at a revision. An object that is older than all sources is taken from the write that marked it for deletion. */
+/**
+ * The state at a revision. For an object that is older than all sources, uses the version that marked it for deletion.
+ */
 export function stateBefore(timeline: Timeline, revision: number): State[] {
   return timeline.stateAt(revision).map((state) => {
     if (state.isExact) return state;

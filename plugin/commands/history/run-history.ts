@@ -64,7 +64,7 @@ async function showVersions({ resource, name }: { resource: string; name: string
     });
   const read = (version: Version) => plainValue(version, search.session, context.signal);
   const versions = await describeVersions(search.timeline, key, sinceMs, read);
-  // Each further change gets a row of its own.
+  // Show each additional change on its own row.
   const rows = versions.flatMap((version) => {
     const [first, ...more] = version.changes;
     const what = version.event === 'changed' ? (first ?? 'only bookkeeping changed') : version.event;
@@ -120,7 +120,7 @@ async function showDeletions(options: Options): Promise<void> {
   print({ deleted }, lines, search, options);
 }
 
-/** The revision before a change, unless a source with the whole state from before it has been read. */
+/** The revision just before a change. Undefined if we already have a full state from before that change. */
 function withoutBase(timeline: Timeline, { revision }: Version): number | undefined {
   return timeline.baseAt(revision - 1) === undefined ? revision - 1 : undefined;
 }

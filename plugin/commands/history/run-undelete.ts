@@ -21,7 +21,7 @@ import type { Timeline } from './timeline.ts';
 export type UndeleteFlags = SearchFlags & Pick<PutBackFlags, 'dryRun' | 'overwrite' | 'toNamespace' | 'revision'>;
 type Options = CommandInput<UndeleteFlags> & { readonly resource: string; readonly name: string };
 
-/** Objects that were deleted this long before their namespace probably went with the same command. */
+/** Objects deleted up to this long before their namespace were probably deleted by the same command. */
 const shortlyBeforeMs = 60_000;
 
 /** `undelete`: finds the last state before an object's deletion, and hands it to `put-back`. */
@@ -95,7 +95,7 @@ function bringsOthers(resource: string): boolean {
   return resource === 'namespaces' || resource === 'statefulsets' || resource.includes('.');
 }
 
-/** The object, and all that may have to come back with it. */
+/** Patterns for the object and for everything that may need to be restored with it. */
 function patternsOf(named: NamedObject): Pattern[] {
   const { typed, name, namespace = 'default', prefix } = named;
   const meant = resourcesMeant(typed);

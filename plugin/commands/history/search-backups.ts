@@ -38,7 +38,10 @@ const fetchedAtOnce = 16;
 /** Kubernetes compacts after five to ten minutes, so a backup from shortly after a change still has the state before it. */
 const historyMs = 10 * 60_000;
 
-/** Reads the increments and full backups that add something, newest first. One that can't be read or trusted is skipped. */
+/**
+ * Reads the increments and full backups that could add information, newest first. Skips any that are unreadable or
+ * untrusted.
+ */
 export async function searchBackups(search: BackupSearch): Promise<void> {
   const { flags, context, timeline, progress, query } = search;
   const { signal } = context;
@@ -122,7 +125,7 @@ function nextBatch(untried: ReadonlySet<StoredLink>, { timeline, sinceMs, ...sea
   for (const link of all) {
     if (batch.length === fetchedAtOnce) break;
     if (!adds(link)) continue;
-    // A full backup that an increment overlaps may turn out to add nothing.
+    // Defer a full backup that overlaps an increment, since it may turn out to be unnecessary.
     if (link.manifest.increment === undefined) return batch.length > 0 ? batch : [link];
     batch.push(link);
   }

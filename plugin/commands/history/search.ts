@@ -31,7 +31,7 @@ export interface Question {
   readonly need: (timeline: Timeline) => Need;
 }
 
-/** Values are kept in a private file until it is disposed of, since a namespace's history may not fit in memory. */
+/** Keeps values in a private file until disposal, since a namespace's history may not fit in memory. */
 export class Search implements AsyncDisposable {
   readonly timeline = new Timeline();
   /** The sources that could not be read, and why. */
@@ -70,7 +70,7 @@ export class Search implements AsyncDisposable {
     const isAnswered = () => question.need(timeline) === 'nothing' || timeline.sources[0]?.span.from === 0;
     if (flags.log && !isAnswered()) {
       progress.wait('searching the write-ahead logs');
-      // The members start and delete their log files at different times, so any of them may reach furthest.
+      // Members rotate their log files at different times, so any of them may have the oldest entries.
       const nodes = askable(reach).filter(({ name }) => (flags.from ?? name) === name);
       const read = async (node: (typeof nodes)[number]) => {
         using own = await openSession(reach, node, signal);
@@ -120,7 +120,7 @@ export class Search implements AsyncDisposable {
     return this.#readerOf(position, lengthBytes);
   }
 
-  /** A method of its own, so that the closure can't keep the value in memory. */
+  /** A separate method, so that the closure doesn't keep the value in memory. */
   #readerOf(position: number, lengthBytes: number): () => Buffer {
     return () => {
       const bytes = Buffer.alloc(lengthBytes);

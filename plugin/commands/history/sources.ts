@@ -1,13 +1,13 @@
-/** Says where changes were found, how far back each source reaches, and how exact a time is. */
+/** Describes where changes were found, how far back each source goes, and how precise each time is. */
 import { formatAge, formatTime } from '../../report/units.ts';
 import type { Source, Timeline, Version } from './timeline.ts';
 
 export interface SearchedSource {
   readonly source: string;
-  /** It has every change after this revision. */
+  /** The source has every change after this revision. */
   readonly fromRevision: number;
   readonly toRevision: number;
-  /** The earliest time that it is known to reach; null if unknown. */
+  /** The earliest time that the source is known to cover; null if unknown. */
   readonly since: string | null;
 }
 
@@ -25,7 +25,7 @@ export function sourceOf({ sources: [first] }: Version): string {
   return first === undefined ? '' : titleOfSource(first);
 }
 
-/** Increments that follow each other count as one source. */
+/** Consecutive increments count as one source. */
 export function searchedSources(timeline: Timeline): SearchedSource[] {
   const merged: { source: string; fromRevision: number; toRevision: number }[] = [];
   for (const each of timeline.sources) {

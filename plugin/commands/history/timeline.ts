@@ -1,4 +1,4 @@
-/** The changes that all sources have reported, merged by revision. Holds no values, only where they are kept. */
+/** The changes from all sources, merged by revision. Holds references to values, not the values themselves. */
 import type { Change, Span, Tick } from '../../../core/snapshot/history/changes.ts';
 import { isInRange } from '../../../core/wal/request.ts';
 
@@ -31,7 +31,7 @@ export class Timeline {
   /** Deletions of whole ranges, which a log reports without naming the keys. */
   readonly ranges: Version[] = [];
   readonly #keys = new Map<string, Map<string, Version>>();
-  /** The stretches of revisions that the sources cover. */
+  /** The ranges of revisions that the sources cover. */
   readonly #runs: Record<'all' | 'without logs', readonly Run[]> = { all: [], 'without logs': [] };
   #sortedTicks = 0;
 
@@ -63,7 +63,7 @@ export class Timeline {
     const own = [...(this.#keys.get(key)?.values() ?? [])];
     const ranges = this.ranges.filter((range) => isInRange(key, { key: range.key, end: range.end ?? '' }));
     const all = [...own, ...ranges.map((range) => ({ ...range, key }))]
-      // A database or an increment has the same change with its exact revision.
+      // Drop an estimated revision if a database or an increment covers it, since those have the exact revision.
       .filter(({ isEstimate, revision }) => isEstimate !== true || !this.covers(revision - 1, revision, 'without logs'))
       .sort((one, other) => one.revision - other.revision || Number(!one.value) - Number(!other.value));
     const versions: Version[] = [];
@@ -75,7 +75,7 @@ export class Timeline {
     return versions;
   }
 
-  /** The last revision up to which no change after `from` can have been missed. */
+  /** The end of the unbroken range of known revisions that starts at `from`. */
   reachFrom(from: number, only?: 'without logs'): number {
     return this.#runs[only ?? 'all'].find((run) => run.from <= from && from <= run.to)?.to ?? from;
   }
@@ -84,13 +84,13 @@ export class Timeline {
     return this.reachFrom(from, only) >= to;
   }
 
-  /** The source that has the whole state closest to a revision, without being later. */
+  /** The newest source that has a full state at or before this revision. */
   baseAt(revision: number): Source | undefined {
     const bases = this.sources.filter(({ span }) => span.isWhole && span.from <= revision);
     return bases.sort((one, other) => other.span.to - one.span.to)[0];
   }
 
-  /** The last revision at which a version was surely still the current one. */
+  /** The last revision at which this version is known to have been current. */
   knownUntil(version: Version, next: Version | undefined): number {
     if (next?.previous === version.revision) return next.revision - 1;
     const seenAt = Math.max(version.revision, ...version.sources.map(({ span }) => (span.isWhole ? span.from : 0)));
@@ -103,7 +103,8 @@ export class Timeline {
     return this.keys().flatMap((key): State[] => {
       const versions = this.versionsOf(key);
       const next = versions.find((each) => each.revision > revision);
-      // Before the end of the base only the base counts: other sources may be from a history that a restore has undone.
+      // For revisions that the base covers, trust only the base. Other sources may be from a history that a restore has
+      // discarded.
       const isValid = (each: Version) =>
         base === undefined || each.revision > base.span.to || each.sources.includes(base) || each.end !== undefined;
       const version = versions.findLast((each) => each.revision <= revision && isValid(each));

@@ -13,7 +13,7 @@ interface Dated {
   readonly revision: number;
   /** The revision was inferred from a log, and may be slightly too low. */
   readonly isEstimate: boolean;
-  /** It happened between these times. */
+  /** The change happened between `after` and `before`. */
   readonly after: string | null;
   readonly before: string | null;
   readonly when: string;
@@ -58,7 +58,7 @@ export async function describeVersions(timeline: Timeline, key: string, sinceMs:
     const changes = object && old ? changesBetween(old, object) : stored && !object ? ['its value cannot be read'] : [];
     if (before?.version.value && timeline.knownUntil(before.version, version) < version.revision - 1)
       changes.push('there may have been versions before this one that no source has');
-    // A field manager's time stays the same if a write changes none of its fields, as a deletion doesn't.
+    // A field manager's timestamp doesn't change if a write, such as a deletion, touches none of its fields.
     const stampMs = stampOf(object);
     const isStamped = isNew || (event === 'changed' && stampMs > stampOf(old));
     const manager = value === undefined || event === 'deletion requested' ? undefined : writerOf(value);

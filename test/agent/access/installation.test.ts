@@ -35,7 +35,7 @@ beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'installation-')))
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 test.each(['stores', 'schedules'] as const)(
-  '%s: refuses to exceed the limit, reloads from disk, and frees the slots of long-removed definitions',
+  'enforces the limit on %s, survives a restart, and reuses the slots of definitions removed long ago',
   async (kind) => {
     const { access, installation } = await agent();
     const removed = { version: 2, name: 'gone', removed: true };

@@ -39,7 +39,7 @@ test('a certificate expires no later than the access file that requested it', as
   expect(issued).toMatchObject({ expiresAt: short.expiresAt, issuedBy: 'anna', issuedWith: short.serial });
 });
 
-test('revoking a file revokes everything issued with it, even later by an agent that missed the revocation', async () => {
+test('revoking an access file also revokes the files issued with it, even by an agent that missed the revocation', async () => {
   const [access, away] = [await agent('cp1'), await agent('cp2')];
   const stolen = await issue(access, 'anna');
   const second = await issue(access, 'ben', holderOf(stolen));
@@ -74,7 +74,7 @@ const recordsOf = (count: number, expiresAt: string, of: string): CertificateRec
     issuedBy: 'cp1',
   }));
 
-test('still issues, merges and revokes with ten thousand expired certificates', async () => {
+test('can still issue, merge and revoke with ten thousand expired certificates in the register', async () => {
   const [access, other] = [await agent('cp1'), await agent('cp2')];
   const expiresAt = new Date(Date.now() - 5 * dayMs).toISOString();
   const revocationsOf = (records: readonly CertificateRecord[]): RevocationRecord[] =>
@@ -95,7 +95,7 @@ test('still issues, merges and revokes with ten thousand expired certificates', 
   expect(access.register).toEqual(other.register);
 });
 
-test('keeps any number of revocations past expiry, to allow for slow clocks', async () => {
+test("keeps all revocations after their certificates expire, in case a node's clock is slow", async () => {
   const access = await agent('cp1');
   const expiresAt = new Date(Date.now() - dayMs / 2).toISOString();
   const revocations = recordsOf(3_000, expiresAt, 'a').map(({ serial }) => ({

@@ -171,7 +171,7 @@ describe('retain', () => {
     expect(await prune(stored.store, own)).toEqual({ keep: names, remove: [] });
   });
 
-  test('deletes a duplicate of a tick, but never in favour of an unsigned snapshot', async () => {
+  test('deletes a second snapshot of the same scheduled time, but never keeps an unsigned one instead', async () => {
     await using stored = await storedBackups();
     const [{ name, manifest }] = days as [(typeof days)[0]];
     const forged = name.replace('T100000Z', 'T095959Z');
@@ -245,7 +245,7 @@ describe('findTick', () => {
   const asked = async (store: Parameters<typeof findTick>[0]['store'], own: Own = ours.own) =>
     (await findTick({ store, own, schedule: 'daily', tickMs: Date.parse('2026-11-26T10:00:00.000Z'), signal }))?.name;
 
-  test.each(['T100000Z', 'T100001Z'])("finds the tick's snapshot under the name %s", async (second) => {
+  test.each(['T100000Z', 'T100001Z'])('finds the snapshot for a scheduled time under the name %s', async (second) => {
     await using stored = await storedBackups();
     const named = name.replace('T100000Z', second);
     await stored.put(named, ours.sign(manifestOf(named, { schedule: manifest.schedule })));
@@ -294,7 +294,7 @@ describe('findTick', () => {
     expect(await asked(stored.store)).toBeUndefined();
   });
 
-  test('tells `eu-daily` of `prod` from `daily` of `prod-eu`, although their file names match', async () => {
+  test('distinguishes schedule `eu-daily` of cluster `prod` from `daily` of `prod-eu`, although their file names match', async () => {
     await using stored = await storedBackups();
     const shared = 'prod-eu-daily-20261126T100000Z.db';
     const tick = '2026-11-26T10:00:00.000Z';

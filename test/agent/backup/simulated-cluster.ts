@@ -155,7 +155,7 @@ export function simulate(options: {
         storedBytes: 100,
         cluster,
         verified: true,
-        // An agent that is cut off from its peers has a cut-off member too.
+        // If an agent is partitioned from its peers, so is its member.
         confirmed: !agent.alone,
         holding: { revision: 1, sizeBytes: 100, keys: 1 },
         by: agent.node,

@@ -7,7 +7,7 @@ const minuteMs = 60_000;
 const nodes = ['cp1', 'cp2', 'cp3'];
 
 /** Simulates agents that die, mostly mid-backup, along with network partitions and store outages. */
-describe('over 200 days, misses no tick, leaves no duplicate and never empties the store', () => {
+describe('over 200 days, misses no scheduled backup, leaves no duplicate and never empties the store', () => {
   test.each<[string, RetentionRules, string, readonly string[]]>([
     ['last 3', { last: 3 }, '0 */4 * * *', nodes],
     ['last 1', { last: 1 }, '0 */6 * * *', nodes],

@@ -127,7 +127,7 @@ async function looked(memory = startAgent()): Promise<MemberMemory> {
 }
 
 describe('a member that lost its disk', () => {
-  test('is reported once it votes again, with its former position and that no entry was lost', async () => {
+  test('is reported once it rejoins the quorum, with its former log position and a note that no entry was lost', async () => {
     await remember();
     await stop();
     rmSync(member(), { recursive: true });

@@ -77,7 +77,7 @@ test.each([
     'with names that begin alike',
     (at: number) => `/registry/pods/default/${'x'.repeat(60)}${String(at).padStart(6, '0')}`,
   ],
-])('makes etcd visit far fewer keys than a single range would, for keys %s', (_what, name) => {
+])('makes etcd scan far fewer index entries than a single range request would, for keys %s', (_what, name) => {
   const keys = sorted(Array.from({ length: 60_000 }, (_, at) => name(at)));
   const { found, wentOver, pages } = listed(keys, 1_000);
   expect(found).toHaveLength(60_000);

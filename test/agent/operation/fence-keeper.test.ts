@@ -208,7 +208,7 @@ describe('the fence keeper', () => {
     expect(keeper.keptStopped()).toMatchObject({ reason: 'node-fenced' });
   });
 
-  test('starts nothing after a lift, and explains how to restore the original manifest until etcd runs', async () => {
+  test('starts nothing after the fence is lifted, and explains how to restore the original manifest until etcd runs', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -230,7 +230,7 @@ describe('the fence keeper', () => {
     await until(() => later.keptStopped() === undefined);
   }, 20_000);
 
-  test('forgets the fence for uninstall only once it is lifted and etcd runs', async () => {
+  test('removes the fence record for uninstall only once the fence is lifted and etcd runs', async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
     const staysAfterAsking = () => keeper.forgetIfOver().then(() => existsSync(kept));
     fences = [fence];

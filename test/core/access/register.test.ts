@@ -142,7 +142,7 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
     expect(presentDefinitions(mergeRegisters(removed, again)[kind])).toHaveLength(1);
   });
 
-  test("keeps a tombstone for 90 days, after which it doesn't override a recreated definition", () => {
+  test('keeps a tombstone for 90 days, after which it no longer overrides a recreated definition', () => {
     const [nowMs, dayMs] = [Date.parse('2026-11-20T00:00:00Z'), 24 * 3_600_000];
     const removed = { name: 'offsite', removed: true, version: 5, at: '2026-08-22T00:00:00.000Z' };
     const long = { ...emptyRegister, [kind]: [removed, { name: 'there', version: 1, at: removed.at }] };
@@ -161,7 +161,7 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
   });
 });
 
-test('omits stores from the shown register, and loses none when that is merged back', () => {
+test('hides stores when showing the register, and loses none when that version is merged back', () => {
   fc.assert(
     fc.property(registers, (whole) => {
       const shown = withoutSecrets(whole);

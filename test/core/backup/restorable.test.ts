@@ -75,7 +75,7 @@ test.each([
   { minutes: 5, event: 'failed', headline: 'BROKEN', rules: ['backup-chain-broken'] },
   { minutes: 19, event: 'overdue', headline: 'OVERDUE', rules: ['backup-chain-broken', 'backup-overdue'] },
 ])(
-  'reports a chain that broke $minutes minutes ago although increments continue',
+  'reports a backup chain that broke $minutes minutes ago, even though increments are still being taken',
   ({ minutes, event, headline, rules }) => {
     const broken = { file: 'x.inc', why: 'x.inc, which it continues, is missing' };
     const own = state(check(0, minutes, { broken }), run('increment', 0.1));

@@ -163,12 +163,14 @@ test.each([
   ['deployments.apps', 'deployments'],
   ['widget.example.com', 'widgets.example.com'],
   ['crd', 'customresourcedefinitions.apiextensions.k8s.io'],
-])('%s means %s', (typed, resource) => expect(resourcesMeant(typed)).toContain(resource));
+])('resolves the resource name %s to %s', (typed, resource) => expect(resourcesMeant(typed)).toContain(resource));
 
 test.each([
   ['services.serving.knative.dev', 'services'],
   ['endpoint.example.com', 'endpoints'],
-])('%s does not mean the built-in %s', (typed, resource) => expect(resourcesMeant(typed)).not.toContain(resource));
+])("doesn't resolve %s to the built-in resource %s", (typed, resource) =>
+  expect(resourcesMeant(typed)).not.toContain(resource),
+);
 
 test.each([
   ['k8s:enc:aescbc:v1:key1:sealed', { provider: 'aescbc', version: 'v1', keyName: 'key1', sealedBytes: 6 }],

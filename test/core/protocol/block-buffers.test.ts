@@ -11,7 +11,7 @@ test("frees a buffer the size of Node's shared pool, but not the pool itself", (
 });
 
 describe('givingBack', () => {
-  test("yields intact chunks, and frees a read's memory when a chunk of the next read arrives", async () => {
+  test('yields intact chunks, and frees each read buffer once the next one arrives', async () => {
     const reads = ['first', 'second', 'third'].map((word) => Buffer.from(word.repeat(40_960)));
     const chunks = reads.flatMap((read) => [read.subarray(0, 5), read.subarray(5)]);
     const wanted = chunks.map((chunk) => chunk.toString());

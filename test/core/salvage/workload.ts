@@ -1,4 +1,4 @@
-/** Seeded random workloads on a real etcd, and what etcd itself says about the result. */
+/** Runs seeded random workloads on a real etcd, and records the expected result from etcd itself. */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

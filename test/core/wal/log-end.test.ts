@@ -55,7 +55,7 @@ describe('a log', () => {
     expect(await findMark(later, { ...before.mark, file: '0000000000000007-0000000000002234.wal' })).toBe('missing');
   });
 
-  test('loses its mark when wiped, but regains committed entries from its peers', async () => {
+  test('is no longer recognised after a wipe, but regains committed entries from its peers', async () => {
     await cluster.kill('n1');
     rmSync(join(cluster.place('n1').dataDir, 'member'), { recursive: true });
     const all = names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');

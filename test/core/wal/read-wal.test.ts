@@ -62,7 +62,7 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
     });
   }, 60_000);
 
-  test('accepts a raised commit index, as etcd does', async () => {
+  test('accepts a commit index that we have raised, and so does etcd', async () => {
     await withCopy(written, async (dataDirectory) => {
       const wal = join(dataDirectory, 'member/wal');
       await raiseCommit(wal, facts, facts.last.index);

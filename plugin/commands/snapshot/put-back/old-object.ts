@@ -36,7 +36,10 @@ export interface OldObject {
 export interface Decoding extends CommandInput<ReachFlags & { readonly etcdPrefix: string }> {
   /** Set if the state was reconstructed from history. */
   readonly past?: {
-    /** A later version is the one that marked the object for deletion, and stands in for the one before. */
+    /**
+     * The revision being restored. An object with a later revision is the version that marked it for deletion, used in
+     * place of the missing earlier one.
+     */
     readonly revision: number;
     readonly doubtsOf: (key: string) => readonly string[] | undefined;
   };

@@ -26,7 +26,7 @@ const damaged = ({ name }: Backup) => [{ name, why: 'it is damaged' }];
 interface Expected {
   readonly newest?: Backup;
   readonly broken?: Backup;
-  /** What the next increment continues; absent if it starts a new chain. */
+  /** The backup that the next increment builds on; absent if it starts a new chain. */
   readonly before?: Backup;
   readonly needsFull?: true;
 }

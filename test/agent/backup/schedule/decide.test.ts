@@ -135,7 +135,7 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
 });
 
 describe('timing', () => {
-  test("doesn't catch up on a tick that is over a week old", () => {
+  test("doesn't catch up on a scheduled run that is over a week old", () => {
     const yearly = { ...task, ticks: new Ticks({ cron: '0 8 21 11 *' }) };
     expect(decide(at('08:00:00') + 8 * 86_400_000, yearly, known).do).toBe('wait');
     expect(decide(at('08:00:00') + 6 * 86_400_000, yearly, known).do).toBe('look');
@@ -153,7 +153,7 @@ describe('timing', () => {
     expect(begins[0]).toBeLessThan(tickMs + 3_600_000);
   });
 
-  test('rotates turns, in the same order on all agents', () => {
+  test('rotates which node goes first, in the same order on all agents', () => {
     const firsts = Array.from({ length: 300 }, (_, index) => turnsOf('k', index, nodes)[0]);
     for (const node of nodes) expect(firsts.filter((each) => each === node).length).toBeGreaterThan(60);
     expect(turnsOf('k', 1, nodes)).toEqual(turnsOf('k', 1, nodes.toReversed()));

@@ -76,7 +76,7 @@ describe('an etcd in a container', () => {
     expect(readdirSync(join(state, 'tools'))).toEqual([version]);
   });
 
-  test('the copies work on a bare host, through the kept loader if necessary', async () => {
+  test('the copies run on a bare host, using the copied dynamic loader if necessary', async () => {
     await keep();
     const find = () => findTool({ version, stateDirectory: state, root: new HostRoot(host), needsBump: true });
     const direct = { path: kept('etcdutl'), program: 'etcdutl', version, argvPrefix: [] as string[], canBump: true };
@@ -106,7 +106,7 @@ describe('an etcd in a container', () => {
     expect(readdirSync(join(state, 'tools')).sort()).toEqual([version, '3.5.1'].sort());
   });
 
-  test("doesn't keep a replaced etcd under the old version number", async () => {
+  test("doesn't cache an upgraded etcd under the old version number", async () => {
     await keep({ version: '3.5.1' });
     expect(readdirSync(join(state, 'tools'))).toEqual([]);
   });

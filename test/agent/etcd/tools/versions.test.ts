@@ -35,14 +35,17 @@ test.each<[ToolProgram, string, string, boolean, ReturnType<typeof refused> | ty
   ['etcdutl', '3.5.9-k3s1', 'v3.5.4+git', false, plain],
   ['etcdutl', 'unknown', '3.5.16', false, refused(/"unknown", which is not a version/)],
   ['etcdutl', '3.5.16', '', false, refused(/"", which is not a version/)],
-])('%s %s for etcd %s, bump %s', (program, toolVersion, serverVersion, needsBump, expected) => {
-  expect(suits({ program, toolVersion, serverVersion, needsBump })).toEqual(expected);
-});
+])(
+  'checks the tool %s %s against etcd %s (revision bump: %s)',
+  (program, toolVersion, serverVersion, needsBump, expected) => {
+    expect(suits({ program, toolVersion, serverVersion, needsBump })).toEqual(expected);
+  },
+);
 
 const version = fc.tuple(fc.nat(4), fc.nat(12), fc.nat(60)).map((numbers) => numbers.join('.'));
 const program = fc.constantFrom<ToolProgram>('etcdutl', 'etcdctl');
 
-test('never accepts another minor version, or a tool that cannot bump when that is needed', () => {
+test("never accepts a tool of another minor version, or one that can't bump revisions when that is needed", () => {
   fc.assert(
     fc.property(program, version, version, fc.boolean(), (which, toolVersion, serverVersion, needsBump) => {
       const verdict = suits({ program: which, toolVersion, serverVersion, needsBump });
@@ -61,7 +64,7 @@ test('compares versions numerically', () => {
 });
 
 describe.each(etcdVersions)('etcd %s', (suite) => {
-  test("the table of bump support matches the programs' --help", async () => {
+  test('our table of which tools can bump revisions matches their --help', async () => {
     const { binaries } = await etcdBinaries(suite);
     const folder = dirname(binaries[0] ?? '');
     const programs = binaries.map((path) => path.slice(folder.length + 1)).filter((name) => name !== 'etcd');

@@ -63,7 +63,7 @@ test.each([
   ],
   // The running kubelet's flags win over those in its files.
   ['/var/run/dockershim.sock', { ...running('--network-plugin=cni'), [flags]: told }],
-])('finds %s given %j', async (expected, files: Readonly<Record<string, string>>) => {
+])('finds the socket %s given %j', async (expected, files: Readonly<Record<string, string>>) => {
   await using scratch = await scratchRoot(files);
   const here = join(scratch.folder, expected);
   await mkdir(dirname(here), { recursive: true });

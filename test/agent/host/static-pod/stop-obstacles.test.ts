@@ -54,7 +54,7 @@ test.each<[what: string, files: Record<string, string>, options: Parameters<type
   ],
   ['another runtime runs the pods', placed, { pods: [] }, ['runtime-without-pods']],
   ['the manifest was already moved aside', {}, { pods: [] }, []],
-])('checks static pods when %s: %j', async (_what, files, options, reasons) => {
+])('checks whether static pods can be stopped when %s: %j', async (_what, files, options, reasons) => {
   await using host = await podHost(files, options);
   const found = await findStopObstacles([etcd], { node: 'n1', root: host.root, run: noSystemd });
   expect(found.map(({ reason }) => reason)).toEqual(reasons);

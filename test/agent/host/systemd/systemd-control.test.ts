@@ -28,7 +28,7 @@ const flags = {
   'initial-cluster-state': 'existing',
 };
 
-test('stops, starts with new variables, and undoes that, with every step idempotent', async () => {
+test('stops the unit, starts it with new variables, and undoes that, with every step idempotent', async () => {
   await using host = await scratchRoot({ [file]: before, '/etc/systemd/system/etcd.service': '[Service]\n' });
   await chmod(join(host.folder, file), 0o640);
   const asked: string[] = [];

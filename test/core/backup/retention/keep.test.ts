@@ -167,7 +167,7 @@ describe('for any snapshots and rules', () => {
     );
   });
 
-  test('keeps one snapshot per tick, preferring verified and then confirmed ones', () => {
+  test('keeps one snapshot per scheduled time, preferring verified ones, then quorum-confirmed ones', () => {
     fc.assert(
       fc.property(named, (all) => {
         const gone = new Set(surplusOfTicks(all, { cluster, inUse: new Set() }));

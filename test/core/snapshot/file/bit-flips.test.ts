@@ -38,7 +38,7 @@ describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
   );
 
   test(
-    'is reported with page and offset despite a valid checksum, if it is in a meta, header, element table or freelist',
+    "is reported with its page and offset if it hits a page's structure, even when the checksum is valid",
     async () => {
       const snapshot = await make();
       const structures = await structuresOf(snapshot);

@@ -86,7 +86,7 @@ describe('comparing keys', () => {
     );
   });
 
-  test('finds exactly the rewritten keys if etcd continued from the snapshot or forked with a bump', async () => {
+  test('finds exactly the rewritten keys, whether etcd continued from the snapshot or was restored with a revision bump', async () => {
     await fc.assert(
       fc.asyncProperty(operations, operations, operations, fc.boolean(), async (common, then, since, forked) => {
         const past = apply(new Keyspace().put('/registry/anchor/x'), common);

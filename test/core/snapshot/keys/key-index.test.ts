@@ -217,7 +217,7 @@ describe('indexed keys', () => {
     expect(await readdir(indexDirectory)).toEqual([]);
   });
 
-  test('are not indexed for a file just written, whose timestamps could miss the next change', async () => {
+  test('are not indexed for a file that was just written, since its timestamp might not reveal the next change', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using young = await openFile(file.path);
     expect(young.identity).toBeUndefined();

@@ -1,4 +1,4 @@
-/** The loop of `doctor --fix`, with remedies that are refused, fail or succeed at random, and never cure anything. */
+/** Tests the `doctor --fix` loop with remedies that are randomly refused, fail or succeed, but never fix anything. */
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { exitCode, Failure } from '../../../../core/failure.ts';
@@ -9,7 +9,7 @@ import { inspected } from './inspections.ts';
 
 const anyRemedy = fc.record({ isLossy: fc.boolean(), outcome: fc.constantFrom('refused', 'fails', 'succeeds') });
 
-test('always ends, saves first, runs nothing that was refused, and loses nothing unasked', async () => {
+test('terminates, saves a snapshot first, never runs a refused remedy, and never loses data without permission', async () => {
   const inspection = inspected();
   const terminal = terminalInto(() => undefined);
   await fc.assert(

@@ -1,4 +1,4 @@
-/** Which remedies doctor proposes, and what it says that they lose. */
+/** Tests which remedies doctor proposes, and the data loss that it predicts for each. */
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
@@ -20,7 +20,7 @@ function sound(at: number, log = 'stopped by a signal', more: Partial<NodeState>
   return [exits(log), stateOf(at, { raft, ...more })];
 }
 
-/** Its log says nothing about the damage. */
+/** A damaged member whose log doesn't mention the damage. */
 function damaged(at: number, logEnd?: number): Node {
   const remains = logEnd === undefined ? {} : { log: { clusterId: 'c0ffee', last: { term: 7, index: logEnd } } };
   return [exits('x'), stateOf(at, { noRaft: { reason: 'member-damaged', what: 'its database is damaged' }, remains })];
@@ -61,7 +61,7 @@ test.each<[string, Node[], string[], string[]]>([
   );
 });
 
-test('takes "permission denied" for a wrong owner, not for damage', () => {
+test('treats "permission denied" as wrong file ownership, not as damage', () => {
   const denied = { uid: 998, gid: 997, files: [{ path: '/var/lib/etcd/member/snap/db', uid: 0, mode: 0o600 }] };
   const [finding] = findingsOf([well, well, sound(2, 'failed to open database: permission denied', { denied })]);
   expect(finding?.what).toContain('/var/lib/etcd/member/snap/db belongs to user 0');
@@ -69,7 +69,7 @@ test('takes "permission denied" for a wrong owner, not for damage', () => {
   expect(finding?.remedies).toEqual([{ args: ['member', 'start', 'cp3'] }]);
 });
 
-test('names a sound database when no member can start', () => {
+test('points to an intact database when no member can start', () => {
   const remains = { database: { file: '/var/lib/etcd/member/snap/db', revision: 88 } };
   const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' };
   const [finding] = findingsOf([damaged(0), damaged(1), [exits('x'), stateOf(2, { noRaft, remains })]]);
@@ -89,7 +89,7 @@ test.each<[string, string, Node[], string[]]>([
 test.each([
   [-5, false],
   [5, true],
-])('rejoining an outvoted member that is %d revisions ahead is a loss: %s', (ahead, isLoss) => {
+])('rejoining a minority member that is %d revisions ahead loses data: %s', (ahead, isLoss) => {
   const holding = (at: number, revision: number): Node => [
     { member: member(at, ['cp1', 'cp2', 'cp3'], { revision, raftIndex: 5000, raftAppliedIndex: 5000 }) },
   ];
@@ -100,7 +100,7 @@ test.each([
   ]);
 });
 
-test('ranks lossless remedies first, then by what they keep', () => {
+test('ranks lossless remedies first, then the others by how much data they keep', () => {
   const lossy = (keepsRevision: number) => ({ args: [String(keepsRevision)], loses: 'some', keepsRevision });
   expect(byLoss([lossy(5), lossy(9), { args: ['all'] }]).flatMap(({ args }) => args)).toEqual(['all', '9', '5']);
 });
