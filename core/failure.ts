@@ -65,6 +65,11 @@ export function wrongUsage(details: Omit<FailureDetails, 'exit'>): Failure {
   return new Failure({ ...details, exit: exitCode.usage });
 }
 
+/** A failure or its record on one line, without the node and the advice. Empty for undefined. */
+export function whatAndWhy(failure: Pick<FailureDetails, 'what' | 'why'> | undefined): string {
+  return [failure?.what, failure?.why].filter(Boolean).join(': ');
+}
+
 /** The message of any thrown value, for a Failure's `why`. Looks inside an AggregateError that has no message. */
 export function messageOf(thrown: unknown): string {
   if (thrown instanceof AggregateError && thrown.message === '') return thrown.errors.map(messageOf).join('; ');

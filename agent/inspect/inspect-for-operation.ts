@@ -17,11 +17,9 @@ import { findEtcd } from '../etcd/tools/find-etcd.ts';
 import { findTool } from '../etcd/tools/find-tool.ts';
 import { findApiServer } from '../host/api-server/api-server.ts';
 import { readEncryptionConfiguration } from '../host/api-server/encryption-config.ts';
-import { diskOf } from '../host/fs/disk.ts';
-import { hasMember, sizeOf } from '../host/fs/durable.ts';
 import { findFullDisks } from '../host/fs/full-disks.ts';
 import { lockHolder } from '../host/fs/lock-holder.ts';
-import { fileHash, type HostNode, type HostRoot } from '../host/fs/root.ts';
+import { fileHash, type HostNode } from '../host/fs/root.ts';
 import type { HostCommand } from '../host/host-commands.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import type { TlsFiles } from '../host/options/options.ts';
@@ -30,12 +28,12 @@ import { readManifests, withStopped, type Manifests } from '../host/static-pod/m
 import { etcdManifests, readEtcdManifest } from '../host/static-pod/static-pod.ts';
 import { findStopObstacles } from '../host/static-pod/stop-obstacles.ts';
 import { invalidCertificates } from './check-certificates.ts';
+import { placesOf } from './data-places.ts';
 import { imageDiskOf } from './disks.ts';
 import { whyFlagsNotEditable } from './etcd-flags.ts';
 import { etcdServersOf } from './etcd-servers.ts';
 import { raftOf } from './inspect-raft.ts';
-import { mountPoints, separateWalDir } from './mounts.ts';
-import { asideName, controlPlaneOf, isSamePod, workloadsOf } from './workloads.ts';
+import { controlPlaneOf, isSamePod, workloadsOf } from './workloads.ts';
 
 const answerWithinMs = 2_000;
 
@@ -256,47 +254,4 @@ async function toolsFor(
       ? { noEtcdProgram: failureToRecord(etcd, node) }
       : { etcdProgram: { version: etcd.version, path: etcd.path } }),
   };
-}
-
-async function placesOf(
-  { dataDir, walDir }: FoundEtcd,
-  manifests: Manifests | undefined,
-  { root, node, stateDirectory }: NodeStateParts,
-) {
-  const mounts = await mountPoints(root);
-  const besideData = await folderBeside(dataDir, mounts, root);
-  const wal = await separateWalDir({ dataDir, walDir }, mounts, root);
-  const besideWal = wal === undefined ? undefined : await folderBeside(wal, mounts, root);
-  const pods = manifests === undefined ? [] : etcdManifests(manifests, node);
-  const walIsMounted =
-    wal !== undefined &&
-    (mounts.has(await root.canonical(wal)) || pods.some(({ container }) => container.mounted.includes(wal)));
-  const here = await root.here(dataDir);
-  const [data, state, usedBytes, isMember] = await Promise.all([
-    diskOf(here),
-    diskOf(stateDirectory),
-    sizeOf(join(here, 'member')),
-    hasMember(here),
-  ]);
-  return {
-    dataDir,
-    ...defined({ walDir: wal }),
-    ...(walIsMounted ? { walIsMounted } : {}),
-    besideData,
-    ...defined({ besideWal }),
-    usedBytes,
-    freeBytes: data.freeBytes,
-    stateFreeBytes: state.freeBytes,
-    oneFileSystem: data.device === state.device,
-    hasMember: isMember,
-  };
-}
-
-/**
- * Picks a directory on the same file system, so that a rename works: a sibling or, for a mount point, a subdirectory.
- * etcd only warns about unknown entries in its data directory.
- */
-async function folderBeside(directory: string, mounts: ReadonlySet<string>, root: HostRoot): Promise<string> {
-  const real = await root.canonical(directory);
-  return mounts.has(real) ? posix.join(real, `.${asideName}`) : `${real}-${asideName}`;
 }

@@ -15,12 +15,11 @@ export function decode<Schema extends v.GenericSchema>(
 ): v.InferOutput<Schema> {
   const result = v.safeParse(schema, value, { abortEarly: true });
   if (result.success) return result.output;
-  const [issue] = result.issues;
   throw new Failure({
     reason: 'protocol-mismatch',
     what: `cannot understand ${from.what}`,
     node: from.node,
-    why: `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`,
+    why: describeIssue(result.issues),
     next: "kubectl etcd version shows whether the versions of plugin and agents match; kubectl etcd install updates the agents to the plugin's version",
   });
 }
@@ -44,4 +43,9 @@ export function decodeJson<Schema extends v.GenericSchema>(
     });
   }
   return decode(schema, value, from);
+}
+
+/** The first validation issue, with the path of its field. */
+export function describeIssue([issue]: readonly [v.BaseIssue<unknown>, ...v.BaseIssue<unknown>[]]): string {
+  return `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`;
 }

@@ -2,7 +2,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import type { ApiServer } from '../../core/access/register.ts';
 import { holderRoleOf } from '../../core/access/roles.ts';
+import { counted } from '../../core/counted.ts';
 import { Failure } from '../../core/failure.ts';
+import { once } from '../../core/once.ts';
 import { shell } from '../../core/shell.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { accessDirectory, accessFiles, accessFor } from './agent/access-directory.ts';
@@ -42,7 +44,7 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
   const answered = new AbortController();
   const cluster = new Cluster(config, AbortSignal.any([signal, gaveUp.signal]));
   const straight =
-    access && lazily(() => reachDirectly({ ...access, signal: AbortSignal.any([signal, answered.signal]) }));
+    access && once(() => reachDirectly({ ...access, signal: AbortSignal.any([signal, answered.signal]) }));
   try {
     const discovered = await (access === undefined && own === undefined
       ? cluster.discover()
@@ -50,7 +52,7 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
     answered.abort(new Error('the API server has answered'));
     const through = reachOf(cluster, discovered);
     if (access === undefined) return { ...through, apiServer };
-    const direct = lazily(() => reachDirectly({ ...access, signal }));
+    const direct = once(() => reachDirectly({ ...access, signal }));
     const openDirect: Reach['open'] = async (node, signal) => (await abortable(direct(), signal)).open(node, signal);
     // With a non-admin access file, the agents would refuse requests that the API server allows.
     const mayEverything = holderRoleOf(readCertificate(access.access.certificate).role) === 'admin';
@@ -115,12 +117,13 @@ async function withoutKubeconfig(none: Failure, context: CommandContext): Promis
 const noKubeconfig = 'No kubeconfig here';
 
 function inWords({ access }: FoundAccess): string {
-  return `access file ${access.cluster.name}, ${counted(access.nodes.length)}`;
+  return `access file ${access.cluster.name}, ${counted(access.nodes.length, 'node')}`;
 }
 
 async function throughOwn(own: OwnNode, because: string, { terminal, signal }: CommandContext): Promise<Reach> {
   const reach = await reachFromNode(own, signal);
-  const others = own.state.authority === undefined ? 'only this node: it is not enrolled' : counted(reach.nodes.length);
+  const others =
+    own.state.authority === undefined ? 'only this node: it is not enrolled' : counted(reach.nodes.length, 'node');
   noteOnce(terminal, `${because}; reaching the agents from this node, ${own.state.node} (${others})`);
   return reach;
 }
@@ -147,12 +150,6 @@ async function discoverSoon(cluster: Cluster, otherwise: (() => Promise<unknown>
   } finally {
     settled.abort();
   }
-}
-
-/** Runs `begin` on first use and caches the promise. */
-function lazily<Value>(begin: () => Promise<Value>): () => Promise<Value> {
-  let begun: Promise<Value> | undefined;
-  return () => (begun ??= begin());
 }
 
 /** Falls back to a direct connection when exec fails: a node's kubelet may be down while its agent is healthy. */
@@ -201,10 +198,6 @@ function unreachable(silence: Failure, { refused }: AccessFiles, { own, problem 
     cause: silence,
     next: [next, hint, onNode].filter(Boolean).join('\n'),
   });
-}
-
-function counted(nodes: number): string {
-  return `${nodes} ${nodes === 1 ? 'node' : 'nodes'}`;
 }
 
 const noted = new WeakMap<Terminal, Set<string>>();

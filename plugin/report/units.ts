@@ -62,3 +62,8 @@ function twoUnits(seconds: number, [big, bigLetter]: Unit, [small, smallLetter]:
   const rest = Math.floor((seconds % big) / small);
   return `${Math.floor(seconds / big)}${bigLetter}${rest === 0 ? '' : `${rest}${smallLetter}`}`;
 }
+
+/** `4.2 ms`, `42 ms`. */
+export function formatMs(milliseconds: number): string {
+  return `${milliseconds < 10 ? milliseconds.toFixed(1) : Math.round(milliseconds)} ms`;
+}

@@ -1,10 +1,10 @@
 import { openFile, type RandomAccess } from '../../core/files/source.ts';
+import { once } from '../../core/once.ts';
 import type { CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import type { SnapshotFlags } from './flags.ts';
 import { localSnapshot, plainFile } from './local-snapshot.ts';
 import { parseSnapshotPlace } from './store/place.ts';
-import { once } from './store/reach-store.ts';
 
 /** Input of the commands that read a snapshot. They connect to the cluster only if it is in a store. */
 export interface SnapshotToRead extends CommandInput<SnapshotFlags> {

@@ -1,6 +1,7 @@
 import { copyFile, mkdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { Failure } from '../../../core/failure.ts';
+import { SerialQueue } from '../../../core/serial-queue.ts';
 import { isThere, syncPath } from '../fs/durable.ts';
 import type { HostNode } from '../fs/root.ts';
 import type { EtcdOptions } from '../options/flags.ts';
@@ -64,12 +65,12 @@ async function ofStaticPod({ root, node, stateDirectory }: ProgramSearch): Promi
     // The first process may be a wrapper that writes the log.
     const children = (await root.readTextIfThere(`/proc/${pid}/task/${pid}/children`))?.split(' ') ?? [];
     const running = await executableAmong([pid, ...children.map(Number)], { root, node });
-    if (running !== undefined) await (copying = copying.catch(() => undefined).then(() => keepCopy(running, folder)));
+    if (running !== undefined) await copying.run(() => keepCopy(running, folder));
   }
   return { path: join(folder, program), flags: flagsOf(argv), hostPath };
 }
 
-let copying: Promise<void> = Promise.resolve();
+const copying = new SerialQueue();
 
 async function keepCopy(executable: string, folder: string): Promise<void> {
   const { size, mtimeMs } = await stat(executable);

@@ -9,6 +9,7 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { asText } from '../../report/text.ts';
+import { isAgent } from '../install/wait-for-agents.ts';
 import { described, summary } from './run-save.ts';
 
 /** Shows an access file's holder and expiry, and which nodes respond. Exits with 3 if one doesn't. */
@@ -30,7 +31,7 @@ export async function runAccessShow(options: {
     const agents = rows.map(({ node, report }) => ({
       node: node.name,
       addresses: node.addresses,
-      answers: isReport(report),
+      answers: isAgent(report),
       problem: report instanceof Failure ? report.message : null,
     }));
     terminal.print(formatValue({ file: path, ...described(access), agents }, format));
@@ -43,7 +44,7 @@ export async function runAccessShow(options: {
     const lines = renderTable(columns, rows, { widthColumns: terminal.widthColumns, paint: terminal.paint });
     terminal.print(asText([`${path}: ${summary(access)}`, '', ...lines]));
   }
-  return rows.every(({ report }) => isReport(report)) ? exitCode.done : exitCode.degraded;
+  return rows.every(({ report }) => isAgent(report)) ? exitCode.done : exitCode.degraded;
 }
 
 interface Row {
@@ -51,11 +52,7 @@ interface Row {
   readonly report: AgentReport | Failure | undefined;
 }
 
-function isReport(report: AgentReport | Failure | undefined): report is AgentReport {
-  return report !== undefined && !(report instanceof Failure);
-}
-
 function agentCell(report: AgentReport | Failure | undefined): string {
-  if (isReport(report)) return `answers (${report.version})`;
+  if (isAgent(report)) return `answers (${report.version})`;
   return report === undefined ? 'was not asked' : [report.what, report.why].filter(Boolean).join(': ');
 }

@@ -3,6 +3,7 @@ import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
 import { extractBundle } from '../../../core/backup/bundle/extract.ts';
 import { asFailure, exitCode, Failure } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
 import type { ReachFlags, CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -11,7 +12,6 @@ import type { Column } from '../../report/table.ts';
 import { formatSize } from '../../report/units.ts';
 import type { IdentityFlags } from '../../snapshot-source/flags.ts';
 import { identitiesFrom } from '../../snapshot-source/identities.ts';
-import { once } from '../../snapshot-source/store/reach-store.ts';
 import { findBundle } from './find-bundle.ts';
 
 export type BundleFlags = ReachFlags & IdentityFlags & { readonly store?: string; readonly output?: string };

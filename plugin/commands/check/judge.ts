@@ -4,6 +4,7 @@ import type { Histogram } from '../../../core/protocol/inspection.ts';
 import type { MemberLoad, WriteTest } from '../../../core/protocol/maintenance.ts';
 import { factsOf } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
+import { formatMs } from '../../report/units.ts';
 import { hashesDiffer } from '../doctor/rules/same-data.ts';
 
 /** A contract with scripts: fields are only added. */
@@ -155,8 +156,4 @@ export function percentileMs(now: Histogram, before: Histogram | undefined, shar
   if (upper === undefined) return 1000 * (now.buckets.at(-1)?.upToSeconds ?? 0);
   const below = counts[at - 1] ?? 0;
   return 1000 * (lower + ((upper - lower) * (wanted - below)) / ((counts[at] ?? 0) - below));
-}
-
-function formatMs(milliseconds: number): string {
-  return `${milliseconds < 10 ? milliseconds.toFixed(1) : Math.round(milliseconds)} ms`;
 }

@@ -1,6 +1,7 @@
 import { apiServerQuery, drillEvent, type DrillEvent, type DrillReport } from '../../../core/backup/drill-messages.ts';
 import { backupPath, drillManifestHeader } from '../../../core/backup/paths.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
@@ -17,7 +18,7 @@ import { formatDuration } from '../../report/units.ts';
 import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
-import { findStore, once, type FoundStore, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import { findStore, type FoundStore, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
 import type { DrillFlags } from './flags.ts';
 import { reportDamage } from './report-damage.ts';
 import { uploadOf } from './upload.ts';

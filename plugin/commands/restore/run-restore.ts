@@ -1,4 +1,5 @@
 import type { ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import type { PlacedStep } from '../../../core/operation/plan.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
@@ -21,7 +22,6 @@ import { Progress } from '../../report/progress.ts';
 import { standardInput } from '../../snapshot-source/input/find-input.ts';
 import { localSnapshot, type LocalFlags, type LocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
-import { once } from '../../snapshot-source/store/reach-store.ts';
 import type { Refused } from '../../snapshot-source/trust.ts';
 import { compareWithLive, type LostDocument } from '../snapshot/lost.ts';
 import { indexFor } from '../snapshot/read-flags.ts';

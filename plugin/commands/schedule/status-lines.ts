@@ -1,4 +1,5 @@
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
+import { whatAndWhy } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { renderTable, type Cell } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
@@ -96,9 +97,9 @@ function troubles({ schedules, nowMs }: Seen, age: (time: string) => string): st
       ),
       ...(missing === 'increment' || broken.length > 0 ? [`${name}: ${restorableText({ restorable }, nowMs)}`] : []),
       ...(lastSuccess?.holdsLess === undefined ? [] : [lessLine(name, store, lastSuccess.holdsLess)]),
-      ...failures.map((run) => `${name}: failed on ${run.node} ${age(run.endedAt)} ago: ${whyOf(run)}`),
+      ...failures.map((run) => `${name}: failed on ${run.node} ${age(run.endedAt)} ago: ${whatAndWhy(run.failure)}`),
       ...(lastDrill?.result === 'failed'
-        ? [`${name}: the drill failed on ${lastDrill.node}: ${whyOf(lastDrill)}`]
+        ? [`${name}: the drill failed on ${lastDrill.node}: ${whatAndWhy(lastDrill.failure)}`]
         : []),
       ...unheard.map(({ node, why }) => `${name}: ${node} could not notify ${why}`),
       ...held.map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),
@@ -109,8 +110,4 @@ function troubles({ schedules, nowMs }: Seen, age: (time: string) => string): st
 
 function lessLine(name: string, store: string, { than, why }: NonNullable<RunRecord['holdsLess']>): string {
   return `${name}: the last backup holds far less than ${than}: ${why}; that one is kept. If this is expected: ${shell`kubectl etcd snapshot delete ${store} ${than}`}`;
-}
-
-function whyOf({ failure }: RunRecord): string {
-  return [failure?.what, failure?.why].filter(Boolean).join(': ');
 }

@@ -1,4 +1,6 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
 import { isSupersededBy } from '../../../core/snapshot/confirmed.ts';
 import { takenAtMs } from '../../../core/snapshot/taken-at.ts';
@@ -13,7 +15,7 @@ import { isOf } from '../../snapshot-source/latest.ts';
 import { lostWithout } from '../../snapshot-source/links.ts';
 import { renderListed } from '../../snapshot-source/listed.ts';
 import { parsePlace, type Place } from '../../snapshot-source/store/place.ts';
-import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
 import { readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf } from '../../snapshot-source/trust.ts';
 import { listedIn } from './run-list.ts';
@@ -53,7 +55,7 @@ export async function runSnapshotDelete(
   const deleted = await deleteAll(doomed, signal);
   if (format === 'json' || format === 'yaml')
     terminal.print(formatValue({ store: found.openable.url, deleted }, format));
-  else terminal.print(`Deleted ${counted(deleted.length)} from ${found.title}${sizeOf(doomed)}.\n`);
+  else terminal.print(`Deleted ${counted(deleted.length, 'snapshot')} from ${found.title}${sizeOf(doomed)}.\n`);
   return exitCode.done;
 }
 
@@ -127,8 +129,4 @@ export async function deleteAll(doomed: readonly Entry[], signal: AbortSignal): 
 export function sizeOf(entries: readonly Entry[]): string {
   const sizeBytes = entries.reduce((sum, { entry }) => sum + (entry.sizeBytes ?? 0), 0);
   return sizeBytes === 0 ? '' : `, ${formatSize(sizeBytes)}`;
-}
-
-export function counted(snapshots: number): string {
-  return `${snapshots} ${snapshots === 1 ? 'snapshot' : 'snapshots'}`;
 }

@@ -1,5 +1,6 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
+import { once } from '../../../core/once.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import type { Difference, DifferenceGroup } from '../../../core/snapshot/keys/difference.ts';
 import { openSession } from '../../connect/agent/reach.ts';
@@ -11,7 +12,6 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import type { DiffFlags } from '../../snapshot-source/flags.ts';
 import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
-import { once } from '../../snapshot-source/store/reach-store.ts';
 import { warnUnlessConfirmed } from '../keys/live-keys.ts';
 import { rankOf } from './importance.ts';
 import { lostLines } from './lost-lines.ts';

@@ -1,4 +1,5 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { lacksBase } from '../../../core/snapshot/increment/chain.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { parseOutputFormat } from '../../report/output.ts';
@@ -8,7 +9,7 @@ import { isOf } from '../../snapshot-source/latest.ts';
 import { linksIn, type LinksOf } from '../../snapshot-source/links.ts';
 import { renderListed, type ListedSnapshot } from '../../snapshot-source/listed.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
-import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
 import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
 

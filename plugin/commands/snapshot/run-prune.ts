@@ -1,5 +1,7 @@
 import { judgeSnapshots, type Judging } from '../../../core/backup/retention/judge.ts';
+import { counted } from '../../../core/counted.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
 import { backupStates } from '../../inspect/backup-states.ts';
 import { consent } from '../../report/ask.ts';
@@ -11,11 +13,11 @@ import { formatAge, formatSize } from '../../report/units.ts';
 import type { Catalog } from '../../snapshot-source/catalog.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
-import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
 import { readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { groundsOf } from '../../snapshot-source/trust.ts';
 import { rulesOf, type RuleFlags } from '../store/rule-flags.ts';
-import { counted, deleteAll, sizeOf } from './run-delete.ts';
+import { deleteAll, sizeOf } from './run-delete.ts';
 
 /** A snapshot and its retention verdict. */
 export interface Judged {
@@ -59,7 +61,7 @@ export async function runSnapshotPrune(
   // Oldest first, so that a bucket that locks recent objects refuses only after the old ones are gone.
   const deleted = await deleteAll(doomed.toReversed(), signal);
   if (isData) terminal.print(formatValue(documentOf(found.openable.url, judged, deleted), format));
-  else terminal.print(`Deleted ${counted(deleted.length)} from ${found.title}${sizeOf(doomed)}.\n`);
+  else terminal.print(`Deleted ${counted(deleted.length, 'snapshot')} from ${found.title}${sizeOf(doomed)}.\n`);
   return exitCode.done;
 }
 
@@ -128,5 +130,5 @@ function table(judged: readonly Judged[], { terminal }: CommandContext): string 
 function summary(judged: readonly Judged[], store: string, go: string): string {
   const doomed = judged.filter(({ stays }) => !stays).map(({ entry }) => entry);
   if (doomed.length === 0) return `Nothing to delete from ${store}.`;
-  return `${doomed.length} of ${counted(judged.length)} ${go} from ${store}${sizeOf(doomed)}`;
+  return `${doomed.length} of ${counted(judged.length, 'snapshot')} ${go} from ${store}${sizeOf(doomed)}`;
 }

@@ -1,5 +1,6 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
+import { once } from '../../../core/once.ts';
 import { verifySnapshot, type SnapshotVerdict } from '../../../core/snapshot/file/verify.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
@@ -8,7 +9,6 @@ import { Progress } from '../../report/progress.ts';
 import { asText } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
 import { localSnapshot, type LocalFlags } from '../../snapshot-source/local-snapshot.ts';
-import { once } from '../../snapshot-source/store/reach-store.ts';
 
 /** `snapshot verify`: reads a whole snapshot and checks it against etcd's checksum and its manifest. */
 export async function runVerify(

@@ -3,6 +3,7 @@ import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { exitCode, Failure } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import { noteUnreached } from '../../connect/agent/unreached.ts';
@@ -13,7 +14,7 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { checkedStoreName } from '../../snapshot-source/store/place.ts';
-import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
+import { findStore } from '../../snapshot-source/store/reach-store.ts';
 import type { StoreFlags } from './flags.ts';
 
 /** `store remove`: removes the definition and its credentials, but not the snapshots. */

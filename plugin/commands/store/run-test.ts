@@ -2,6 +2,7 @@ import { storePath } from '../../../core/backup/paths.ts';
 import { storeTestReply } from '../../../core/backup/store-messages.ts';
 import { asFailure, exitCode, Failure } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { openStore } from '../../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { tryStore, type TriedStore } from '../../../core/store/try-store.ts';
@@ -14,7 +15,7 @@ import { renderTable } from '../../report/table.ts';
 import type { Cell } from '../../report/table.ts';
 import { formatDuration } from '../../report/units.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
-import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
+import { findStore } from '../../snapshot-source/store/reach-store.ts';
 import type { FoundStore } from '../../snapshot-source/store/reach-store.ts';
 import type { StoreFlags } from './flags.ts';
 

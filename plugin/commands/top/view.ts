@@ -1,7 +1,7 @@
 /** Renders the output of `top` as lines. Pure. */
 import { renderTable, type Column } from '../../report/table.ts';
 import { paintNothing, type Paint } from '../../report/text.ts';
-import { formatRate, formatShare, formatSize } from '../../report/units.ts';
+import { formatMs, formatRate, formatShare, formatSize } from '../../report/units.ts';
 import type { BusyWriter } from '../keys/busy-writers.ts';
 import type { MemberRates } from './measure.ts';
 import type { SlowRequest } from './slow-requests.ts';
@@ -21,7 +21,6 @@ const mostSlowRequests = 6;
 
 const known = (value: number | null, show: (value: number) => string) => (value === null ? '' : show(value));
 const perSecond = (value: number) => (value < 10 ? value.toFixed(1) : String(Math.round(value)));
-const milliseconds = (value: number) => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 /** Highlights a latency above etcd's recommended limit. */
 const slowFrom = (value: number | null, mostMs: number) => (value !== null && value > mostMs ? 'yellow' : undefined);
 
@@ -38,12 +37,9 @@ const members: readonly Column<MemberRates>[] = [
   },
   { header: 'writes/s', cell: ({ writesPerSecond }) => known(writesPerSecond, perSecond) },
   { header: 'reads/s', cell: ({ readsPerSecond }) => known(readsPerSecond, perSecond), leaves: true },
-  { header: 'read', cell: ({ readMs }) => ({ text: known(readMs, milliseconds), style: slowFrom(readMs, 100) }) },
-  { header: 'fsync', cell: ({ fsyncMs }) => ({ text: known(fsyncMs, milliseconds), style: slowFrom(fsyncMs, 10) }) },
-  {
-    header: 'commit',
-    cell: ({ commitMs }) => ({ text: known(commitMs, milliseconds), style: slowFrom(commitMs, 25) }),
-  },
+  { header: 'read', cell: ({ readMs }) => ({ text: known(readMs, formatMs), style: slowFrom(readMs, 100) }) },
+  { header: 'fsync', cell: ({ fsyncMs }) => ({ text: known(fsyncMs, formatMs), style: slowFrom(fsyncMs, 10) }) },
+  { header: 'commit', cell: ({ commitMs }) => ({ text: known(commitMs, formatMs), style: slowFrom(commitMs, 25) }) },
   { header: 'sent', cell: ({ sentBytesPerSecond }) => known(sentBytesPerSecond, formatRate), leaves: true },
   { header: 'watchers', cell: ({ watchers }) => known(watchers, String), leaves: true },
   { header: 'slow', cell: ({ slowRequests }) => known(slowRequests, String), leaves: true },

@@ -1,5 +1,6 @@
 /** Rules for snapshots, schedules and drills. */
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
+import { whatAndWhy } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
 import { newestRecords, newestVerifiedOf } from '../../../inspect/backup-states.ts';
 import { reachedNodes, factsOf } from '../../../inspect/facts.ts';
@@ -150,7 +151,7 @@ function failedDrill({ name, store, lastDrill }: JudgedSchedule): Findings {
     rule: 'drill-failed',
     where: [lastDrill.node],
     what: `the last drill for schedule ${name} failed: its snapshots may not restore`,
-    evidence: [whyOf(lastDrill)],
+    evidence: [whatAndWhy(lastDrill.failure)],
     commands: [...cures([lastDrill]), shell`kubectl etcd drill latest --store ${store}`],
   };
 }
@@ -160,9 +161,5 @@ function backupsOf({ nodes }: Inspection): BackupState[] {
 }
 
 function failedOn(run: RunRecord): string {
-  return `${run.node}: ${whyOf(run)}`;
-}
-
-function whyOf({ failure }: RunRecord): string {
-  return [failure?.what, failure?.why].filter(Boolean).join(': ');
+  return `${run.node}: ${whatAndWhy(run.failure)}`;
 }
