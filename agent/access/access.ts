@@ -15,7 +15,7 @@ import {
 } from '../../core/access/register.ts';
 import type { Register } from '../../core/access/register.ts';
 import { defined } from '../../core/defined.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { Failure, refusal } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
@@ -138,13 +138,12 @@ export class AgentAccess {
       const present = this.#kept.authority?.certificate ?? (await this.#store.certificate());
       const fingerprint = present === undefined ? undefined : readCertificate(present).fingerprint;
       if (present !== undefined && ![replaces, readCertificate(certificate).fingerprint].includes(fingerprint))
-        throw new Failure({
+        throw refusal({
           reason: 'other-authority',
           what: 'the agent belongs to another kubectl-etcd installation',
           node: this.node,
           why: `its CA is ${readCertificate(present).fingerprint.slice(0, 16)}, but it was given ${readCertificate(certificate).fingerprint.slice(0, 16)}`,
           next: 'compare it with the others: kubectl etcd access show; to replace it, delete /var/lib/kubectl-etcd/access on this node and run kubectl etcd install',
-          exit: exitCode.refused,
         });
       const merged = this.#merged(register);
       await this.#store.writeAll({ certificate, key }, merged);

@@ -10,7 +10,7 @@ import {
 } from '../../core/access/register.ts';
 import type { DefinitionRecord, Register } from '../../core/access/register.ts';
 import type { DialCredentials } from '../../core/access/dial.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { Failure, refusal } from '../../core/failure.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import type { AgentAccess } from './access.ts';
 import type { PeerRequest, Peers } from './peers.ts';
@@ -97,7 +97,7 @@ export function installationOf(parts: { readonly access: AgentAccess; readonly p
  */
 function tooMany(kind: 'stores' | 'schedules', known: readonly DefinitionRecord[]): Failure {
   const present = presentDefinitions(known).length;
-  return new Failure({
+  return refusal({
     reason: 'too-many-definitions',
     what: `there are already ${present} ${kind}${present === known.length ? '' : `, and ${known.length - present} removed ones`}`,
     why: `the agents store up to ${mostDefinitions}; they remember a removed one for 90 days, so that no agent restores it`,
@@ -105,6 +105,5 @@ function tooMany(kind: 'stores' | 'schedules', known: readonly DefinitionRecord[
       kind === 'stores'
         ? 'reuse an existing name: kubectl etcd store add NAME URL --overwrite; kubectl etcd store list shows them'
         : 'change an existing one: kubectl etcd schedule set NAME; kubectl etcd schedule list shows them',
-    exit: exitCode.refused,
   });
 }

@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../core/failure.ts';
+import { Failure, refusal } from '../../core/failure.ts';
 
 /**
  * Tracks whether this agent may have missed revocations while it was down. The agent syncs with the others before it
@@ -33,13 +33,12 @@ export class Missed {
   /** Undefined once another agent has replied. */
   get problem(): Failure | undefined {
     if (!this.#mayMiss) return undefined;
-    return new Failure({
+    return refusal({
       reason: 'revocations-unknown',
       what: 'the agent may still accept revoked access files',
       node: this.#node,
       why: 'no other agent has answered since it started',
       next: 'until one does, new access files are only issued through the API server, or as root on this node: kubectl-etcd access save',
-      exit: exitCode.refused,
     });
   }
 }

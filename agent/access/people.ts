@@ -3,7 +3,7 @@ import { issueCertificate } from '../../core/access/certificates.ts';
 import { emptyRegister } from '../../core/access/register.ts';
 import type { CertificateRecord, RevocationRecord } from '../../core/access/register.ts';
 import { roleInCertificate } from '../../core/access/roles.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { refusal } from '../../core/failure.ts';
 import type { AgentAccess } from './access.ts';
 
 /** Limit on user certificates that are valid at once. More than this suggests a runaway script. */
@@ -57,12 +57,11 @@ function refuseTooMany(access: AgentAccess, nowMs: number): void {
     !access.isRevoked(serial) && Date.parse(expiresAt) > nowMs;
   const good = certificates.filter(isGood);
   if (good.length < mostCertificates && revocations.length < mostRevocations) return;
-  throw new Failure({
+  throw refusal({
     reason: 'too-many-certificates',
     what: `there are already ${good.length} access files, and ${revocations.length} that were revoked`,
     why: `the agents remember up to ${mostCertificates}, and ${mostRevocations} revoked ones until they expire`,
     next: 'kubectl etcd access list; then revoke unused ones: kubectl etcd access revoke',
-    exit: exitCode.refused,
   });
 }
 

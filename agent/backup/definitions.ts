@@ -17,7 +17,7 @@ import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { readSchedules, scheduleRecord } from '../../core/backup/schedule.ts';
 import type { ScheduleRecord, ScheduleWish } from '../../core/backup/schedule.ts';
 import { defined } from '../../core/defined.ts';
-import { exitCode, Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf, refusal, wrongUsage } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { redactedDefinition, storeDefinition } from '../../core/store/definition.ts';
 import type { StoreDefinition } from '../../core/store/definition.ts';
@@ -200,30 +200,27 @@ function refuseLostEncryption(
   // Read the raw record, which a newer version may have written.
   const recipients = before?.['encryptTo'];
   if (before?.removed === true || !Array.isArray(recipients) || recipients.length === 0 || encryptTo.length > 0) return;
-  throw new Failure({
+  throw refusal({
     reason: 'store-would-lose-encryption',
     what: `store ${name} encrypts its snapshots, and would stop doing so`,
     why: 'the new definition has no recipients: schedules would store every Secret in plain text',
     next: 'add them: --encrypt-to age1...; or confirm: --no-encryption',
-    exit: exitCode.refused,
   });
 }
 
 function inUse(name: string, schedules: readonly string[]): Failure {
-  return new Failure({
+  return refusal({
     reason: 'store-in-use',
     what: `store "${name}" cannot be removed`,
     why: `schedule ${schedules.join(', ')} uses it`,
     next: `kubectl etcd schedule remove ${schedules[0] ?? ''}`,
-    exit: exitCode.refused,
   });
 }
 
 function notOnNodes(url: string): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'store-elsewhere',
     what: `${url} is on your machine, and agents cannot write there`,
     next: `for a directory on the nodes, use node://${url.slice('file://'.length)}`,
-    exit: exitCode.usage,
   });
 }

@@ -1,7 +1,7 @@
 import { stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { presentDefinitions } from '../../core/access/register.ts';
-import { exitCode, Failure, systemCode } from '../../core/failure.ts';
+import { Failure, refusal, systemCode } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import type { Installation } from '../access/installation.ts';
 import { reservedBytes } from '../host/fs/disk.ts';
@@ -88,12 +88,11 @@ async function nearest(directory: string): Promise<string> {
 
 function notMounted(url: string, node: string): Failure {
   const directory = url.replace(/^node:\/\//, '');
-  return new Failure({
+  return refusal({
     reason: 'store-not-mounted',
     what: `nothing is mounted at ${url}, so nothing was written`,
     node,
     why: `${directory} used to be on its own disk, and is now on the node's root disk, which backups could fill`,
     next: `mount it: ${shell`findmnt -T ${directory}`} shows what is there; to store them there from now on: ${shell`kubectl etcd store add NAME ${url} --overwrite`}`,
-    exit: exitCode.refused,
   });
 }

@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import { presentDefinitions } from '../../core/access/register.ts';
 import type { StoreChoice } from '../../core/backup/store-messages.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { Failure, wrongUsage } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { storeDefinition } from '../../core/store/definition.ts';
 import type { StoreDefinition } from '../../core/store/definition.ts';
@@ -103,11 +103,10 @@ export function heldKey(url: string, name: string): string {
 }
 
 export function unknownStore(name: string, known: readonly string[]): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'unknown-store',
     what: `there is no store named "${name}"`,
     why: known.length === 0 ? 'no store is defined' : `defined: ${known.join(', ')}`,
     next: 'kubectl etcd store add NAME URL',
-    exit: exitCode.usage,
   });
 }

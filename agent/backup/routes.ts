@@ -16,7 +16,7 @@ import {
   type PruneReply,
   type StoreTestReply,
 } from '../../core/backup/store-messages.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { Failure, refusal } from '../../core/failure.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
@@ -294,23 +294,21 @@ function shown({ snapshot, because }: Decided<Candidate>) {
 }
 
 function beingRead(name: string, node: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'snapshot-in-use',
     what: `${name} is being read right now`,
     node,
     why: 'by a restore, a drill or a copy',
     next: 'wait until that is done',
-    exit: exitCode.refused,
   });
 }
 
 function operationOpen(id: string, node: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'operation-open',
     what: `nothing can be deleted while operation ${id} is open`,
     node,
     why: 'it may still need to read a snapshot',
     next: `kubectl etcd operation show ${id}`,
-    exit: exitCode.refused,
   });
 }

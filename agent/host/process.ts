@@ -2,6 +2,7 @@ import { join, posix } from 'node:path';
 import * as v from 'valibot';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
+import { describeIssue } from '../../core/protocol/decode.ts';
 import type { HostRoot } from './fs/root.ts';
 import type { EtcdHost, EtcdOnHost } from './host.ts';
 import { lastErrorOf } from './logs/last-error.ts';
@@ -101,8 +102,7 @@ export function decodeDescription(text: string, file: string): v.InferOutput<typ
   }
   const result = v.safeParse(processDescription, value, { abortEarly: true });
   if (result.success) return result.output;
-  const [issue] = result.issues;
-  throw unreadable(file, `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`);
+  throw unreadable(file, describeIssue(result.issues));
 }
 
 function unreadable(file: string, why: string, cause?: unknown): Failure {

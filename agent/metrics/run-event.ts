@@ -1,4 +1,5 @@
 import type { RunRecord } from '../../core/backup/node-state.ts';
+import { whatAndWhy } from '../../core/failure.ts';
 
 /** A run as shown by `kubectl describe node` and `kubectl get events`. */
 export interface RunEvent {
@@ -21,7 +22,7 @@ export function runEvent(record: RunRecord): RunEvent | undefined {
       type: 'Warning',
       reason: `Etcd${what}Failed`,
       message: cut(
-        `${kind}${of} to ${store}: ${[failure?.what, failure?.why].filter(Boolean).join(': ') || 'unknown reason'}; kubectl etcd schedule status`,
+        `${kind}${of} to ${store}: ${whatAndWhy(failure) || 'unknown reason'}; kubectl etcd schedule status`,
       ),
     };
   const took = `${Math.round((Date.parse(record.endedAt) - Date.parse(record.startedAt)) / 1000)} s`;

@@ -1,6 +1,6 @@
 import { accessPath, allPrefix, nodesPrefix } from '../../core/access/paths.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { refusal } from '../../core/failure.ts';
 import { detailsPath, hashPath } from '../../core/protocol/inspection.ts';
 import { writesPath } from '../../core/protocol/key-changes.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
@@ -39,12 +39,11 @@ export function assertPermitted(caller: Caller, method: string, target: string):
   if (caller.by === 'socket' || (caller.role !== 'read-only' && caller.role !== 'backup')) return;
   const request = forwardedRequest(method, target);
   if (readOnly.has(request) || (caller.role === 'backup' && backup.has(request))) return;
-  throw new Failure({
+  throw refusal({
     reason: 'role-forbids',
     what: `the access file of ${caller.name} does not allow this`,
     why: `its role is ${caller.role}`,
     next: 'use another one: --access FILE; anyone with the admin role can issue one: kubectl etcd access save',
-    exit: exitCode.refused,
   });
 }
 

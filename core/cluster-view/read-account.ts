@@ -1,5 +1,5 @@
 /** Turns an agent's response into an account of its node's etcd. Pure. */
-import { Failure } from '../failure.ts';
+import { Failure, whatAndWhy } from '../failure.ts';
 import type { NodeDetails } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, FoundEtcd, MembersReply } from '../protocol/messages.ts';
 import type { EtcdAccount, NodeAccount } from './account.ts';
@@ -47,7 +47,7 @@ function setUp({ name, peerUrls }: FoundEtcd) {
 function unread({ reason, what, why }: Reason): EtcdAccount {
   if (reason === 'etcd-not-found') return { state: 'not-found' };
   if (reason === 'etcd-external') return { state: 'elsewhere' };
-  return { state: 'unknown', why: [what, why].filter(Boolean).join(': ') };
+  return { state: 'unknown', why: whatAndWhy({ what, why }) };
 }
 
 function notAnswering(process: EtcdProcess | undefined, silence: Reason, holds: 'nothing' | 'unread'): EtcdAccount {

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { exitCode, Failure } from '../failure.ts';
+import { wrongUsage } from '../failure.ts';
 
 /** File systems allow 255 bytes, and the temporary name needs some of them. */
 const longestNameBytes = 200;
@@ -19,11 +19,10 @@ export function isStoreName(name: string): boolean {
 /** @throws {Failure} `bad-file-name` */
 export function requireStoreName(name: string): void {
   if (isStoreName(name)) return;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-file-name',
     what: `${JSON.stringify(name)} is not a valid file name in a store`,
     why: `a name has 1 to ${longestNameBytes} bytes, no slash, no leading dot and does not end in .part`,
-    exit: exitCode.usage,
   });
 }
 

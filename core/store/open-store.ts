@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../failure.ts';
+import { Failure, refusal } from '../failure.ts';
 import type { OpenableStore } from './definition.ts';
 import type { OpenOptions } from './open-options.ts';
 import { parseStoreUrl } from './parse-store-url.ts';
@@ -60,13 +60,12 @@ export async function openStore(definition: OpenableStore, options: OpenOptions)
 }
 
 function elsewhere(url: string, onNode: boolean): Failure {
-  return new Failure({
+  return refusal({
     reason: 'store-elsewhere',
     what: `${url} is not on this machine`,
     why: onNode
       ? "file:/// is on the plugin's machine, and this is a node"
       : 'node:/// is on the nodes, each has its own',
     next: onNode ? 'node:///DIR is a directory on the nodes' : 'use it through the agents, or as root on a node',
-    exit: exitCode.refused,
   });
 }

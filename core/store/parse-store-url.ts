@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import { exitCode, Failure } from '../failure.ts';
+import { Failure, wrongUsage } from '../failure.ts';
 
 /** A parsed store URL. */
 export type StoreUrl =
@@ -145,11 +145,10 @@ function parseDirectory(kind: 'node' | 'file', rest: string): StoreUrl {
 }
 
 function bad(shown: string, why: string): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'bad-store-url',
     what: `${shown} is not a store`,
     why,
     next: 's3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST/PATH, exec://PROGRAM, node:///DIR on the nodes, or a path like ./backups',
-    exit: exitCode.usage,
   });
 }

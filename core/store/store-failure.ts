@@ -1,5 +1,5 @@
 /** Failures shared by all drivers. */
-import { exitCode, Failure, messageOf, systemCode } from '../failure.ts';
+import { Failure, messageOf, refusal, systemCode } from '../failure.ts';
 import { shell } from '../shell.ts';
 
 export function fileMissing(url: string, name: string): Failure {
@@ -15,12 +15,11 @@ export function credentialsMissing(url: string, why: string, next: string, cause
 }
 
 export function fileExists(url: string, name: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'store-file-exists',
     what: `${url} already has a file ${name}`,
     why: 'files in a store are never overwritten',
     next: 'use another name, or delete that file first',
-    exit: exitCode.refused,
   });
 }
 

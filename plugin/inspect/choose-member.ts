@@ -1,6 +1,6 @@
 import { whyOutside } from '../../core/cluster-view/outside.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { exitCode, Failure, refusal } from '../../core/failure.ts';
 import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
 import { shell } from '../../core/shell.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
@@ -82,12 +82,11 @@ export async function findOutside(reach: Reach, node: NodeView, signal: AbortSig
 /** Only the user can decide. Saving an empty cluster by mistake would make retention delete the good backups. */
 function unclear(view: ClusterView): Failure {
   const nodes = view.others.flatMap((side) => side.nodes);
-  return new Failure({
+  return refusal({
     reason: 'cluster-unclear',
     what: 'cannot tell which members form the cluster',
     why: nodes.length === 0 ? undefined : whyOutside(view, nodes.join(', ')),
     next: `choose one: ${nodes.map((node) => shell`kubectl etcd snapshot save --node ${node}`).join('; ')}`,
-    exit: exitCode.refused,
   });
 }
 

@@ -1,4 +1,4 @@
-import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
+import { exitCode, Failure, whatAndWhy, type ExitCode } from '../../core/failure.ts';
 import { consent, type ConsentFlags } from '../report/ask.ts';
 import { formatValue } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -61,7 +61,7 @@ async function showNewPlan(terminal: Terminal, planAgain: (() => Promise<string>
     if (!(thrown instanceof Failure)) throw thrown;
     const { what, why } = thrown;
     terminal.note(
-      `The cluster has changed; nothing was touched. There is no longer a plan: ${[what, why].filter(Boolean).join(': ')}`,
+      `The cluster has changed; nothing was touched. There is no longer a plan: ${whatAndWhy({ what, why })}`,
     );
   }
 }

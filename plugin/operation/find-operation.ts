@@ -1,5 +1,5 @@
 /** Lookups and checks shared by the `operation` commands. */
-import { refusal, wrongUsage } from '../../core/failure.ts';
+import { refusal, whatAndWhy, wrongUsage } from '../../core/failure.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
@@ -81,7 +81,7 @@ export function assertReached(
     reason: 'node-not-reached',
     what: `cannot reach ${names.join(', ')}, where ${plan.id} still has work to do`,
     node,
-    why: [what, why].filter(Boolean).join(': '),
+    why: whatAndWhy({ what, why }),
     next: [next, `if it is gone for good and powered off: ${goneForGood([...dead, ...names].sort())}`]
       .filter(Boolean)
       .join('\n'),

@@ -1,4 +1,4 @@
-import { exitCode, Failure, messageOf, type ExitCode } from '../../core/failure.ts';
+import { exitCode, Failure, messageOf, whatAndWhy, type ExitCode } from '../../core/failure.ts';
 import type { Plan, PlacedStep } from '../../core/operation/plan.ts';
 import { stateOf, type StepState } from '../../core/operation/state.ts';
 import type { Reach } from '../connect/agent/reach.ts';
@@ -66,7 +66,7 @@ function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): F
     reason: 'not-closed-everywhere',
     what: `everything is ${by === 'resume' ? 'done' : 'undone'}, but this node does not know that ${id} has ended`,
     node: failure.node,
-    why: [failure.what, failure.why].filter(Boolean).join(': '),
+    why: whatAndWhy(failure),
     next: `once its agent answers: kubectl etcd operation ${by} ${id} closes it there`,
     exit: exitCode.resumable,
     cause: failure,

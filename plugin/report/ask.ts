@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline/promises';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { exitCode, Failure, refusal, wrongUsage } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import type { Terminal } from './terminal.ts';
 
@@ -15,11 +15,10 @@ export interface ConsentFlags {
  */
 export function checkConsentFlags({ yes, clusterName }: ConsentFlags, cluster = 'NAME'): void {
   if ((yes === true) === (clusterName !== undefined)) return;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'wrong-usage',
     what: '--yes and --cluster-name must be used together',
     next: shell`--yes --cluster-name ${cluster}`,
-    exit: exitCode.usage,
   });
 }
 
@@ -52,11 +51,10 @@ export async function consent(
       signal,
     ));
   if (given === cluster && given !== '') return;
-  throw new Failure({
+  throw refusal({
     reason: 'not-confirmed',
     what: given === '' ? 'not confirmed' : `the cluster is "${cluster}", not "${given}"`,
     next: 'nothing was touched',
-    exit: exitCode.refused,
   });
 }
 
@@ -76,11 +74,10 @@ export function checkCanConsent(flags: ConsentFlags, terminal: Terminal, cluster
 }
 
 function nobodyToAsk(cluster: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'not-confirmed',
     what: 'cannot ask for confirmation: no terminal',
     next: `nothing was touched; in scripts: ${shell`--yes --cluster-name ${cluster}`}`,
-    exit: exitCode.refused,
   });
 }
 

@@ -1,6 +1,6 @@
 /** The output formats of `-o`. */
 import { Document, visit } from 'yaml';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { wrongUsage } from '../../core/failure.ts';
 import { escapeForYaml, stringifyExactly } from '../../core/kubernetes/exact-json.ts';
 import { escapeUnseen, hasUnseen } from './text.ts';
 
@@ -21,11 +21,10 @@ export function parseOutputFormat(given: string | undefined, taken: readonly str
   if (given === undefined) return 'table';
   const format = taken.find((known) => known === given);
   if (format !== undefined) return format;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'unknown-output-format',
     what: `${JSON.stringify(given)} is not an output format here`,
     next: `-o takes ${taken.join(', ')}`,
-    exit: exitCode.usage,
   });
 }
 

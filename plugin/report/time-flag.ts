@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../core/failure.ts';
+import { wrongUsage } from '../../core/failure.ts';
 
 const secondsOf: Readonly<Record<string, number>> = {
   s: 1,
@@ -23,10 +23,9 @@ export function parseDuration(text: string): number | undefined {
 export function timeFlag(flag: string, text: string): number {
   const seconds = parseDuration(text) ?? 0;
   if (seconds > 0 && Number.isInteger(seconds)) return seconds;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-time',
     what: `${flag} takes a duration such as 90s, 5m, 1h30m, 15d, 2w or 1y, not "${text}"`,
-    exit: exitCode.usage,
   });
 }
 
@@ -43,22 +42,12 @@ export function sizeFlag(flag: string, text: string): number {
   const [, count = '', unit = ''] = /^(\d{1,15})([KMGT]?)(?:i?B?)$/.exec(text) ?? [];
   const bytes = Number(count) * (bytesOf[unit] ?? NaN);
   if (count !== '' && Number.isSafeInteger(bytes) && bytes > 0) return bytes;
-  throw new Failure({
-    reason: 'bad-size',
-    what: `${flag} takes a size, not "${text}"`,
-    next: `${flag} 50GiB`,
-    exit: exitCode.usage,
-  });
+  throw wrongUsage({ reason: 'bad-size', what: `${flag} takes a size, not "${text}"`, next: `${flag} 50GiB` });
 }
 
 /** Parses a positive integer. @throws {Failure} `bad-count`, exit code 2. */
 export function countFlag(flag: string, text: string): number {
   const count = Number(text);
   if (/^\d{1,6}$/.test(text) && count > 0) return count;
-  throw new Failure({
-    reason: 'bad-count',
-    what: `${flag} takes a number from 1, not "${text}"`,
-    next: `${flag} 7`,
-    exit: exitCode.usage,
-  });
+  throw wrongUsage({ reason: 'bad-count', what: `${flag} takes a number from 1, not "${text}"`, next: `${flag} 7` });
 }

@@ -1,5 +1,5 @@
 import { dirname } from 'node:path';
-import { exitCode, Failure, messageOf, systemCode } from '../../core/failure.ts';
+import { exitCode, Failure, messageOf, refusal, systemCode } from '../../core/failure.ts';
 import { isTaken } from '../../core/files/name-once.ts';
 import { PartFile } from '../../core/files/part-file.ts';
 import { requireRoom, roomAt, type Room } from '../../core/files/room.ts';
@@ -77,7 +77,7 @@ function unwritable(path: string, cause: unknown, exit: 1 | 5, writtenBytes = 0)
 }
 
 function refused(reason: string, what: string, next: string, why?: string): Failure {
-  return new Failure({ reason, what, why, next, exit: exitCode.refused });
+  return refusal({ reason, what, why, next });
 }
 
 function mebibytes(bytes: number): string {

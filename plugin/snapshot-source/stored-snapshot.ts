@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../core/failure.ts';
+import { Failure, refusal, wrongUsage } from '../../core/failure.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { Terminal } from '../report/terminal.ts';
 import type { Catalog, StoredSnapshot, WantedCluster } from './catalog.ts';
@@ -55,11 +55,10 @@ export async function readCatalog(
   );
   if (unreached.size === stores.all.length) for (const failure of unreached.values()) throw failure;
   if (there.size === 0 && unreached.size === 0 && !stores.isDefined)
-    throw new Failure({
+    throw wrongUsage({
       reason: 'store-directory-missing',
       what: `no such directory: ${(stores.all[0]?.url ?? '').replace(/^file:\/\//, '')}`,
       next: 'check the path; the stores of this cluster: kubectl etcd store list',
-      exit: exitCode.usage,
     });
   return { entries: seenOnce(lists.flat()), unreached };
 }
@@ -109,11 +108,10 @@ export async function findStored(
   for (const store of stores.all)
     for await (const entry of store.list(signal))
       if (entry.name === name) return { store, name, manifest: undefined, storedAt: entry.modifiedAt };
-  throw new Failure({
+  throw refusal({
     reason: 'snapshot-missing',
     what: `${name} is not in ${stores.all[0]?.url ?? 'the store'}`,
     next: 'kubectl etcd snapshot list STORE lists the snapshots',
-    exit: exitCode.refused,
   });
 }
 

@@ -1,6 +1,6 @@
 import { accessState } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
-import { Failure, refusal } from '../../core/failure.ts';
+import { Failure, refusal, whatAndWhy } from '../../core/failure.ts';
 import { checkSignature } from '../../core/seal/sign.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { askAny } from '../connect/agent/ask-agents.ts';
@@ -67,7 +67,7 @@ export function verdictOf(manifest: SnapshotManifest, { authority, revoked }: Gr
     if (!(thrown instanceof Failure)) throw thrown;
     const verdict = verdictOfReason[thrown.reason];
     if (verdict === undefined) throw thrown;
-    return { verdict, by: null, why: [thrown.what, thrown.why].filter(Boolean).join(': ') };
+    return { verdict, by: null, why: whatAndWhy(thrown) };
   }
 }
 

@@ -2,6 +2,7 @@ import type { BackupState } from '../../../core/backup/node-state.ts';
 import { dueOf } from '../../../core/backup/overdue.ts';
 import { restorableOf } from '../../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { whatAndWhy } from '../../../core/failure.ts';
 
 export interface News {
   readonly event: 'failed' | 'overdue' | 'working';
@@ -51,6 +52,6 @@ export function judgeNews(schedule: ScheduleRecord, states: readonly BackupState
   const haveAllFailed = states.every(({ node }) => failures.some((run) => run.node === node));
   if (!haveAllFailed && nowMs - Date.parse(first.endedAt) < madeUpWithinMs) return undefined;
   const { node, failure } = failures.at(-1) ?? first;
-  const why = [failure?.what, failure?.why].filter(Boolean).join(': ') || 'for an unknown reason';
+  const why = whatAndWhy(failure) || 'for an unknown reason';
   return { event: 'failed', text: `backups of schedule ${name} fail on ${node}: ${why}. ${last} Next: ${next}` };
 }

@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import { parseRememberedYaml } from '../../../core/files/bounded-yaml.ts';
 import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
+import { describeIssue } from '../../../core/protocol/decode.ts';
 import { imageName, recogniseEtcd, type Invocation } from '../options/command-line.ts';
 import { throughMounts } from '../systemd/container-run.ts';
 import { unknown as unknownValue } from '../systemd/shell-words.ts';
@@ -83,8 +84,7 @@ export function parseManifest(bytes: Buffer, file: string): Pod | undefined {
   if (typeof value !== 'object' || value === null || !('kind' in value) || value.kind !== 'Pod') return undefined;
   const result = v.safeParse(pod, value, { abortEarly: true });
   if (result.success) return result.output;
-  const [issue] = result.issues;
-  throw unreadable(file, `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`);
+  throw unreadable(file, describeIssue(result.issues));
 }
 
 function parseFirstDocument(bytes: Buffer, file: string): unknown {

@@ -1,6 +1,6 @@
 /** Reads an etcd's configuration from its unit files, the only source while it isn't running. */
 import { posix } from 'node:path';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { Failure, refusal } from '../../../core/failure.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import type { HostNode } from '../fs/root.ts';
@@ -126,11 +126,10 @@ function unreadable({ file, node, name }: UnitOnHost, why: string): Failure {
 }
 
 function unclearUnit({ program = '' }: Service, { node, name }: UnitOnHost): Failure {
-  return new Failure({
+  return refusal({
     reason: 'etcd-command-unreadable',
     what: `cannot tell how ${name} runs etcd`,
     node,
-    exit: exitCode.refused,
     why: `${program} is a script, and what it does with the data is unknown`,
     next: `change ${name} to run etcd itself`,
   });

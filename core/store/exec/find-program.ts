@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { access, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { exitCode, Failure, messageOf, systemCode } from '../../failure.ts';
+import { Failure, messageOf, refusal, systemCode } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
 import { shell } from '../../shell.ts';
 
@@ -36,12 +36,11 @@ export async function findProgram(
     const { uid, mode } = await stat(join(hostRoot, await pathOnHost(hostRoot, each)));
     const isOwn = uid === 0 || uid === process.geteuid?.();
     if (isOwn && (mode & 0o022) === 0) continue;
-    throw new Failure({
+    throw refusal({
       reason: 'store-program-unsafe',
       what: `${named} is not run`,
       why: isOwn ? `others may write to ${each}` : `${each} belongs to user ${uid}, not to root`,
       next: shell`chown root ${each}; chmod go-w ${each}`,
-      exit: exitCode.refused,
     });
   }
   return path;

@@ -1,5 +1,5 @@
 import { S3Client } from '@aws-sdk/client-s3';
-import { exitCode, Failure } from '../../failure.ts';
+import { Failure, wrongUsage } from '../../failure.ts';
 import { endpointTrouble, shownEndpoint } from '../endpoint.ts';
 import type { S3Keys } from './s3-keys.ts';
 
@@ -25,12 +25,11 @@ export async function ownPlace(): Promise<{
 function noEndpoint(given: string): Failure {
   const variable = ['AWS_ENDPOINT_URL_S3', 'AWS_ENDPOINT_URL'].find((name) => process.env[name] === given);
   const { why, instead = '' } = endpointTrouble(given) ?? {};
-  return new Failure({
+  return wrongUsage({
     reason: 'wrong-usage',
     what: `${variable ?? 'endpoint_url in ~/.aws/config'} is not an endpoint: ${JSON.stringify(shownEndpoint(given))}`,
     why,
     next: variable === undefined ? `endpoint_url = ${instead}` : `export ${variable}=${instead}`,
-    exit: exitCode.usage,
   });
 }
 

@@ -1,7 +1,7 @@
 /** Host key verification. There is no trust on first use. */
 import { createHash, createHmac } from 'node:crypto';
 import type { ServerHostKeyAlgorithm } from 'ssh2';
-import { exitCode, Failure } from '../../failure.ts';
+import { Failure, refusal, wrongUsage } from '../../failure.ts';
 
 /** A trusted host key or fingerprint, or a revoked key. */
 export interface KnownHostKey {
@@ -33,11 +33,10 @@ export function parsePinned(lines: readonly string[]): KnownHostKey[] {
       return { type: undefined, fingerprint: fingerprint.replace(/=$/, ''), revoked: false };
     const key = /(?:^|\s)([a-z0-9@.-]+)\s+(AAAA[A-Za-z0-9+/]+=*)(?:\s|$)/.exec(line);
     if (key !== null) return knownKey(key[1], key[2], false);
-    throw new Failure({
+    throw wrongUsage({
       reason: 'bad-host-key',
       what: `${JSON.stringify(line.slice(0, 80))} is not a host key`,
       next: 'SHA256:... as ssh-keygen -lf shows it, or a line of ssh-keyscan',
-      exit: exitCode.usage,
     });
   });
 }
@@ -101,8 +100,7 @@ export function refuseHostKey(
   const fingerprint = fingerprintOf(key);
   const type = keyTypeOf(key);
   const judgement = judgeHostKey(known, key);
-  const refused = (what: string, why: string, next: string) =>
-    new Failure({ reason: 'store-host-key', what, why, next, exit: exitCode.refused });
+  const refused = (what: string, why: string, next: string) => refusal({ reason: 'store-host-key', what, why, next });
   const shown = `it shows ${type} ${fingerprint}`;
   if (judgement === 'revoked')
     return refused(`the key of ${server.host} was revoked: ${server.url}`, shown, 'find out why before you use it');

@@ -11,7 +11,7 @@ import {
 } from '../../../core/access/register.ts';
 import type { ApiServer, Register } from '../../../core/access/register.ts';
 import { nodeByAddress } from '../../../core/cluster-view/node-of-member.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { Failure, refusal } from '../../../core/failure.ts';
 import { membersReply } from '../../../core/protocol/messages.ts';
 import { anyMembersPath, path } from '../../../core/protocol/paths.ts';
 import { askAgent, askEach } from '../../connect/agent/ask-agents.ts';
@@ -155,11 +155,10 @@ function refuseTwoAuthorities(enrolled: readonly { readonly node: string; readon
   }
   if (nodesOf.size < 2) return;
   const groups = [...nodesOf].sort(([, one], [, other]) => one.length - other.length);
-  throw new Failure({
+  throw refusal({
     reason: 'two-authorities',
     what: 'the agents belong to different kubectl-etcd installations',
     why: groups.map(([fingerprint, nodes]) => `${nodes.join(', ')}: CA ${fingerprint.slice(0, 16)}`).join('; '),
     next: 'to give all of them a new CA: kubectl etcd access replace-ca; all access files stop working',
-    exit: exitCode.refused,
   });
 }

@@ -6,7 +6,7 @@ import { accessPath } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import type { ApiServer, NodeRecord } from '../../../core/access/register.ts';
 import { roleInCertificate, type HolderRole } from '../../../core/access/roles.ts';
-import { exitCode, Failure, messageOf, systemCode } from '../../../core/failure.ts';
+import { Failure, messageOf, refusal, systemCode } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
@@ -66,12 +66,11 @@ export async function issueAccess(options: {
 
 /** Older agents ignore the role and issue an admin certificate. We discard it with its key. */
 function withoutRoles(holder: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'protocol-mismatch',
     what: 'the agent cannot issue access files with a role',
     why: 'its version is too old',
     next: `kubectl etcd install updates the agents; then: ${shell`kubectl etcd access revoke ${holder}`}`,
-    exit: exitCode.refused,
   });
 }
 
@@ -95,12 +94,11 @@ export async function writeAccessFile(path: string, access: NetworkAccess, repla
     await replaceAccessFile(path, access);
   } catch (cause) {
     if (cause instanceof Failure) throw cause;
-    throw new Failure({
+    throw refusal({
       reason: 'file-unwritable',
       what: `cannot write ${path}`,
       why: messageOf(cause),
       next: 'name another file: kubectl etcd access save FILE',
-      exit: exitCode.refused,
       cause,
     });
   }
@@ -109,12 +107,7 @@ export async function writeAccessFile(path: string, access: NetworkAccess, repla
 /** @throws {Failure} `file-exists`, exit code 5. */
 export async function refuseExisting(path: string, replace: 'never' | 'always'): Promise<void> {
   if (replace === 'always' || !(await exists(path))) return;
-  throw new Failure({
-    reason: 'file-exists',
-    what: `${path} exists`,
-    next: 'name another file, or --overwrite',
-    exit: exitCode.refused,
-  });
+  throw refusal({ reason: 'file-exists', what: `${path} exists`, next: 'name another file, or --overwrite' });
 }
 
 async function exists(path: string): Promise<boolean> {

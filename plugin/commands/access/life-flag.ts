@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { wrongUsage } from '../../../core/failure.ts';
 import { parseDuration } from '../../report/time-flag.ts';
 
 const tenYearsSeconds = 10 * 365 * 86_400;
@@ -8,10 +8,9 @@ export const usualLife = '365d';
 export function lifeFlag(text: string): number {
   const seconds = parseDuration(text) ?? 0;
   if (Number.isInteger(seconds) && seconds >= 60 && seconds <= tenYearsSeconds) return seconds;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-life',
     what: `--life takes a duration from one minute to ten years, not "${text}"`,
     next: '--life 90d',
-    exit: exitCode.usage,
   });
 }

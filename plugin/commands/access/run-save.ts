@@ -2,6 +2,7 @@ import { dirname, relative, resolve } from 'node:path';
 import type { NetworkAccess } from '../../../core/access/access-file.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { holderRoleOf, type HolderRole } from '../../../core/access/roles.ts';
+import { counted } from '../../../core/counted.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { accessDirectory, usualAccessPath, usualHolder } from '../../connect/agent/access-directory.ts';
@@ -63,7 +64,7 @@ export function described({ cluster, nodes, holder, issuedAt, expiresAt, certifi
 export function summary(access: NetworkAccess): string {
   const { cluster, holder, role, expiresAt, nodes } = described(access);
   const may = role === 'admin' ? '' : ` (${role})`;
-  return `${cluster.name}, ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}, for ${holder}${may}, until ${expiresAt.slice(0, 10)}`;
+  return `${cluster.name}, ${counted(nodes.length, 'node')}, for ${holder}${may}, until ${expiresAt.slice(0, 10)}`;
 }
 
 const mayDo: Readonly<Record<HolderRole, string>> = {

@@ -1,4 +1,4 @@
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, whatAndWhy, type ExitCode } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import type { FoundAccess } from '../../connect/agent/access-directory.ts';
 import { reachByAccessFile } from '../../connect/agent/access-file.ts';
@@ -54,5 +54,5 @@ interface Row {
 
 function agentCell(report: AgentReport | Failure | undefined): string {
   if (isAgent(report)) return `answers (${report.version})`;
-  return report === undefined ? 'was not asked' : [report.what, report.why].filter(Boolean).join(': ');
+  return report === undefined ? 'was not asked' : whatAndWhy(report);
 }

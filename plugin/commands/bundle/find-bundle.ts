@@ -1,7 +1,7 @@
 import { access } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { Readable } from 'node:stream';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { refusal } from '../../../core/failure.ts';
 import { fileBytes } from '../../../core/files/file-bytes.ts';
 import { DigestHash } from '../../../core/seal/seal.ts';
 import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
@@ -62,12 +62,11 @@ async function snapshotWithBundle(
   for (const { store, entry } of having)
     if (entry.kind === 'snapshot' && [entry.name, entry.manifest.bundle?.name].includes(name))
       return { store, name: entry.name, manifest: entry.manifest };
-  throw new Failure({
+  throw refusal({
     reason: 'bundle-missing',
     what: name === 'latest' ? 'no snapshot there has a recovery bundle' : `${name} has no recovery bundle`,
     why: having.length === 0 ? undefined : `the newest snapshot with one is ${having[0]?.entry.name ?? ''}`,
     next: 'to save bundles, use --with-pki with snapshot save and schedule set',
-    exit: exitCode.refused,
   });
 }
 

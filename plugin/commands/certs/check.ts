@@ -1,7 +1,7 @@
 /** The certificates of all nodes as rows: what `certs check` prints. Pure. */
 import type { AccessState } from '../../../core/access/messages.ts';
 import { agentServerName } from '../../../core/access/names.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, whatAndWhy, type ExitCode } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import {
@@ -48,7 +48,7 @@ export function certificatesOf(inspection: Inspection): CertificatesDocument {
       ...(access === undefined ? [] : ofAgent(access, nowMs)),
     ]),
     notReached: nodes.flatMap(({ name, details }) =>
-      details instanceof Failure ? [{ node: name, why: [details.what, details.why].filter(Boolean).join(': ') }] : [],
+      details instanceof Failure ? [{ node: name, why: whatAndWhy(details) }] : [],
     ),
   };
 }

@@ -1,5 +1,5 @@
 /** Checks that the members hold the same data, and that disks, network and writes meet etcd's recommendations. Pure. */
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, whatAndWhy, type ExitCode } from '../../../core/failure.ts';
 import type { Histogram } from '../../../core/protocol/inspection.ts';
 import type { MemberLoad, WriteTest } from '../../../core/protocol/maintenance.ts';
 import { factsOf } from '../../inspect/facts.ts';
@@ -102,13 +102,7 @@ function network({ after }: Measured): Check {
 
 function writes(test: WriteTest | Failure): Check {
   const common = { check: 'writes', recommended: '150/s, slowest 500 ms, deviation 100 ms' } as const;
-  if (test instanceof Failure)
-    return {
-      ...common,
-      result: 'unknown',
-      measured: [test.what, test.why].filter(Boolean).join(': '),
-      milliseconds: {},
-    };
+  if (test instanceof Failure) return { ...common, result: 'unknown', measured: whatAndWhy(test), milliseconds: {} };
   const { perSecond, slowestMs, deviationMs } = test;
   const isQuick = perSecond > leastWritesPerSecond && slowestMs <= most.slowestMs && deviationMs <= most.deviationMs;
   return {

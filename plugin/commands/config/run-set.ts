@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { stateOf } from '../../../core/operation/state.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
@@ -37,7 +38,7 @@ export async function runSet({
   checkConsentFlags(flags);
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
-  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   const [inspection, inspected] = await Promise.all([
     inspectNodes(reach, signal, { reachWithinMs: patientMs }),
     inspectForOperation(reach, signal),

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { history, maintenancePath, type History } from '../../../core/protocol/maintenance.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
@@ -32,7 +33,7 @@ export async function runDefrag({
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
-  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   const inspection = await inspectNodes(reach, signal, { reachWithinMs: patientMs });
   progress.end();
   const planned = planDefrag({ id: newOperationId('defrag'), now: new Date(), by: usualHolder(), inspection, named });

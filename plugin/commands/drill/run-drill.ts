@@ -1,6 +1,6 @@
 import { apiServerQuery, drillEvent, type DrillEvent, type DrillReport } from '../../../core/backup/drill-messages.ts';
 import { backupPath, drillManifestHeader } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
@@ -90,11 +90,10 @@ function isForTheNode({ openable }: FoundStore, { identity = [] }: DrillFlags): 
 }
 
 function identityNeeded({ reason, what, why }: Failure): Failure {
-  return new Failure({
+  return wrongUsage({
     reason,
     what,
     why,
-    exit: exitCode.usage,
     next: 'run the same command with --identity FILE: the snapshot is decrypted on this machine, and the key stays here',
   });
 }

@@ -1,4 +1,4 @@
-import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, whatAndWhy, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { keptReply, type KeptReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
@@ -150,5 +150,5 @@ function sum(kept: readonly Kept[]): string {
 
 function noteUnreached(terminal: CommandContext['terminal'], unreached: ReadonlyMap<string, Failure>): void {
   for (const [node, { what, why }] of unreached)
-    terminal.note(`warning: ${node} is not listed: ${[what, why].filter(Boolean).join(': ')}`);
+    terminal.note(`warning: ${node} is not listed: ${whatAndWhy({ what, why })}`);
 }

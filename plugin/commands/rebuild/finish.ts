@@ -1,6 +1,6 @@
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, whatAndWhy, type ExitCode } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
@@ -68,7 +68,7 @@ async function backUp({ reach, context }: Parameters<typeof finish>[0]): Promise
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
     progress.end();
-    const why = [thrown.what, thrown.why].filter(Boolean).join(': ');
+    const why = whatAndWhy(thrown);
     terminal.note(`warning: the cluster is up, but has no backup yet: ${why}\nOnce that works: ${next}`);
     return false;
   }

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { phaseTable } from '../../operation/phase-table.ts';
 import type { ReadyNode } from '../../plans/restore/ready-node.ts';
@@ -50,9 +51,7 @@ export function planLines(shown: {
 function leftOutLines({ leftOut = [], nodes }: Plan): string[] {
   if (leftOut.length === 0) return [];
   const names = leftOut.map(({ node, declaredDead }) => (declaredDead ? `${node} (declared dead)` : node)).join(', ');
-  return [
-    `  left out and fenced: ${names}; the new cluster has ${nodes.length} ${nodes.length === 1 ? 'member' : 'members'}`,
-  ];
+  return [`  left out and fenced: ${names}; the new cluster has ${counted(nodes.length, 'member')}`];
 }
 
 function alarmRemedy(alarm: string): string {

@@ -1,6 +1,6 @@
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, wrongUsage } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
@@ -50,11 +50,10 @@ export async function runScheduleRun({
 }
 
 export function unknownSchedule(name: string, known: readonly string[]): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'unknown-schedule',
     what: `there is no schedule named ${name}`,
     why: known.length === 0 ? 'no schedule is defined' : `defined: ${known.join(', ')}`,
     next: 'kubectl etcd schedule list',
-    exit: exitCode.usage,
   });
 }

@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { refusal } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { checkPages } from '../../../core/snapshot/file/check-pages.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -41,11 +41,10 @@ export async function checkBeforeCopy(
   progress.wait(`checking every page of ${name}`);
   const verdict = await checkPages(source, signal);
   if ('damage' in verdict)
-    throw new Failure({
+    throw refusal({
       reason: 'snapshot-not-sound',
       what: `${name} is damaged`,
       why: verdict.damage,
       next: 'it was not copied; use another snapshot',
-      exit: exitCode.refused,
     });
 }

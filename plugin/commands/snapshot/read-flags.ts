@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import * as path from 'node:path';
-import { exitCode, Failure, systemCode } from '../../../core/failure.ts';
+import { systemCode, wrongUsage } from '../../../core/failure.ts';
 
 /** The arguments that named the snapshot, for use in a suggested command. */
 export function asNamed({
@@ -21,12 +21,11 @@ export function parseObjectArguments(
   if (name !== undefined) return { resource, name };
   const [before = '', after = '', ...more] = resource.split('/');
   if (before !== '' && after !== '' && more.length === 0) return { resource: before, name: after };
-  throw new Failure({
+  throw wrongUsage({
     reason: 'wrong-usage',
     what: `${JSON.stringify(resource)} is not an object name`,
     why: 'give a resource and a name: deployment cart, or deployment/cart',
     next: 'kubectl etcd snapshot get --help',
-    exit: exitCode.usage,
   });
 }
 

@@ -3,7 +3,7 @@ import { basename, dirname, join } from 'node:path';
 import { putManifest, takeBack } from '../../../core/backup/publish.ts';
 import { readBack } from '../../../core/backup/read-back.ts';
 import { leaveReadme } from '../../../core/backup/readme.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, refusal, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { fileBytes } from '../../../core/files/file-bytes.ts';
 import { once } from '../../../core/once.ts';
 import { DigestHash, observeChunks } from '../../../core/seal/seal.ts';
@@ -191,15 +191,14 @@ async function* checked(
 }
 
 function withoutManifest(name: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'manifest-missing',
     what: `${name} has no manifest`,
     why: 'nothing shows which cluster it is from',
     next: `${shell`kubectl etcd snapshot import ${name} STORE`} verifies it and creates one`,
-    exit: exitCode.refused,
   });
 }
 
 function missing(file: string, cause: unknown): Failure {
-  return new Failure({ reason: 'bad-file-name', what: `no such file: ${file}`, cause, exit: exitCode.usage });
+  return wrongUsage({ reason: 'bad-file-name', what: `no such file: ${file}`, cause });
 }

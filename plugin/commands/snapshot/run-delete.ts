@@ -1,5 +1,5 @@
 import { counted } from '../../../core/counted.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, refusal, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
 import { isSupersededBy } from '../../../core/snapshot/confirmed.ts';
@@ -70,11 +70,10 @@ export function storeAndNames(operands: readonly string[]): {
   const [first = '', ...more] = operands;
   if (/^[^./][^/]*\.[^/]*$/.test(first)) return { place: parsePlace(undefined), names: operands };
   if (more.length > 0) return { place: parsePlace(first), names: more };
-  throw new Failure({
+  throw wrongUsage({
     reason: 'wrong-usage',
     what: 'no snapshot was named',
     next: `${shell`kubectl etcd snapshot list ${first}`} shows the names`,
-    exit: exitCode.usage,
   });
 }
 
@@ -82,11 +81,10 @@ export function storeAndNames(operands: readonly string[]): {
 export function namedIn({ entries }: Catalog, names: readonly string[], store: string): Entry[] {
   const missing = names.find((name) => !entries.some(({ entry }) => entry.name === name));
   if (missing === undefined) return entries.filter(({ entry }) => names.includes(entry.name));
-  throw new Failure({
+  throw wrongUsage({
     reason: 'snapshot-missing',
     what: `${missing} is not in ${store}`,
     next: `nothing was deleted; ${shell`kubectl etcd snapshot list ${store} --all-clusters`}`,
-    exit: exitCode.usage,
   });
 }
 
@@ -107,12 +105,11 @@ export function refuseNewestVerified({ entries }: Catalog, doomed: readonly Entr
         !isSupersededBy(other.manifest, entry.manifest),
     );
     if (newer) continue;
-    throw new Failure({
+    throw refusal({
       reason: 'newest-verified',
       what: `${entry.name} is the newest verified snapshot of ${cluster.name}`,
       why: 'no other snapshot here is known to be restorable',
       next: 'nothing was deleted; save another first: kubectl etcd snapshot save --store NAME; to delete it anyway: --even-newest-verified',
-      exit: exitCode.refused,
     });
   }
 }

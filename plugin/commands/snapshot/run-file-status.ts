@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { readStatus, type SnapshotStatus } from '../../../core/snapshot/file/status.ts';
 import { readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -95,5 +96,5 @@ function lines(status: SnapshotStatus, manifest: SnapshotManifest | undefined): 
 }
 
 function encryptionText({ provider, keyName, revisions }: SnapshotStatus['encryption'][number]): string {
-  return `${provider}${keyName === undefined ? '' : ` with key ${keyName}`} (${revisions} ${revisions === 1 ? 'revision' : 'revisions'})`;
+  return `${provider}${keyName === undefined ? '' : ` with key ${keyName}`} (${counted(revisions, 'revision')})`;
 }

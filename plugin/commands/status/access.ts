@@ -1,6 +1,6 @@
 import type { AccessState } from '../../../core/access/messages.ts';
 import { presentNodes } from '../../../core/access/register.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure, whatAndWhy } from '../../../core/failure.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { AccessView, Problem } from './document.ts';
 
@@ -92,8 +92,7 @@ function standingProblems({ node, certificate, problem }: AccessState, nowMs: nu
       what: `the agent's certificate expires in ${daysUntil(certificate.expiresAt, nowMs)} and was not renewed`,
       next: 'is the clock on that node right? date -u',
     });
-  if (problem !== undefined)
-    problems.push({ node, what: [problem.what, problem.why].filter(Boolean).join(': '), next: problem.next ?? null });
+  if (problem !== undefined) problems.push({ node, what: whatAndWhy(problem), next: problem.next ?? null });
   return problems;
 }
 

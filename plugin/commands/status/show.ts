@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { programVersion } from '../../../core/version.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
@@ -62,7 +63,7 @@ async function look(
   const { terminal, signal } = options.context;
   using progress = options.quiet ? undefined : new Progress(terminal, 'connecting to the cluster');
   const reach = await options.open();
-  progress?.wait(`asking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  progress?.wait(`asking ${counted(reach.nodes.length, 'node')}`);
   const { memberList, view, differing, access, peers, backups, setBacks, reports } = await inspectStatus(reach, signal);
   const { document, exit } = assess({
     cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },

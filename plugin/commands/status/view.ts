@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { defined } from '../../../core/defined.ts';
 import { inLocale } from '../../report/glyphs.ts';
 import { formatNames, formatValue, type OutputFormat } from '../../report/output.ts';
@@ -49,7 +50,7 @@ function headline({ cluster, health, quorum, members, backups }: StatusDocument,
   if (quorum === null)
     return `${name}   ${paint('red', health === 'divided' ? 'DIVIDED INTO SEVERAL CLUSTERS' : 'MEMBERS UNKNOWN')}${backup}`;
   const learners = members.filter(({ learner }) => learner).length;
-  const also = learners === 0 ? '' : ` and ${learners} ${learners === 1 ? 'learner' : 'learners'}`;
+  const also = learners === 0 ? '' : ` and ${counted(learners, 'learner')}`;
   const lost = quorum.voting < quorum.needed;
   const margin = quorum.canLose === 0 ? 'may lose none' : `may lose ${quorum.canLose}`;
   const quorumText = lost ? paint('red', `QUORUM LOST (needs ${quorum.needed})`) : `QUORUM ${quorum.needed}, ${margin}`;

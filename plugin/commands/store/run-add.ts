@@ -1,6 +1,6 @@
 import { storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, refusal } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
@@ -86,11 +86,10 @@ async function definedAs(name: string, { flags, context, open }: RunAdd): Promis
 
 /** Reusing a name by accident would send the next backup somewhere else. */
 function taken({ name, url }: StoreDefinition): Failure {
-  return new Failure({
+  return refusal({
     reason: 'store-exists',
     what: `store ${name} already exists: ${url}`,
     next: 'choose another name, or --overwrite',
-    exit: exitCode.refused,
   });
 }
 

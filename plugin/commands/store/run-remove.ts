@@ -1,7 +1,7 @@
 import { toldReply } from '../../../core/access/messages.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, refusal } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
@@ -46,10 +46,9 @@ export async function runStoreRemove(
 }
 
 function inUse(name: string, schedules: readonly string[]): Failure {
-  return new Failure({
+  return refusal({
     reason: 'store-in-use',
     what: `a schedule saves to ${name}: ${schedules.join(', ')}`,
     next: `nothing was removed; first: kubectl etcd schedule remove ${schedules[0] ?? 'NAME'}`,
-    exit: exitCode.refused,
   });
 }

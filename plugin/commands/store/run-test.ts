@@ -1,6 +1,6 @@
 import { storePath } from '../../../core/backup/paths.ts';
 import { storeTestReply } from '../../../core/backup/store-messages.ts';
-import { asFailure, exitCode, Failure } from '../../../core/failure.ts';
+import { asFailure, exitCode, Failure, whatAndWhy } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { openStore } from '../../../core/store/open-store.ts';
@@ -123,7 +123,7 @@ function table(rows: readonly Row[], { terminal }: CommandContext): string {
 }
 
 function resultCell({ tried, failure, skipped }: Row): Cell {
-  if (failure !== undefined) return { text: [failure.what, failure.why].filter(Boolean).join(': '), style: 'red' };
+  if (failure !== undefined) return { text: whatAndWhy(failure), style: 'red' };
   if (tried === undefined) return `not tried: ${skipped ?? ''}`;
   return tried.refusesToReplace ? 'works' : 'works, but allows overwriting files';
 }

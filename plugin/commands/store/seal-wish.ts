@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { wrongUsage } from '../../../core/failure.ts';
 import { checkRecipients } from '../../../core/seal/age-header.ts';
 import type { Compression } from '../../../core/seal/seal.ts';
 
@@ -19,11 +19,10 @@ const compressions: readonly Compression[] = ['zstd', 'gzip', 'none'];
 export async function sealWish({ encryptTo, compress }: SealGiven): Promise<SealWish> {
   const how = compressions.find((known) => known === compress);
   if (compress !== undefined && how === undefined)
-    throw new Failure({
+    throw wrongUsage({
       reason: 'bad-compression',
       what: `--compress takes zstd, gzip or none, not ${JSON.stringify(compress)}`,
       next: '--compress zstd',
-      exit: exitCode.usage,
     });
   if (encryptTo !== undefined) await checkRecipients(encryptTo);
   return {

@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { Failure, wrongUsage } from '../../../core/failure.ts';
 import type { StoreCredentials } from '../../../core/store/definition.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { askSecret } from '../../report/ask-secret.ts';
@@ -31,20 +31,18 @@ export async function unlocked(
 }
 
 function locked(): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'bad-credentials',
     what: 'the private key has a passphrase; cannot ask for it: no terminal',
     next: "run it in a terminal; or use a Secret with ssh-privatekey and passphrase; or give the nodes their own key: ssh-keygen -t ed25519 -N '' -f FILE",
-    exit: exitCode.usage,
   });
 }
 
 function unusable(why: string): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'bad-credentials',
     what: 'the private key cannot be used',
     why,
     next: 'test it and its passphrase with ssh-keygen -y -f FILE',
-    exit: exitCode.usage,
   });
 }

@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { Failure, whatAndWhy, wrongUsage } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { accessDirectory, accessFiles, type FoundAccess } from '../agent/access-directory.ts';
 import type { ConnectionFlags } from '../context.ts';
@@ -38,11 +38,10 @@ export async function onlyAccess(none: Failure, other?: Failure): Promise<FoundA
     longest === undefined
       ? `or an access file in ${accessDirectory()}: kubectl etcd access save writes one where there is a kubeconfig`
       : `or choose a cluster: ${found.map(({ path }) => shell`--access ${path}`).join(', ')}`;
-  throw new Failure({
+  throw wrongUsage({
     reason: none.reason,
     what: none.what,
     why: none.why,
-    exit: exitCode.usage,
     cause: none,
     next: [none.next, ...(other ? [hintOf(other)] : []), instead, ...refused.map(hintOf)].join('\n'),
   });
@@ -50,5 +49,5 @@ export async function onlyAccess(none: Failure, other?: Failure): Promise<FoundA
 
 /** Formats a failure as one line, for use as a hint under another failure. */
 export function hintOf({ what, why, next }: Failure): string {
-  return [[what, why].filter(Boolean).join(': '), next].filter(Boolean).join('; ');
+  return [whatAndWhy({ what, why }), next].filter(Boolean).join('; ');
 }

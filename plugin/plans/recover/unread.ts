@@ -2,7 +2,7 @@
  * Handles members whose data exists but could not be read. Choosing without them might pick an older survivor. Pure.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { refusal, type Failure } from '../../../core/failure.ts';
+import { refusal, whatAndWhy, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 
 /** Refuses while a just-started etcd is writing to its data. That passes in seconds, and the data may be the newest. */
@@ -30,7 +30,7 @@ export function unreadLines(nodeStates: readonly NodeState[]): string[] {
       return [`no data on ${node}, in ${places?.dataDir ?? ''}`];
     const last = remains?.log?.last.index;
     const end = last === undefined ? '' : `; its log ends at entry ${last}, and what only it has is lost`;
-    const read = [noRaft.what, noRaft.why].filter(Boolean).join(': ');
+    const read = whatAndWhy(noRaft);
     return [`could not read the data on ${node}: ${read}; it is left out of the comparison${end}`];
   });
 }

@@ -1,4 +1,4 @@
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { wrongUsage } from '../../../core/failure.ts';
 import type { OpenableStore } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { readCaBundle } from './ca-bundle.ts';
@@ -56,12 +56,11 @@ export async function openableByAgent(store: OpenableStore, environment: NodeJS.
   const found = await ownCredentials();
   if (found !== undefined) return { ...store, credentials: { kind: 's3', ...found } };
   if (!profile) return store;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-credentials',
     what: `the AWS profile ${profile} (AWS_PROFILE) provides no credentials`,
     why: 'it is not in ~/.aws/credentials or ~/.aws/config, or its login has expired',
     next: `aws configure list-profiles; aws sso login --profile ${profile}`,
-    exit: exitCode.usage,
   });
 }
 

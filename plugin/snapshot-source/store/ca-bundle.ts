@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { exitCode, Failure, messageOf } from '../../../core/failure.ts';
+import { Failure, messageOf, wrongUsage } from '../../../core/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
 
 /** A system's whole CA bundle is about 250 KiB. */
@@ -27,11 +27,10 @@ export function certificatesIn(text: string): string {
 }
 
 function noBundle(file: string, from: string, why: string): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'wrong-usage',
     what: `${file} has no CA certificates`,
     why,
     next: `${from} takes a PEM file: the certificate of the CA that signed the server's`,
-    exit: exitCode.usage,
   });
 }

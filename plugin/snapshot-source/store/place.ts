@@ -1,5 +1,5 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { Failure, wrongUsage } from '../../../core/failure.ts';
 import { parseDuration } from '../../report/time-flag.ts';
 
 /** A store, given by name or URL. `only` means that none was given, so exactly one must be defined. */
@@ -38,12 +38,11 @@ export function parsePlace(given: string | undefined): Place {
 /** @throws {Failure} `bad-store-name`, exit code 2. */
 export function checkedStoreName(given: string): string {
   if (storeName.test(given)) return given;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-store-name',
     what: `${JSON.stringify(given)} is not a store name`,
     why: 'a name has lowercase letters, digits and dashes, at most 63; write a directory on this machine with a slash',
     next: `kubectl etcd store list shows the stores; a directory: ./${given.replace(/^[./]+/, '')}`,
-    exit: exitCode.usage,
   });
 }
 
@@ -83,11 +82,10 @@ export function timeOfLatest(name: string): { readonly beforeMs?: number } | und
   const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/.test(text);
   const beforeMs = isTime ? Date.parse(text) : Date.now() - (parseDuration(text) ?? NaN) * 1000;
   if (!Number.isNaN(beforeMs)) return { beforeMs };
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-time',
     what: `${JSON.stringify(text)} is not a time`,
     next: 'latest@2026-11-21T10:15Z, or how long ago: latest@2h',
-    exit: exitCode.usage,
   });
 }
 
@@ -97,11 +95,10 @@ function checkedName(name: string): string {
 }
 
 function badSnapshot(given: string, why: string, next = 'kubectl etcd snapshot list STORE shows the names'): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'bad-snapshot-name',
     what: `${JSON.stringify(given)} is not a snapshot name`,
     why,
     next,
-    exit: exitCode.usage,
   });
 }

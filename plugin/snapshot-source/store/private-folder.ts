@@ -1,7 +1,7 @@
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { Failure, refusal } from '../../../core/failure.ts';
 import { isOurs } from '../../../core/files/owner.ts';
 import { requireRoom, roomAt } from '../../../core/files/room.ts';
 
@@ -40,12 +40,11 @@ export class PrivateFolder implements AsyncDisposable {
 }
 
 function diskFull(directory: string, why: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'disk-full',
     what: `not enough space for the snapshot in ${directory}`,
     why,
     next: 'free some space, or name a directory on another disk: TMPDIR=/DIRECTORY kubectl etcd ...',
-    exit: exitCode.refused,
   });
 }
 

@@ -1,5 +1,5 @@
 import type { StoreChoice } from '../../../core/backup/store-messages.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, wrongUsage } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import type { OpenableStore, StoreDefinition } from '../../../core/store/definition.ts';
 import { openStore } from '../../../core/store/open-store.ts';
@@ -56,12 +56,11 @@ export async function findStore(place: Place, parts: StoreParts): Promise<FoundS
     );
   const definition = stores.find(({ name }) => name === place.name);
   if (definition !== undefined) return foundByName(definition);
-  throw new Failure({
+  throw wrongUsage({
     reason: 'unknown-store',
     what: `there is no store named ${place.name}`,
     why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
     next: `${shell`kubectl etcd store add ${place.name} URL`}; write a directory on this machine as ./${place.name}`,
-    exit: exitCode.usage,
   });
 }
 
@@ -74,12 +73,11 @@ export function foundByName(definition: StoreDefinition): FoundStore {
 function onlyStore(stores: readonly StoreDefinition[]): StoreDefinition {
   const [only, ...more] = stores;
   if (only !== undefined && more.length === 0) return only;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'unknown-store',
     what: stores.length === 0 ? 'there is no store' : 'no store was given',
     why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
     next: stores.length === 0 ? 'kubectl etcd store add NAME URL' : 'name one: --store NAME, or as STORE',
-    exit: exitCode.usage,
   });
 }
 
@@ -121,11 +119,10 @@ export function storeToWrite({ all }: ReachedStores, node: string | undefined): 
   const store = node === undefined ? all[0] : all.find((each) => each.node === node);
   if (store !== undefined) return store;
   const nodes = all.flatMap((each) => each.node ?? []);
-  throw new Failure({
+  throw wrongUsage({
     reason: 'unknown-node',
     what: nodes.length === 0 ? 'the store is not a directory on the nodes' : `no agent on node ${node ?? ''} answers`,
     next: nodes.length === 0 ? 'omit --node' : `one of: ${nodes.join(', ')}`,
-    exit: exitCode.usage,
   });
 }
 

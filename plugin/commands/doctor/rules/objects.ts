@@ -1,3 +1,4 @@
+import { counted } from '../../../../core/counted.ts';
 import { shell } from '../../../../core/shell.ts';
 import { oneLine } from '../../../report/text.ts';
 import type { Rule } from '../finding.ts';
@@ -14,7 +15,7 @@ export const objectsUnreadable: Rule = ({ unreadable }) => {
     severity: 'warning',
     rule: 'objects-unreadable',
     what: oneLine(
-      `the API server cannot read ${isComplete ? '' : 'at least '}${count} ${count === 1 ? 'object' : 'objects'}, so it cannot list ${resources}`,
+      `the API server cannot read ${isComplete ? '' : 'at least '}${counted(count, 'object')}, so it cannot list ${resources}`,
     ),
     where: [],
     evidence: objects.map(({ key, why }) => oneLine(`${key}: ${why}`)),

@@ -1,5 +1,5 @@
 import { leaveReadme } from '../../../../core/backup/readme.ts';
-import { exitCode, Failure, type ExitCode } from '../../../../core/failure.ts';
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../../core/failure.ts';
 import { openFile } from '../../../../core/files/source.ts';
 import { readStatus } from '../../../../core/snapshot/file/status.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
@@ -158,22 +158,20 @@ async function liveKeysIn(file: string, signal: AbortSignal): Promise<number> {
  */
 function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: FoundStore): void {
   if (flags.withPki !== true || sealOptionsOf(seal, definition).encryptTo.length > 0) return;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',
     next: '--encrypt-to age1...; age-keygen -o key.txt creates a key and prints its public key',
-    exit: exitCode.usage,
   });
 }
 
 /** Refuses rather than silently omitting the PKI. */
 function pkiStaysOnNodes(): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'wrong-usage',
     what: '--with-pki cannot save to a directory on this machine',
     why: 'a node encrypts its PKI and stores it itself, so that it passes through no other machine',
     next: 'kubectl etcd snapshot save --store NAME --with-pki; then copy both from there: kubectl etcd snapshot copy latest --store NAME ./',
-    exit: exitCode.usage,
   });
 }
 

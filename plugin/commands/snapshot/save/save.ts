@@ -1,5 +1,5 @@
 import { rm } from 'node:fs/promises';
-import { exitCode, Failure } from '../../../../core/failure.ts';
+import { exitCode, Failure, refusal } from '../../../../core/failure.ts';
 import { isTaken } from '../../../../core/files/name-once.ts';
 import type { PartFile } from '../../../../core/files/part-file.ts';
 import { openFile } from '../../../../core/files/source.ts';
@@ -127,12 +127,11 @@ async function refuseForeign(file: string): Promise<void> {
   } catch (cause) {
     // Other path errors are reported when the file is created.
     if (!(await isTaken(manifestPath(file)).catch(() => false))) return;
-    throw new Failure({
+    throw refusal({
       reason: 'file-exists',
       what: `${manifestPath(file)} exists, and is not a snapshot manifest`,
       why: 'the manifest would overwrite it',
       next: 'name another file, or overwrite both with --overwrite',
-      exit: exitCode.refused,
       cause,
     });
   }
