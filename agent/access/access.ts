@@ -12,8 +12,8 @@ import {
   register as registerSchema,
   withNode,
   withoutSecrets,
+  type Register,
 } from '../../core/access/register.ts';
-import type { Register } from '../../core/access/register.ts';
 import { defined } from '../../core/defined.ts';
 import { Failure, refusal } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';

@@ -1,6 +1,5 @@
 import type { ToldReply } from '../../core/access/messages.ts';
-import { emptyRegister, standingFences, withCluster } from '../../core/access/register.ts';
-import type { FenceRecord } from '../../core/access/register.ts';
+import { emptyRegister, standingFences, withCluster, type FenceRecord } from '../../core/access/register.ts';
 import type { AgentAccess } from './access.ts';
 import type { Peers } from './peers.ts';
 import { spread } from './spread.ts';

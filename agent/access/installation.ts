@@ -7,8 +7,9 @@ import {
   pruneRegister,
   standingFences,
   withDefinition,
+  type DefinitionRecord,
+  type Register,
 } from '../../core/access/register.ts';
-import type { DefinitionRecord, Register } from '../../core/access/register.ts';
 import type { DialCredentials } from '../../core/access/dial.ts';
 import { Failure, refusal } from '../../core/failure.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';

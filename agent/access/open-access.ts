@@ -1,14 +1,11 @@
 import { join } from 'node:path';
 import type { Configuration } from '../configuration.ts';
 import { ownAddresses } from '../host/own-addresses.ts';
-import { agentServer } from '../serve/server.ts';
-import type { Routes } from '../serve/server.ts';
+import { agentServer, type Routes } from '../serve/server.ts';
 import { TlsListener } from '../serve/tls-listener.ts';
 import { AgentAccess } from './access.ts';
-import { fencesOf, recordCluster } from './fences.ts';
-import type { Fences } from './fences.ts';
-import { installationOf } from './installation.ts';
-import type { Installation } from './installation.ts';
+import { fencesOf, recordCluster, type Fences } from './fences.ts';
+import { installationOf, type Installation } from './installation.ts';
 import { keepAccess } from './keeper.ts';
 import { Missed } from './missed.ts';
 import { Peers } from './peers.ts';

@@ -2,8 +2,7 @@ import { once } from 'node:events';
 import { connect, constants } from 'node:http2';
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from 'node:http2';
 import type { TLSSocket } from 'node:tls';
-import { dialAgent } from '../../core/access/dial.ts';
-import type { DialCredentials, DialTarget } from '../../core/access/dial.ts';
+import { dialAgent, type DialCredentials, type DialTarget } from '../../core/access/dial.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
 
 /** Flow-control window, kept small so that a forwarded snapshot doesn't pile up in memory. */

@@ -1,14 +1,12 @@
 import type * as v from 'valibot';
 import type { UnreachedNode } from '../../core/access/messages.ts';
-import { presentNodes } from '../../core/access/register.ts';
-import type { NodeRecord, Register } from '../../core/access/register.ts';
+import { presentNodes, type NodeRecord, type Register } from '../../core/access/register.ts';
 import type { DialCredentials } from '../../core/access/dial.ts';
 import { Failure } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { failureFrom, failureToRecord } from '../../core/protocol/failure-record.ts';
 import { failureRecord } from '../../core/protocol/messages.ts';
-import { requestPeer } from './peer-request.ts';
-import type { PeerReply } from './peer-request.ts';
+import { requestPeer, type PeerReply } from './peer-request.ts';
 
 /** Overall timeout for asking other agents. Those that haven't replied by then are reported as silent. */
 const peersWithinMs = 2_500;

@@ -1,7 +1,6 @@
 import type { CertificateRequest } from '../../core/access/messages.ts';
 import { issueCertificate } from '../../core/access/certificates.ts';
-import { emptyRegister } from '../../core/access/register.ts';
-import type { CertificateRecord, RevocationRecord } from '../../core/access/register.ts';
+import { emptyRegister, type CertificateRecord, type RevocationRecord } from '../../core/access/register.ts';
 import { roleInCertificate } from '../../core/access/roles.ts';
 import { refusal } from '../../core/failure.ts';
 import type { AgentAccess } from './access.ts';

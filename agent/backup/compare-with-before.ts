@@ -1,14 +1,10 @@
-import { whyNotOwn } from '../../core/backup/retention/own.ts';
-import type { Own } from '../../core/backup/retention/own.ts';
+import { whyNotOwn, type Own } from '../../core/backup/retention/own.ts';
 import { entryOf } from '../../core/snapshot/catalog.ts';
-import { farLess } from '../../core/snapshot/holds-less.ts';
-import type { Holding } from '../../core/snapshot/holds-less.ts';
-import { manifestPath } from '../../core/snapshot/manifest.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { farLess, type Holding } from '../../core/snapshot/holds-less.ts';
+import { manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { clusterInName, parseStoredName } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
-import { snapshotOf } from './retain.ts';
-import type { StoredSnapshot } from './retain.ts';
+import { snapshotOf, type StoredSnapshot } from './retain.ts';
 
 /**
  * Limit on manifests to read. If this many belong to similarly named clusters or other signers, assume that the store

@@ -9,25 +9,21 @@ import {
   type StoreReply,
   type StoresReply,
 } from '../../core/backup/store-messages.ts';
-import { presentDefinitions } from '../../core/access/register.ts';
-import type { DefinitionRecord } from '../../core/access/register.ts';
+import { presentDefinitions, type DefinitionRecord } from '../../core/access/register.ts';
 import { Ticks } from '../../core/backup/cron.ts';
 import { shownSchedule } from '../../core/backup/notify-url.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
-import { readSchedules, scheduleRecord } from '../../core/backup/schedule.ts';
-import type { ScheduleRecord, ScheduleWish } from '../../core/backup/schedule.ts';
+import { readSchedules, scheduleRecord, type ScheduleRecord, type ScheduleWish } from '../../core/backup/schedule.ts';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf, refusal, wrongUsage } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
-import { redactedDefinition, storeDefinition } from '../../core/store/definition.ts';
-import type { StoreDefinition } from '../../core/store/definition.ts';
+import { redactedDefinition, storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import type { Asked } from '../serve/asked.ts';
 import { mayReadSecrets } from '../serve/permissions.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
-import { pkiNeedsEncryption, scheduleNamed } from './backups.ts';
-import type { Backups } from './backups.ts';
+import { pkiNeedsEncryption, scheduleNamed, type Backups } from './backups.ts';
 import { unknownStore } from './node-stores.ts';
 
 /** Routes for the definitions of stores and schedules, which are the same on all nodes. */

@@ -1,11 +1,8 @@
-import { judgeSnapshots } from '../../core/backup/retention/judge.ts';
-import type { JudgedCandidate, Judging } from '../../core/backup/retention/judge.ts';
+import { judgeSnapshots, type JudgedCandidate, type Judging } from '../../core/backup/retention/judge.ts';
 import type { Decided, Retention } from '../../core/backup/retention/keep.ts';
-import { whyNotOwn } from '../../core/backup/retention/own.ts';
-import type { Own } from '../../core/backup/retention/own.ts';
+import { whyNotOwn, type Own } from '../../core/backup/retention/own.ts';
 import { Failure } from '../../core/failure.ts';
-import { entryOf, listSnapshots } from '../../core/snapshot/catalog.ts';
-import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
+import { entryOf, listSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
 import { manifestPath } from '../../core/snapshot/manifest.ts';
 import { bundleSuffix, clusterInName, filesOf, parseStoredName, prefixOf } from '../../core/snapshot/store-names.ts';

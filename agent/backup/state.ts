@@ -1,9 +1,8 @@
-import { Ticks } from '../../core/backup/cron.ts';
+import { Ticks, type When } from '../../core/backup/cron.ts';
 import type { BackupState, RestorePoint, RunRecord } from '../../core/backup/node-state.ts';
 import { shownSchedule } from '../../core/backup/notify-url.ts';
 import { newestRestorable, pointOf } from '../../core/backup/restorable.ts';
 import { readSchedules } from '../../core/backup/schedule.ts';
-import type { When } from '../../core/backup/cron.ts';
 import { defined } from '../../core/defined.ts';
 import type { Backups } from './backups.ts';
 import { newestOf } from './records.ts';

@@ -14,8 +14,7 @@ import { incrementFormat, manifestPath, type SnapshotManifest } from '../../core
 import { prefixOf, storedName } from '../../core/snapshot/store-names.ts';
 import { assertConfirmed, assertWhole, manifestOf } from '../../core/snapshot/taken.ts';
 import type { Store } from '../../core/store/store.ts';
-import { MemberClient } from '../etcd/member-client.ts';
-import type { MemberEndpoint } from '../etcd/member-client.ts';
+import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
 import type { Remembered } from '../host/fs/remembered.ts';
 import type { HostRoot } from '../host/fs/root.ts';

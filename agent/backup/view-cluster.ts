@@ -1,6 +1,5 @@
 import { fromMembers } from '../../core/cluster-view/read-account.ts';
-import { clusterView } from '../../core/cluster-view/view.ts';
-import type { ClusterView } from '../../core/cluster-view/view.ts';
+import { clusterView, type ClusterView } from '../../core/cluster-view/view.ts';
 import { asFailure } from '../../core/failure.ts';
 import { membersReply } from '../../core/protocol/messages.ts';
 import { anyMembersPath } from '../../core/protocol/paths.ts';

@@ -13,9 +13,12 @@ import {
   nothing,
   rangeReply,
   statusReply,
+  type KeyPageReply,
+  type MemberListReply,
+  type RaisedAlarm,
+  type StatusReply,
 } from './messages.ts';
 import { wantsUser } from './silent-member.ts';
-import type { KeyPageReply, MemberListReply, RaisedAlarm, StatusReply } from './messages.ts';
 
 /** A client URL such as `https://127.0.0.1:2379`, and the credentials for it. */
 export interface MemberEndpoint extends GrpcTarget {

@@ -22,8 +22,8 @@ import {
   readLogsQuery,
   remoteQuery,
   snapshotSourceHeader,
+  type LogsQuery,
 } from '../../core/protocol/paths.ts';
-import type { LogsQuery } from '../../core/protocol/paths.ts';
 import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';

@@ -19,10 +19,8 @@ import {
   KeyUsageFlags,
   SubjectAlternativeName,
 } from '@peculiar/asn1-x509';
-import { organizationOf } from './read-certificate.ts';
-import type { Role } from './read-certificate.ts';
-import { extension, nameOf, signCertificate } from './sign-certificate.ts';
-import type { Credentials, Issued, ToSign } from './sign-certificate.ts';
+import { organizationOf, type Role } from './read-certificate.ts';
+import { extension, nameOf, signCertificate, type Credentials, type Issued, type ToSign } from './sign-certificate.ts';
 
 export type { Credentials, Issued } from './sign-certificate.ts';
 

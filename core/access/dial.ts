@@ -4,8 +4,7 @@
  */
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { connect } from 'node:tls';
-import type { TLSSocket } from 'node:tls';
+import { connect, type TLSSocket } from 'node:tls';
 import { Failure, messageOf, systemCode } from '../failure.ts';
 import type { Credentials } from './certificates.ts';
 import { agentServerName } from './names.ts';

@@ -2,8 +2,7 @@
  * Encodes X.509 certificates with @peculiar/asn1-x509 and signs them with node:crypto. The caller decides their
  * contents.
  */
-import { createHash, createPrivateKey, randomBytes, sign } from 'node:crypto';
-import type { X509Certificate } from 'node:crypto';
+import { createHash, createPrivateKey, randomBytes, sign, type X509Certificate } from 'node:crypto';
 import { AsnConvert, OctetString } from '@peculiar/asn1-schema';
 import {
   AlgorithmIdentifier,

@@ -1,5 +1,4 @@
-import { createHash } from 'node:crypto';
-import type { Hash } from 'node:crypto';
+import { createHash, type Hash } from 'node:crypto';
 
 /** Returns undefined if MD5 is disabled (FIPS). */
 export function beginMd5(): Hash | undefined {

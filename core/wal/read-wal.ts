@@ -13,8 +13,11 @@ import {
   readHead,
   recordType,
   snapshotIn,
+  type Frame,
+  type HardState,
+  type LogPosition,
+  type RecordHead,
 } from './record.ts';
-import type { Frame, HardState, LogPosition, RecordHead } from './record.ts';
 import { segmentsAmong, segmentsFrom } from './segments.ts';
 import { Window } from './window.ts';
 

@@ -5,8 +5,7 @@ import { isConfirmed } from '../../../core/snapshot/confirmed.ts';
 import type { Backups } from '../backups.ts';
 import { askOthers } from '../others.ts';
 import { ownOf } from '../own.ts';
-import { findTick } from '../retain.ts';
-import type { StoredSnapshot } from '../retain.ts';
+import { findTick, type StoredSnapshot } from '../retain.ts';
 import { viewCluster } from '../view-cluster.ts';
 import type { Seen } from './decide.ts';
 

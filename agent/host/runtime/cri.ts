@@ -15,8 +15,11 @@ import {
   serviceOf,
   verboseInfo,
   versionReply,
+  type ContainerStatus,
+  type CriVersion,
+  type PodSandbox,
+  type RuntimeContainer,
 } from './cri-messages.ts';
-import type { ContainerStatus, CriVersion, PodSandbox, RuntimeContainer } from './cri-messages.ts';
 
 /** A healthy runtime answers within milliseconds, but a full disk can slow it down. */
 const answerWithinMs = 3_000;

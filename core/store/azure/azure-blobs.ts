@@ -1,7 +1,5 @@
-import { RestError } from '@azure/storage-blob';
-import type { ContainerClient, ContainerListBlobHierarchySegmentResponse } from '@azure/storage-blob';
-import { messageOf } from '../../failure.ts';
-import type { Failure } from '../../failure.ts';
+import { RestError, type ContainerClient, type ContainerListBlobHierarchySegmentResponse } from '@azure/storage-blob';
+import { messageOf, type Failure } from '../../failure.ts';
 import { md5Of } from '../md5.ts';
 import { notAnswered } from '../not-answered.ts';
 import type { BeginOptions, FoundObject, ObjectService, ObjectUpload } from '../objects/object-store.ts';

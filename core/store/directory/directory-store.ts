@@ -1,6 +1,5 @@
 import { constants } from 'node:fs';
-import { lstat, mkdir, open, opendir, rm } from 'node:fs/promises';
-import type { FileHandle } from 'node:fs/promises';
+import { lstat, mkdir, open, opendir, rm, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { Failure, systemCode } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';

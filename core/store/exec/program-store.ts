@@ -5,8 +5,7 @@ import { fileExists, fileMissing, storeInterrupted } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../store.ts';
 import { raced, untilAborted } from '../until-aborted.ts';
 import { parseListed } from './parse-listed.ts';
-import { runProgram, sendTo } from './run-program.ts';
-import type { RunningProgram } from './run-program.ts';
+import { runProgram, sendTo, type RunningProgram } from './run-program.ts';
 
 export interface ProgramOptions {
   readonly url: string;

@@ -10,8 +10,7 @@ import type { Answer, From } from '../read-on.ts';
 import { isConnectionError } from '../store-failure.ts';
 import type { StoredFile } from '../store.ts';
 import { Refused, writeIdName, type GoogleApi } from './google-api.ts';
-import { send } from './google-session.ts';
-import type { Asked, GoogleSession } from './google-session.ts';
+import { send, type Asked, type GoogleSession } from './google-session.ts';
 import { ResumableUpload } from './resumable-upload.ts';
 
 const size = v.pipe(v.string(), v.digits(), v.transform(Number));

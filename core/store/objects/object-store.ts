@@ -1,10 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import type { Failure } from '../../failure.ts';
 import { isStoreName, requireStoreName } from '../names.ts';
-import { readOn } from '../read-on.ts';
-import type { Answer, From } from '../read-on.ts';
-import { sendInParts } from '../send-in-parts.ts';
-import type { Part, SentInParts } from '../send-in-parts.ts';
+import { readOn, type Answer, type From } from '../read-on.ts';
+import { sendInParts, type Part, type SentInParts } from '../send-in-parts.ts';
 import { fileExists, fileMissing } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../store.ts';
 import { WatchedSource } from '../watched-source.ts';

@@ -1,5 +1,4 @@
-import { ListObjectsV2Command, S3Client, S3ServiceException } from '@aws-sdk/client-s3';
-import type { S3ClientConfig } from '@aws-sdk/client-s3';
+import { ListObjectsV2Command, S3Client, S3ServiceException, type S3ClientConfig } from '@aws-sdk/client-s3';
 import { isIP } from 'node:net';
 import { hostOf } from '../../url.ts';
 import { ForeignAnswer, refuseForeignAnswers } from './foreign-answer.ts';

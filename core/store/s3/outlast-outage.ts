@@ -1,5 +1,4 @@
-import { S3ServiceException } from '@aws-sdk/client-s3';
-import type { S3Client } from '@aws-sdk/client-s3';
+import { S3ServiceException, type S3Client } from '@aws-sdk/client-s3';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isConnectionError } from '../store-failure.ts';
 import { ForeignAnswer } from './foreign-answer.ts';

@@ -1,5 +1,4 @@
-import { S3Client } from '@aws-sdk/client-s3';
-import type { S3ClientConfig } from '@aws-sdk/client-s3';
+import { S3Client, type S3ClientConfig } from '@aws-sdk/client-s3';
 import { defined } from '../../defined.ts';
 import { parsedOnNode, readCredentialsFile } from '../credentials-file.ts';
 import type { OpenableStore, StoreOptions } from '../definition.ts';

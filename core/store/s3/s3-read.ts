@@ -1,6 +1,5 @@
 import { GetObjectCommand } from '@aws-sdk/client-s3';
-import { readOn } from '../read-on.ts';
-import type { Answer, From } from '../read-on.ts';
+import { readOn, type Answer, type From } from '../read-on.ts';
 import type { ReadRange } from '../store.ts';
 import { s3Error, s3Failure } from './s3-failure.ts';
 import type { S3Session } from './s3-client.ts';

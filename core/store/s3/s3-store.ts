@@ -11,8 +11,7 @@ import { headObject, whyMissing } from './s3-head.ts';
 import { listObjects } from './s3-list.ts';
 import { partBytesFor } from './s3-parts.ts';
 import { readObject } from './s3-read.ts';
-import { gather } from './s3-upload.ts';
-import type { Gathered } from './s3-upload.ts';
+import { gather, type Gathered } from './s3-upload.ts';
 
 /** Two concurrent writers of one name have both finished by then. */
 const settledMs = 500;

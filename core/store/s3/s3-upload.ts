@@ -4,13 +4,12 @@ import {
   CreateMultipartUploadCommand,
   PutObjectCommand,
   UploadPartCommand,
+  type CompletedPart,
 } from '@aws-sdk/client-s3';
-import type { CompletedPart } from '@aws-sdk/client-s3';
 import { createHash } from 'node:crypto';
 import { messageOf } from '../../failure.ts';
 import { storeFull } from '../store-failure.ts';
-import { sendInParts } from '../send-in-parts.ts';
-import type { Part } from '../send-in-parts.ts';
+import { sendInParts, type Part } from '../send-in-parts.ts';
 import { aWhileAfter } from '../until-aborted.ts';
 import type { S3Session } from './s3-client.ts';
 import { s3Error } from './s3-failure.ts';

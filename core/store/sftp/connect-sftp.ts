@@ -4,8 +4,7 @@ import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
 import { Failure, messageOf } from '../../failure.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { isConnectionError, storeUnreachable } from '../store-failure.ts';
-import { hostKeyAlgorithms, keyTypeFor, keyTypeOf, refuseHostKey } from './host-keys.ts';
-import type { KnownHostKey } from './host-keys.ts';
+import { hostKeyAlgorithms, keyTypeFor, keyTypeOf, refuseHostKey, type KnownHostKey } from './host-keys.ts';
 import { SftpConnection } from './sftp-connection.ts';
 import { ciphers, GatheringSocket } from './ssh-transport.ts';
 

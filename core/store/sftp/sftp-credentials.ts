@@ -2,15 +2,13 @@ import { readFile } from 'node:fs/promises';
 import { homedir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import type { AnyAuthMethod } from 'ssh2';
-import { messageOf } from '../../failure.ts';
-import type { Failure } from '../../failure.ts';
+import { messageOf, type Failure } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import type { OpenableStore } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { credentialsMissing } from '../store-failure.ts';
-import { parseKnownHosts, parsePinned } from './host-keys.ts';
-import type { KnownHostKey } from './host-keys.ts';
+import { parseKnownHosts, parsePinned, type KnownHostKey } from './host-keys.ts';
 import { otherKeyMaterial } from './other-key-material.ts';
 import { whyUnusable } from './private-key.ts';
 

@@ -8,8 +8,9 @@ import {
   register as registerSchema,
   withCluster,
   withNode,
+  type ApiServer,
+  type Register,
 } from '../../../core/access/register.ts';
-import type { ApiServer, Register } from '../../../core/access/register.ts';
 import { nodeByAddress } from '../../../core/cluster-view/node-of-member.ts';
 import { Failure, refusal } from '../../../core/failure.ts';
 import { membersReply } from '../../../core/protocol/messages.ts';

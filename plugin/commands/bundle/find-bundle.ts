@@ -5,15 +5,12 @@ import { refusal } from '../../../core/failure.ts';
 import { fileBytes } from '../../../core/files/file-bytes.ts';
 import { DigestHash } from '../../../core/seal/seal.ts';
 import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
-import { readManifest } from '../../../core/snapshot/manifest.ts';
-import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { bundleSuffix } from '../../../core/snapshot/store-names.ts';
 import type { StoredSnapshot } from '../../snapshot-source/catalog.ts';
 import { latestOf } from '../../snapshot-source/latest.ts';
-import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
-import type { SnapshotPlace } from '../../snapshot-source/store/place.ts';
-import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
-import type { ReachedStores, StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import { parseSnapshotPlace, type SnapshotPlace } from '../../snapshot-source/store/place.ts';
+import { findStore, reachStore, type ReachedStores, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
 import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { judge, trustOf } from '../../snapshot-source/trust.ts';
 

@@ -1,14 +1,11 @@
-import { readBundle } from '../../../core/backup/bundle/bundle.ts';
-import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
+import { readBundle, type BundleFile } from '../../../core/backup/bundle/bundle.ts';
 import { extractBundle } from '../../../core/backup/bundle/extract.ts';
-import { asFailure, exitCode, Failure } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { asFailure, exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
 import type { ReachFlags, CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
-import { renderTable } from '../../report/table.ts';
-import type { Column } from '../../report/table.ts';
+import { renderTable, type Column } from '../../report/table.ts';
 import { formatSize } from '../../report/units.ts';
 import type { IdentityFlags } from '../../snapshot-source/flags.ts';
 import { identitiesFrom } from '../../snapshot-source/identities.ts';

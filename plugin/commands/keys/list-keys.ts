@@ -1,6 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { exitCode, Failure, wrongUsage } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { jsonText } from '../../report/output.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { oneLine } from '../../report/text.ts';

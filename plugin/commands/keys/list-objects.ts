@@ -1,8 +1,6 @@
 import { defined } from '../../../core/defined.ts';
-import { exitCode, Failure, wrongUsage } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
-import { keyPrefixesOf, parseKeyName, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
-import type { KeyName } from '../../../core/kubernetes/key-name.ts';
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { keyPrefixesOf, parseKeyName, resourcesMeant, type KeyName } from '../../../core/kubernetes/key-name.ts';
 import type { OutputFormat } from '../../report/output.ts';
 import { rowsText } from '../../report/rows.ts';
 import type { Column } from '../../report/table.ts';

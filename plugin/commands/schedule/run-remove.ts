@@ -1,7 +1,6 @@
 import { toldReply } from '../../../core/access/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import { noteUnreached } from '../../connect/agent/unreached.ts';

@@ -1,5 +1,4 @@
-import { exitCode } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';

@@ -4,11 +4,9 @@
  */
 import * as v from 'valibot';
 import { exitCode, Failure } from '../../../core/failure.ts';
-import { storeOptions } from '../../../core/store/definition.ts';
-import type { StoreCredentials, StoreOptions } from '../../../core/store/definition.ts';
+import { storeOptions, type StoreCredentials, type StoreOptions } from '../../../core/store/definition.ts';
 import { endpointTrouble, shownEndpoint } from '../../../core/store/endpoint.ts';
-import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
-import type { StoreUrl } from '../../../core/store/parse-store-url.ts';
+import { parseStoreUrl, type StoreUrl } from '../../../core/store/parse-store-url.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { readCaBundle } from '../../snapshot-source/store/ca-bundle.ts';
 import { fileSource, readCredentials } from '../../snapshot-source/store/credentials/read-credentials.ts';

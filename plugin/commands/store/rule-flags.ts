@@ -1,5 +1,4 @@
-import { retentionRules } from '../../../core/backup/retention/rules.ts';
-import type { RetentionRules } from '../../../core/backup/retention/rules.ts';
+import { retentionRules, type RetentionRules } from '../../../core/backup/retention/rules.ts';
 import * as v from 'valibot';
 import { countFlag, sizeFlag, timeFlag, timeText } from '../../report/time-flag.ts';
 import { formatSize } from '../../report/units.ts';

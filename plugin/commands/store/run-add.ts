@@ -1,7 +1,6 @@
 import { storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
-import { exitCode, Failure, refusal } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, refusal, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
@@ -15,11 +14,9 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { checkedStoreName } from '../../snapshot-source/store/place.ts';
-import { accessOf } from './access-of.ts';
-import type { StoreAccess } from './access-of.ts';
+import { accessOf, type StoreAccess } from './access-of.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
-import { sealWish } from './seal-wish.ts';
-import type { SealWish } from './seal-wish.ts';
+import { sealWish, type SealWish } from './seal-wish.ts';
 
 interface RunAdd extends CommandInput<StoreFlags<AddFlags>> {
   readonly name: string;

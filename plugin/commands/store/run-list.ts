@@ -1,7 +1,5 @@
-import { exitCode } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
-import { redactedDefinition } from '../../../core/store/definition.ts';
-import type { RedactedDefinition } from '../../../core/store/definition.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { redactedDefinition, type RedactedDefinition } from '../../../core/store/definition.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

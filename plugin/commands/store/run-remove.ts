@@ -1,15 +1,13 @@
 import { toldReply } from '../../../core/access/messages.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, refusal } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, refusal, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import { noteUnreached } from '../../connect/agent/unreached.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { consent } from '../../report/ask.ts';
-import type { ConsentFlags } from '../../report/ask.ts';
+import { consent, type ConsentFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';

@@ -1,7 +1,6 @@
 import { storePath } from '../../../core/backup/paths.ts';
 import { storeTestReply } from '../../../core/backup/store-messages.ts';
-import { asFailure, exitCode, Failure, whatAndWhy } from '../../../core/failure.ts';
-import type { ExitCode } from '../../../core/failure.ts';
+import { asFailure, exitCode, Failure, whatAndWhy, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { openStore } from '../../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
@@ -11,12 +10,10 @@ import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { renderTable } from '../../report/table.ts';
-import type { Cell } from '../../report/table.ts';
+import { renderTable, type Cell } from '../../report/table.ts';
 import { formatDuration } from '../../report/units.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
-import { findStore } from '../../snapshot-source/store/reach-store.ts';
-import type { FoundStore } from '../../snapshot-source/store/reach-store.ts';
+import { findStore, type FoundStore } from '../../snapshot-source/store/reach-store.ts';
 import type { StoreFlags } from './flags.ts';
 
 /** Allows for four round trips to a distant store. */

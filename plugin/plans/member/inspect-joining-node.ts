@@ -4,12 +4,13 @@
 import { defined } from '../../../core/defined.ts';
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
-import { memberHostReply, memberTemplate } from '../../../core/operation/member-host.ts';
-import type {
-  ConfigurationDraft,
-  MemberHost,
-  MemberTemplate,
-  TemplateRequest,
+import {
+  memberHostReply,
+  memberTemplate,
+  type ConfigurationDraft,
+  type MemberHost,
+  type MemberTemplate,
+  type TemplateRequest,
 } from '../../../core/operation/member-host.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';

@@ -7,8 +7,7 @@ import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { DigestHash, observeChunks } from '../../../core/seal/seal.ts';
 import type { ReadRange, WriteOptions, Written } from '../../../core/store/store.ts';
 import type { AgentSession, Sent } from '../../connect/agent/agent-session.ts';
-import { openSession, openWideSession } from '../../connect/agent/reach.ts';
-import type { NodeView, Reach } from '../../connect/agent/reach.ts';
+import { openSession, openWideSession, type NodeView, type Reach } from '../../connect/agent/reach.ts';
 import type { StoreFiles, StoreReader } from './reached-store.ts';
 
 interface Parts {

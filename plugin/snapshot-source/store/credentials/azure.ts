@@ -5,8 +5,9 @@ import {
   azureInSections,
   azureName,
   azureSections,
+  noAzureCredentials,
+  type AzureFound,
 } from '../../../../core/store/azure/azure-settings.ts';
-import { noAzureCredentials, type AzureFound } from '../../../../core/store/azure/azure-settings.ts';
 import { parseSecret } from '../../../../core/store/settings/parse-settings.ts';
 import { badCredentials, refusePlaceholders, single } from '../../../../core/store/settings/setting.ts';
 import { notesOn, titleOf, type Reading, type Taken } from './source.ts';

@@ -11,8 +11,8 @@ import {
   endpointSetting,
   isTrue,
   regionBeside,
+  type Beside,
 } from '../../../../core/store/s3/s3-server.ts';
-import type { Beside } from '../../../../core/store/s3/s3-server.ts';
 import { badCredentials, matching, type Setting } from '../../../../core/store/settings/setting.ts';
 import { certificatesIn, readCaBundle } from '../ca-bundle.ts';
 import { notesOn, titleOf, type Reading, type Source, type Taken } from './source.ts';
