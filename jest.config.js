@@ -1,6 +1,6 @@
 import { filesOf } from './test/environment/projects.ts';
 
-// Amazon's client would ask the cloud's metadata service for anything that a test's store leaves out.
+// Otherwise the AWS SDK would query the cloud's metadata service for any setting that a test's store omits.
 process.env['AWS_EC2_METADATA_DISABLED'] = 'true';
 
 /** test/environment/projects.ts decides which project a file belongs to. */

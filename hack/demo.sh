@@ -1,7 +1,8 @@
 #!/bin/bash
-# Shows kubectl etcd at work, on three real etcd processes; with --lab on a real three-node Kubernetes cluster. Installs what it needs (as
-# root, on Debian 12, with Node or without). Made to be watched: each step says why it is there. At a terminal it ends with a shell that knows the
-# cluster, for whoever wants one. Leaves nothing running, but with --keep: then it says how to go on, and how to end it.
+# Demonstrates kubectl etcd on three real etcd processes or, with --lab, on a real three-node Kubernetes cluster.
+# Installs what it needs (as root, on Debian 12, with or without Node), and explains each step. At a terminal, it ends
+# with a shell that is connected to the cluster. Leaves nothing running unless you pass --keep; it then prints how to
+# continue and how to clean up.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 root=$PWD
@@ -24,7 +25,7 @@ finish() {
   local code=$?
   trap - EXIT INT TERM HUP
   [ $keep$code != yes0 ] || exit 0
-  # The local mode takes its etcds and agents with it, and is waited for: nothing may be left when this returns.
+  # Local mode stops its own etcds and agents. Wait for it, so that nothing is left running when this returns.
   for pid in "${ours[@]}"; do kill "$pid" 2>/dev/null || true; done
   for pid in "${ours[@]}"; do wait "$pid" 2>/dev/null || true; done
   if [ $lab_ours = yes ]; then "$root/hack/lab" down || true; fi
@@ -33,12 +34,12 @@ finish() {
   exit $code
 }
 trap finish EXIT
-# An interrupted wait must end in `finish`, and with the code of the signal.
+# An interrupted wait must still run `finish`, and exit with the signal's code.
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
 start=$SECONDS
-say "what it needs: npm, the packages of the lock file, etcd's own binaries from Debian's packages (quick when they are there)"
+say "installing npm, the locked packages and Debian's etcd (quick if they are already there)"
 hack/setup.sh
 hack/node build.ts >/dev/null
 etcd=$(hack/node test/lab/etcd-directory.ts)
@@ -54,12 +55,12 @@ if [ $lab = yes ]; then
     hack/lab up
   fi
   export KUBECONFIG; KUBECONFIG=$(hack/lab kubeconfig)
-  # The access file that install writes goes there: it is the demo's, not yours.
+  # Keep the access file that install writes apart from the user's own.
   export HOME=$work
   say "an agent on every control-plane node"
   run kubectl-etcd install --name demo
 else
-  say "three real etcd processes and an agent beside each, as the nodes of a cluster would have them"
+  say "three real etcd processes, each with an agent, as on the nodes of a cluster"
   hack/local --tls "$work/cluster" >"$work/access" 2>"$work/local.log" &
   ours+=($!)
   until [ -s "$work/access" ]; do
@@ -68,17 +69,17 @@ else
   done
   export KUBECTL_ETCD_ACCESS; KUBECTL_ETCD_ACCESS=$(cat "$work/access")
   client=$(sed -n 's/.*--listen-client-urls=\([^"]*\)".*/\1/p' "$work/cluster/n1/etcd.json")
-  # One transaction for all of them: a hundred starts of etcdctl would take longer than everything else here.
+  # Use one transaction: starting etcdctl a hundred times would take longer than the rest of the demo.
   { echo; for key in $(seq 100); do echo "put /demo/$key \"written before the snapshot\""; done; echo; echo; } |
     "$etcd/etcdctl" --endpoints "$client" txn >/dev/null
 fi
 
-say "is etcd well, and how many members may be lost?"
+say "is etcd healthy, and how many members can it lose?"
 run kubectl-etcd status
-say "a snapshot, from a follower, with everything that was acknowledged before"
+say "save a snapshot from a follower, with every acknowledged write"
 cd "$work"
 run kubectl-etcd snapshot save demo.db
-say "is the file whole, and what etcd wrote?"
+say "is the file complete and undamaged?"
 run kubectl-etcd snapshot verify demo.db
 
 say "the proof: etcd's own tool restores it, and a new etcd serves it"
@@ -111,7 +112,7 @@ if [ $lab = no ]; then
   run kubectl-etcd restore survivor.db --yes --cluster-name local
   run kubectl-etcd status
 fi
-# The new etcd was for the proof alone.
+# The new etcd was only needed for this check.
 kill "${ours[-1]}"
 
 took="done in $((SECONDS - start)) s"
@@ -123,7 +124,7 @@ if [ $keep = yes ]; then
   echo "kubectl etcd status"
 elif [ -t 0 ] && [ -t 1 ]; then
   say "$took; press Enter for a shell to try it yourself: kill an etcd, then run kubectl etcd doctor. exit stops everything"
-  # Nobody may be there to leave a shell.
+  # Without a user, nobody would ever exit the shell.
   if read -r -t 60; then "${SHELL:-bash}" || true; fi
 else
   say "$took; everything it started is stopped. With --keep the cluster keeps running"

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Installs what the checkout needs and is not there yet: npm (from Debian, where the machine has none) and the packages of the lock file, Node 24
-# among them. Quick when all is there. A registry that does not answer is asked again, for some minutes.
+# Installs whatever is missing: npm (from Debian) and the packages in the lock file, including Node 24. Quick if
+# everything is already installed. Retries for a few minutes if a registry doesn't respond.
 set -eu
 cd "$(dirname "$(readlink -f "$0")")/.."
 
-# patiently WHAT FROM COMMAND...: says what is waited for, while it is.
+# patiently WHAT FROM COMMAND...: runs the command with retries, and prints what it is waiting for.
 patiently() {
   what=$1 from=$2
   shift 2
@@ -13,7 +13,7 @@ patiently() {
     "$@" >&2 & command=$!
     (
       waited=0
-      # What is left of a pause must not hold on to whoever reads the output.
+      # A leftover sleep must not keep the output pipe open.
       while sleep 30 > /dev/null 2>&1; do
         waited=$((waited + 30))
         echo "$what: waiting for $from ($waited s)" >&2
@@ -38,9 +38,9 @@ if ! command -v npm > /dev/null 2>&1; then
   patiently "installing npm from Debian's packages" "Debian's mirror" \
     apt-get -qq -y -o Dpkg::Use-Pty=0 install --no-install-recommends npm ca-certificates
 fi
-# npm writes this file last: older than the lock file, or missing, it means that an install has to be done (again).
+# npm writes this file last. If it is missing or older than the lock file, install again.
 if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then
-  # Node 24 is among the packages, so what npm itself runs on does not matter: its warnings about that would only alarm.
+  # Node 24 is one of the packages, so the version that npm runs on doesn't matter. Hide npm's warnings about it.
   patiently "installing the packages of the lock file" "npm's registry $(npm config get registry)" \
     npm ci --no-audit --no-fund --loglevel=error
   touch node_modules/.package-lock.json

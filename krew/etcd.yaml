@@ -1,5 +1,5 @@
-# The plugin's manifest for krew. The checksums here are zeros: `node krew/package.ts` builds the archives and writes dist/krew/etcd.yaml, this
-# file with their checksums in it, which is what a release publishes and what goes into an index.
+# The plugin's krew manifest, with placeholder checksums. `node krew/package.ts` builds the archives and writes
+# dist/krew/etcd.yaml with the real checksums. Releases and krew indexes use that file.
 apiVersion: krew.googlecontainertools.github.com/v1alpha2
 kind: Plugin
 metadata:

@@ -10,7 +10,7 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: kubectl-etcd-agent
-  # The agent answers within some seconds of its pod's start; only then is the next node's replaced.
+  # An agent responds within a few seconds of its pod starting. Wait that long before replacing the next node's.
   minReadySeconds: 5
   updateStrategy:
     type: RollingUpdate
@@ -23,10 +23,11 @@ spec:
     spec:
       serviceAccountName: kubectl-etcd-agent
       automountServiceAccountToken: false
-      # No Service is used, and a cluster with many would add seven variables for each.
+      # The agent uses no Services, and each one in the cluster would add seven environment variables.
       enableServiceLinks: false
       priorityClassName: system-node-critical
-      # kubeadm labels its nodes control-plane since 1.20 and no longer master since 1.24; the terms are alternatives.
+      # kubeadm has set the control-plane label since 1.20, and dropped the master label in 1.24. Any one term must
+      # match.
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -44,21 +45,23 @@ spec:
               - matchExpressions:
                   - key: node-role.kubernetes.io/etcd
                     operator: Exists
-      # All taints: a node that is cordoned, not ready or under pressure is the very one that needs its agent.
+      # Tolerate all taints: a node that is cordoned, not ready or under pressure needs its agent the most.
       tolerations:
         - operator: Exists
-      # etcd listens on the node's loopback; /proc of the node leads to etcd's own files, tools and sockets.
+      # etcd listens on the node's loopback address, and the node's /proc gives access to etcd's files, tools and
+      # sockets.
       hostNetwork: true
       hostPID: true
       dnsPolicy: ClusterFirstWithHostNet
-      # Time to give streams that are under way a clean end.
+      # Time for active streams to finish cleanly.
       terminationGracePeriodSeconds: 30
       containers:
         - name: agent
           image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.1.0
           imagePullPolicy: IfNotPresent
           # The image's entrypoint is the agent.
-          # It brings the agent to the node itself and keeps it there: what repairs a cluster must not die with a pod.
+          # `keep` installs the agent on the node itself and keeps it running, so that it outlives this pod during a
+          # repair.
           args: [keep]
           env:
             - name: NODE_NAME
@@ -67,50 +70,56 @@ spec:
                   fieldPath: spec.nodeName
             - name: KUBECTL_ETCD_HOST_ROOT
               value: /host
-            # The image above once more: for hosts without systemd, where the agent becomes a static pod.
+            # The same image as above. On hosts without systemd, the agent runs from it as a static pod.
             - name: KUBECTL_ETCD_IMAGE
               value: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.1.0
-            # Where the agent listens for whoever has an access file, and for the agents of the other nodes: mutual TLS. install --port sets it.
+            # The mutual TLS port for users with an access file and for the other nodes' agents. Set by install --port.
             - name: KUBECTL_ETCD_PORT
               value: '2378'
-            # Metrics for Prometheus, by plain HTTP: on loopback until install --metrics opens them; empty for none.
+            # Prometheus metrics over plain HTTP. Loopback only, unless install --metrics changes it. Empty turns them
+            # off.
             - name: KUBECTL_ETCD_METRICS
               value: 127.0.0.1:2382
-            # When `kubectl etcd install` has changed this; one that a restore has brought back must not replace newer agents.
+            # When `kubectl etcd install` last changed this DaemonSet. An older one, brought back by a restore, must not
+            # replace newer agents.
             - name: KUBECTL_ETCD_INSTALLED
               value: ''
-            # A small young space lets go of buffers early: a stream of gigabytes stays under 150 MB of memory instead of 180.
+            # A small young generation frees buffers sooner: streaming gigabytes then takes under 150 MB of memory
+            # instead of 180.
             - name: NODE_OPTIONS
               value: --max-semi-space-size=1
-            # Threads for files, names and compression: a call to a network file system whose server has gone holds one for ever.
+            # Threads for file I/O, DNS and compression. A call to a dead network file system blocks one of them
+            # forever.
             - name: UV_THREADPOOL_SIZE
               value: '16'
-            # The C library gives large buffers back to the system: by itself it keeps 80 MB after a backup of a gigabyte.
+            # Make the C library return large buffers to the system. By default it keeps 80 MB after a 1 GB backup.
             - name: MALLOC_ARENA_MAX
               value: '2'
             - name: MALLOC_MMAP_THRESHOLD_
               value: '131072'
             - name: MALLOC_TRIM_THRESHOLD_
               value: '131072'
-            # What snapshots and questions call this cluster; `kubectl etcd install --name` sets it.
+            # The cluster's name in snapshots and prompts. Set by `kubectl etcd install --name`.
             - name: KUBECTL_ETCD_CLUSTER_NAME
               value: ''
           securityContext:
             privileged: true
             runAsUser: 0
-          # No memory limit, on purpose. A limit's OOM kill takes no account of the pod's priority and would strike in the middle of a restore,
-          # when a database passes and etcd's own tools run beside the agent; as a node-critical pod without one it is the last the kernel picks.
-          # The agent bounds its own memory. No CPU limit either: throttling would only lengthen an outage.
+          # No memory limit, on purpose. Exceeding a limit triggers an OOM kill regardless of the pod's priority, most
+          # likely in the middle of a restore, when etcd's tools run next to the agent. Without a limit, a node-critical
+          # pod is the last that the kernel kills. The agent bounds its own memory. No CPU limit either: throttling
+          # would only prolong an outage.
           resources:
             requests:
               cpu: 10m
               memory: 64Mi
-          # No probes: a liveness probe could kill an agent at work, and a readiness probe would start a Node process every few seconds on each
-          # node for an answer nobody reads: there is no Service, and the plugin asks every agent itself.
+          # No probes. A liveness probe could kill a busy agent. A readiness probe would start a Node process every few
+          # seconds for nothing: there is no Service, and the plugin asks each agent directly.
           volumeMounts:
             - name: host
               mountPath: /host
-              # What the node mounts later (a container's root, a backup disk) appears here too; what is mounted here stays here.
+              # Later mounts on the node (a container's root, a backup disk) appear here too. Mounts made here don't
+              # affect the node.
               mountPropagation: HostToContainer
             - name: run
               mountPath: /run/kubectl-etcd
@@ -121,7 +130,7 @@ spec:
           hostPath:
             path: /
             type: Directory
-        # The agent's socket: on the node, so that root there reaches the agent without the API server.
+        # The agent's socket is on the node, so that root can reach the agent there without the API server.
         - name: run
           hostPath:
             path: /run/kubectl-etcd

@@ -1,4 +1,4 @@
-# The agent asks nothing of the API server by this account: it has no rights, and its pods carry no token.
+# The agent never uses this account: it has no permissions, and the pods get no token.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -8,8 +8,9 @@ metadata:
     app.kubernetes.io/name: kubectl-etcd-agent
 automountServiceAccountToken: false
 ---
-# What someone who uses `kubectl etcd` needs, outside the agents' namespace: the identity of the cluster (the UID of kube-system) and its nodes.
-# Nobody is bound to it here; cluster-admin has all of it already. To grant it to the group etcd-operators:
+# The cluster-wide permissions that users of `kubectl etcd` need: reading the nodes and the cluster's identity (the UID
+# of kube-system). Nobody is bound to this role by default; cluster-admin already has these permissions. To grant it to
+# the group etcd-operators:
 #   kubectl create clusterrolebinding etcd-operators --clusterrole=kubectl-etcd-operator --group=etcd-operators
 #   kubectl -n kubectl-etcd create rolebinding etcd-operators --role=kubectl-etcd-operator --group=etcd-operators
 apiVersion: rbac.authorization.k8s.io/v1
@@ -27,7 +28,8 @@ rules:
     resources: [nodes]
     verbs: [get, list]
 ---
-# BEWARE: exec into an agent is root on the control plane, and with it every Secret of the cluster. Bind it as you would bind cluster-admin.
+# WARNING: exec into an agent gives root on the control plane, and therefore every Secret in the cluster. Grant this as
+# carefully as cluster-admin.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

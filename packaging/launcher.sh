@@ -1,6 +1,6 @@
 #!/bin/sh
-# Starts the program of the same name that lies beside this file, with a Node that is new enough. Only the shell's own words are used where
-# that is possible: on a broken node little else may be left, and every process started here is time a person waits.
+# Starts the program of the same name next to this file, with a recent enough Node. Uses shell builtins where possible:
+# a broken node may have little else, and every extra process adds to the start-up time.
 set -u
 
 self=$0
@@ -8,7 +8,7 @@ case $self in
 */*) ;;
 *) self=$(command -v -- "$self") ;;
 esac
-# kubectl finds plugins by name on PATH, and krew puts a link there: what belongs to the program lies where the link leads.
+# kubectl finds plugins on PATH, where krew puts a symlink. Follow it to find the program's files.
 hops=0
 while [ -L "$self" ] && [ "$hops" -lt 40 ]; do
   target=$(PATH="${PATH:-}:/usr/bin:/bin" readlink "$self") || exit 1
@@ -20,15 +20,16 @@ while [ -L "$self" ] && [ "$hops" -lt 40 ]; do
 done
 here=$(CDPATH='' cd -- "${self%/*}" && pwd -P) || exit 1
 name=${self##*/}
-# By this name kubectl asks its plugins what may follow on the command line.
+# kubectl runs the plugin under this name for shell completion.
 case $name in
 kubectl_complete-*) name=kubectl-${name#kubectl_complete-} && set -- __complete "$@" ;;
 esac
-# In dist/ and in an archive the command lies alone, so that a PATH with its folder has no other file of ours, and everything else in a folder below.
+# In dist/ and in archives, everything but the command is in a subfolder, so that adding the folder to PATH exposes
+# nothing else.
 [ -f "$here/$name.cjs" ] || here=$here/program
 
-# Node's compile cache speeds up later starts. Node runs the cached code as it finds it, so never use another user's directory: under sudo, root may
-# keep the caller's HOME.
+# Node's compile cache speeds up later starts. Node runs cached code without checking it, so never use another user's
+# directory: under sudo, root may keep the caller's HOME.
 if [ -z "${NODE_COMPILE_CACHE:-}" ]; then
   case ${XDG_CACHE_HOME:-}:${HOME:-} in
   /*) home=$XDG_CACHE_HOME cache=$XDG_CACHE_HOME/kubectl-etcd ;;
@@ -39,15 +40,16 @@ if [ -z "${NODE_COMPILE_CACHE:-}" ]; then
   if [ -O "$home" ] && { [ -O "$cache" ] || [ ! -e "$cache" ]; }; then export NODE_COMPILE_CACHE="$cache"; fi
 fi
 
-# Buffers wait for V8's small collections, which come with the filling of its young space, whatever the size of the buffers: a small one keeps
-# a stream of gigabytes under 150 MB instead of 180. A command that only asks for something takes a tenth longer with the smallest, so the plugin has more, and
-# has it at once.
+# V8 frees buffers only when its young generation fills up, however large they are. A small young generation keeps a
+# stream of gigabytes under 150 MB instead of 180. The smallest size slows short commands by 10%, so the plugin gets a
+# larger one from the start.
 case $name in *-agent) space=1 ;; *) space=4 ;; esac
 set -- --max-semi-space-size=$space --min-semi-space-size=$space "$here/$name.cjs" "$@"
 
-# Threads for files, names and compression. A call to a network file system whose server has gone holds one for ever, and with four of them an agent
-# could not write a journal any more. It has to be said before Node starts; the manifests say it for where Node is started without this file.
-# And the C library is to give large buffers back to the system: by itself it keeps ever larger ones, 80 MB after a gigabyte onto an SSH server.
+# Threads for file I/O, DNS and compression. A call to a dead network file system blocks one forever, and with the
+# default of four an agent could soon be unable to write its journal. This must be set before Node starts; the manifests
+# set it where Node is started without this script.
+# Also make the C library return large buffers to the system. By default it keeps 80 MB after a 1 GB upload over SSH.
 case $name in
 *-agent)
   export UV_THREADPOOL_SIZE="${UV_THREADPOOL_SIZE:-16}"
@@ -55,15 +57,15 @@ case $name in
   ;;
 esac
 
-# On the disk of a node, with the libraries that this Node was built with: the host's own serve if Node starts with them, else these. Older
-# hosts have an older C library, and some have another one.
+# On a node, the program comes with the libraries that its Node was built with. Use them only if Node can't start with
+# the host's own, because the host has an older or a different C library.
 if [ -d "$here/lib" ] && ! "$here/node" --version >/dev/null 2>&1; then
   for loader in "$here"/lib/ld-linux-*.so.*; do
     if [ -x "$loader" ]; then exec "$loader" --library-path "$here/lib" "$here/node" "$@"; fi
   done
 fi
 
-# Beside the program: an archive or a node's disk. In the checkout, and where npm has installed it: the Node of the lock file.
+# In an archive or on a node, Node is next to the program. In a checkout or an npm install, use the lock file's Node.
 for node in "$here/node" "$here"/../../node_modules/node-linux-*/bin/node "$here"/../../../node-linux-*/bin/node; do
   if [ -f "$node" ] && [ -x "$node" ]; then exec "$node" "$@"; fi
 done

@@ -1,6 +1,7 @@
 #!/usr/bin/env node
-// What npm links as `kubectl-etcd`, on every system; package.json starts its scripts by it, with --run and their path. An old Node.js hands over to the one that npm has
-// installed as a package. Every Node since 18 has to understand this file.
+// npm links this file as `kubectl-etcd` on every system, and package.json runs its scripts through it with --run PATH.
+// On an old Node.js, it hands over to the version that npm installed as a package. This file must work on every Node
+// since 18.
 const { spawn } = require('node:child_process');
 const { existsSync } = require('node:fs');
 const { constants } = require('node:os');
@@ -22,7 +23,7 @@ function packagedNode() {
       );
       if (existsSync(node)) return node;
     } catch {
-      // npm leaves out what is for other systems.
+      // npm skips the packages for other systems.
     }
   }
   return undefined;
@@ -43,7 +44,7 @@ if (Number(process.versions.node.split('.')[0]) >= 24) {
   const child = spawn(node, ['--max-semi-space-size=4', '--min-semi-space-size=4', main, ...argv], {
     stdio: 'inherit',
   });
-  // Ctrl-C reaches both; this one waits for what the other makes of it.
+  // Both processes get Ctrl-C. Ignore it here, and let the child decide.
   process.on('SIGINT', () => undefined);
   for (const signal of ['SIGTERM', 'SIGHUP']) process.on(signal, () => child.kill(signal));
   child.on('error', (error) => {

@@ -1,4 +1,4 @@
 #!/usr/bin/env node
-// What npm links as `kubectl_complete-etcd`, which kubectl asks for what may follow `kubectl etcd`.
+// npm links this file as `kubectl_complete-etcd`, which kubectl runs for shell completion.
 process.argv.splice(2, 0, '__complete');
 require('./npm-command.cjs');

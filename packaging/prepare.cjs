@@ -1,5 +1,6 @@
-// npm runs this before it packs the package, and so when it installs it from the repository. For that it gets the packages to build with first, but for `--global`: then this
-// does, in a folder of its own, as npm is at work in this one.
+// npm runs this before packing, which includes installing from the repository. It normally installs the build
+// dependencies first, but not with `--global`. This script then installs them itself, in a separate folder because npm
+// is using this one.
 const { spawnSync } = require('node:child_process');
 const { cpSync, existsSync, mkdtempSync, readdirSync, realpathSync, rmSync, unlinkSync } = require('node:fs');
 const { tmpdir } = require('node:os');
@@ -8,7 +9,7 @@ const { basename, join, sep } = require('node:path');
 const root = join(__dirname, '..');
 
 function run(program, argv, options) {
-  // On Windows npm is a script, which only a shell starts.
+  // On Windows, npm is a script and needs a shell.
   const shell = process.platform === 'win32' && program === 'npm';
   const { status, error } = spawnSync(program, argv, { stdio: 'inherit', shell, ...options });
   if (error) throw error;
@@ -23,7 +24,7 @@ function buildElsewhere() {
   const folder = mkdtempSync(join(tmpdir(), 'kubectl-etcd-build-'));
   try {
     cpSync(root, folder, { recursive: true, filter: (path) => !['node_modules', '.git'].includes(basename(path)) });
-    // What npm was told for the installation that goes on holds for that alone.
+    // The settings of the running npm install must not apply to this one.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^npm_/i.test(name)));
     const cache = process.env.npm_config_cache === undefined ? [] : ['--cache', process.env.npm_config_cache];
     run('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund', '--prefer-offline', ...cache], {
@@ -42,8 +43,8 @@ function buildElsewhere() {
 }
 
 /**
- * With `--global` npm has by now put a link to this folder, a clone in its cache, where it was unpacking the package: all that was there is lost, and the rest
- * would be when the clone is deleted. It finds a folder there again, with the Node.js that it had unpacked before.
+ * With `--global`, npm has replaced the package's install directory with a link to this folder, a temporary clone in its cache. The package would vanish
+ * when the clone is deleted, so put a real directory back, with the Node.js that npm had already unpacked there.
  */
 function replaceLink() {
   const {
@@ -59,6 +60,6 @@ function replaceLink() {
 }
 
 if (existsSync(join(root, 'node_modules', 'esbuild'))) build(root);
-// npm comes here twice.
+// npm runs this script twice.
 else if (!existsSync(join(root, 'dist', 'program'))) buildElsewhere();
 else replaceLink();

@@ -1,5 +1,5 @@
-// Jest loads modules through its own loader, which does not strip types as Node does; this does it with Node's own function.
-// The sources use erasable syntax only (tsconfig says so), so positions stay as they are and no source map is needed.
+// Jest's module loader doesn't strip types, so do it with Node's own function. The sources use only erasable syntax
+// (see tsconfig.json), so positions don't change and no source map is needed.
 const { stripTypeScriptTypes } = require('node:module');
 
 module.exports = { process: (source) => ({ code: stripTypeScriptTypes(source) }) };

@@ -1,5 +1,6 @@
-# A tag makes a release, once the tests have passed: archives for every system, the npm package, and the image for amd64 and arm64, each with checksums and a provenance that
-# `gh attestation verify FILE --repo kubectl-etcd/kubectl-etcd` checks. What needs no GitHub is in hack/release.
+# Pushing a tag runs the tests, then publishes a release: archives for every system, the npm package, and the image for
+# amd64 and arm64. Each has checksums and a provenance attestation, which `gh attestation verify FILE --repo
+# kubectl-etcd/kubectl-etcd` checks. The steps that don't need GitHub are in hack/release.
 name: release
 on:
   push:
@@ -30,7 +31,7 @@ jobs:
       - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
         with:
           subject-checksums: dist/krew/SHA256SUMS
-      # Nobody sees it before the image is there, which --image and manifests/ name.
+      # The release stays a draft until the image is published, because --image and manifests/ refer to that image.
       - run: hack/release notes "$TAG" | gh release create "$TAG" --draft --verify-tag --title "$TAG" --notes-file - dist/krew/*
         env:
           GH_TOKEN: ${{ github.token }}
@@ -83,7 +84,7 @@ jobs:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: npm
-      # As a trusted publisher: npm asks GitHub who this is, and there is no token to lose. npm 11.5 and later can.
+      # Trusted publishing (npm 11.5 and later): GitHub vouches for this workflow, so there is no token that could leak.
       - run: npx --yes npm@11 publish ./*.tgz --access public --provenance
       - run: gh release edit "$TAG" --draft=false --repo "$GITHUB_REPOSITORY"
         env:

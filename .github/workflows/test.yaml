@@ -53,7 +53,7 @@ jobs:
     timeout-minutes: ${{ inputs.all && 360 || 60 }}
     container:
       image: node:24-bookworm
-      # The lab needs root on Debian 12, and creates namespaces, cgroups and overlay mounts. Overlays can't lie on the container's own overlay.
+      # The lab needs root on Debian 12, and creates namespaces, cgroups and overlay mounts. An overlay can't be mounted on top of the container's own overlay.
       options: --privileged --cgroupns=host --init
       volumes: [/tmp, /var/cache/kubectl-etcd, /var/lib/kubectl-etcd-lab]
     steps:

@@ -1,14 +1,16 @@
-# Backups to a PersistentVolumeClaim without a schedule of the agents: a CronJob that runs the plugin in a pod. Its access file can take backups and
-# nothing else, and the pod has no rights in Kubernetes. The agents have to be installed: kubectl etcd install
+# Backs up to a PersistentVolumeClaim with a CronJob that runs the plugin, instead of an agent schedule. Its access file
+# can only take backups, and the pod has no Kubernetes permissions. Install the agents first (kubectl etcd install),
+# then:
 #   kubectl etcd access save backup.json --name etcd-backup --role backup
 #   kubectl -n kubectl-etcd create secret generic etcd-backup --from-file=access.json=backup.json
 #   kubectl apply -f manifests/examples/cronjob-to-pvc.yaml
 #   kubectl -n kubectl-etcd create job --from=cronjob/etcd-backup etcd-backup-now
-# Set --cluster-name below to the name that was given at install. The access file is valid for a year; to renew it, run the first two again. The pod needs
-# to reach port 2378 of the control-plane nodes. Kubernetes before 1.21 has batch/v1beta1.
+# Set --cluster-name below to the name chosen at install. The access file is valid for a year; to renew it, run the
+# first two commands again. The pod must be able to reach port 2378 on the control-plane nodes. Before Kubernetes 1.21,
+# use batch/v1beta1.
 #
-# BEWARE: a snapshot contains every Secret of the cluster, and so does the volume. Whoever may read the Secret or the volume, or create pods in this
-# namespace, can read them all. A schedule of the agents (kubectl etcd schedule set) can encrypt its backups.
+# WARNING: a snapshot contains every Secret in the cluster. Anyone who can read this Secret or the volume, or create
+# pods in this namespace, can read them all. An agent schedule (kubectl etcd schedule set) can encrypt its backups.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -27,7 +29,7 @@ metadata:
   namespace: kubectl-etcd
 spec:
   schedule: '0 */2 * * *'
-  # Two at once would only share etcd's disk.
+  # Concurrent backups would only compete for etcd's disk.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 3600
   successfulJobsHistoryLimit: 3
@@ -47,7 +49,8 @@ spec:
             fsGroup: 65532
             seccompProfile:
               type: RuntimeDefault
-          # The first saves, the second thins out: the image has no shell, and nothing is thinned out where nothing was saved.
+          # The first container saves and the second prunes. The image has no shell, and pruning must not run if the
+          # save failed.
           initContainers:
             - name: save
               image: ghcr.io/kubectl-etcd/kubectl-etcd-agent:v0.1.0
@@ -96,5 +99,5 @@ spec:
             - name: access
               secret:
                 secretName: etcd-backup
-                # 0440: for the group of the pod alone.
+                # 0440: readable only by the pod's group.
                 defaultMode: 288

@@ -1,4 +1,4 @@
-# kubectl apply -k manifests/monitoring, where the Prometheus operator is
+# Requires the Prometheus operator: kubectl apply -k manifests/monitoring
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -12,5 +12,5 @@ configMapGenerator:
     options:
       disableNameSuffixHash: true
       labels:
-        # What Grafana's sidecar looks for.
+        # Grafana's sidecar finds dashboards by this label.
         grafana_dashboard: '1'

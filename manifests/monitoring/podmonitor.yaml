@@ -1,5 +1,6 @@
-# For the Prometheus operator: scrapes the agents where `kubectl etcd install --metrics :2382` has opened their metrics. The pods are on their
-# nodes' network, so the address is the node's; the port is not named in the pods, as it is a choice of the installation.
+# Has the Prometheus operator scrape the agents. Expose their metrics first: `kubectl etcd install --metrics :2382`. The
+# pods use the host network, so each address is the node's. The pods don't declare the port, because it is chosen at
+# install.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

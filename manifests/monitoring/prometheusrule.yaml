@@ -1,5 +1,5 @@
-# Alerts on what the agents tell (kubectl etcd install --metrics :2382, docs/metrics.md). The groups are plain Prometheus' too: what stands under
-# `spec` is a rule file.
+# Alerts on the agents' metrics (kubectl etcd install --metrics :2382; see docs/metrics.md). For plain Prometheus, use
+# the contents of `spec` as a rule file.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -12,7 +12,7 @@ spec:
     - name: kubectl-etcd.members
       rules:
         - alert: EtcdQuorumLost
-          # Where every member is dead nobody is left to count them.
+          # If all members are down, none is left to report how many are up.
           expr: max by (job) (kubectl_etcd_members_may_be_lost) < 0 or max by (job) (kubectl_etcd_member_up) == 0
           for: 1m
           labels:
@@ -91,7 +91,8 @@ spec:
     - name: kubectl-etcd.backups
       rules:
         - alert: EtcdBackupOverdue
-          # Any node's word counts, as the one that has taken it may be off; where there is no backup at all yet, zero stands for it.
+          # Use any node's report, since the node that took the backup may be off. Zero means that there is no backup
+          # yet.
           expr: >-
             max by (job, schedule) (kubectl_etcd_schedule_must_have_run_timestamp_seconds)
             > on (job, schedule) (max by (job, schedule) (kubectl_etcd_schedule_last_done_timestamp_seconds)
@@ -119,7 +120,8 @@ spec:
             summary: backups of {{ $labels.schedule }} fail ({{ $labels.reason }})
             description: kubectl etcd schedule status shows the last failure in its own words.
         - alert: EtcdNoVerifiedBackup
-          # Only where a schedule should have made a newer one: a weekly one is older most of the time, and one that was made by hand is due no more.
+          # Fires only if a schedule should have taken a newer backup. A weekly backup is usually older than this, and
+          # manual backups are never due.
           expr: >-
             time() - max by (job, schedule) (kubectl_etcd_backup_last_verified_timestamp_seconds) > 26 * 3600
             and on (job, schedule) max by (job, schedule) (kubectl_etcd_schedule_must_have_run_timestamp_seconds)

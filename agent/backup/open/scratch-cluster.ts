@@ -81,7 +81,7 @@ async function requireMemory(neededBytes: number, { root, node }: HostNode): Pro
     reason: 'no-memory',
     what: 'not enough memory for a scratch API server beside the real one',
     node,
-    why: `${formatSize(neededBytes)} must be available, but only ${formatSize(availableBytes)} is`,
+    why: `${formatSize(neededBytes)} is needed, but only ${formatSize(availableBytes)} is available`,
     next: 'use another node; kubectl etcd snapshot get reads objects without an API server',
   });
 }

@@ -14,7 +14,7 @@ export function withExtraArgs(text: string, flags: EtcdFlags): string {
   const document = parseDocument(text, { compat: 'yaml-1.1' });
   if (document.errors.length > 0 || document.get('kind') !== 'ClusterConfiguration')
     throw new Error('it holds no valid ClusterConfiguration');
-  if (document.hasIn(['etcd', 'external'])) throw new Error('etcd is external, so it has no place for its flags');
+  if (document.hasIn(['etcd', 'external'])) throw new Error('etcd is external, so kubeadm does not manage its flags');
   const before = JSON.stringify(document);
   // Up to v1beta3, extraArgs is a map. Since then it is a list of names and values.
   const isList = !/\/v1(?:alpha\d|beta[123])$/.test(String(document.get('apiVersion')));

@@ -16,7 +16,7 @@ export const ownDataStep: OneWayStep<'own-data'> = {
         // etcd's user can write to this directory, and could plant a symlink to take ownership of another file.
         if ((await root.canonical(path)) !== path) throw new Error('it is a symbolic link');
         if (!found.isDirectory() && (!found.isFile() || found.nlink > 1))
-          throw new Error('it is not a plain file with one name');
+          throw new Error('it is not a regular file, or has several hard links');
         await file.chown(uid, gid);
         await file.chmod((found.mode & 0o777) | (found.isDirectory() ? 0o700 : 0o600));
       } catch (thrown) {

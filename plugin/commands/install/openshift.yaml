@@ -1,4 +1,4 @@
-# On OpenShift alone: there a pod may do what its account may, whatever the namespace is labelled with.
+# Only for OpenShift, where a pod's privileges depend on its service account instead of its namespace's labels.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:

@@ -13,7 +13,7 @@ export const del = defineCommand({
     '--prefix': 'Delete all keys that begin with KEY',
     '--all': 'Delete all objects of the resource in the namespace',
     '-A, --all-namespaces': 'Delete all objects of the resource, in all namespaces',
-    '--older-than <time>': 'Of many objects, delete only those older than this: 2h, 7d',
+    '--older-than <time>': 'Delete only the objects that are older than this: 2h, 7d',
     '--reclaim': 'After deleting many: compact, defragment and clear the alarm',
     ...changeFlags,
   },
@@ -22,7 +22,7 @@ export const del = defineCommand({
       'kubectl etcd del /registry/validatingwebhookconfigurations/broken',
     'Delete a flood of objects, and free their space': 'kubectl etcd del events -A --older-than 1h --reclaim',
   },
-  exits: { done: 'deleted', degraded: 'some of many keys changed meanwhile, and were kept', ...changeExits },
+  exits: { done: 'deleted', degraded: 'some keys changed in the meantime, and were kept', ...changeExits },
   run: async (given: Given<DeleteFlags>, what: string, name?: string) => {
     const { prefix, all, allNamespaces, olderThan } = given.flags;
     return [prefix, all, allNamespaces, olderThan].some((flag) => flag !== undefined)

@@ -132,7 +132,7 @@ function assertDeletable({ keys, ageless, dangers, resources }: Measured, option
       reason: 'nothing-found',
       what: `there are no keys ${describe(options)}`,
       why: ageless === 0 ? undefined : `the age of ${ageless} keys is unknown`,
-      next: 'kubectl etcd usage shows what there is; a resource without namespaces needs -A',
+      next: 'kubectl etcd usage lists the resources; a resource without namespaces needs -A',
     });
   if (dangers.length > 0 && flags.allowDangerous !== true)
     throw refusal({

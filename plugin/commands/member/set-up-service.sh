@@ -1,5 +1,6 @@
-# Gives a reinstalled machine what runs etcd on the others, and starts nothing. Standard input: the tar of agent/inspect/service-template.ts. What is
-# there already stays; each file gets its name when it is whole. Can be run again at any point.
+# Installs the other nodes' etcd service on a reinstalled machine, without starting it. Standard input: the tar from
+# agent/inspect/service-template.ts. Keeps existing files, and renames each new file into place once it is complete.
+# Safe to run again after an interruption.
 set -eu
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C
 umask 077
@@ -8,12 +9,13 @@ rm -rf $new
 mkdir -p $new
 tar -xpf - -C $new --numeric-owner --same-owner
 unit=$(cat $new/unit)
-# Also that of another cluster: somebody may have named the wrong machine.
+# This includes another cluster's etcd: the user may have named the wrong machine.
 if systemctl is-active --quiet "$unit" || pidof etcd > /dev/null; then
   echo "etcd is already running there" >&2
   exit 1
 fi
-# The SELinux context that a path has on the other node, or else the one that the policy has for it; $2: where it lies until it is whole.
+# Applies the SELinux context that the path has on the other node, or else the policy's default. $2 is the file's
+# temporary path.
 label() {
   [ -e /sys/fs/selinux/enforce ] || return 0
   for context in "$(awk -v path="$1" '$2 == path { print $1 }' $new/contexts)" "$(matchpathcon -n "$1")"; do

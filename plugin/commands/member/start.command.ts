@@ -7,7 +7,7 @@ export const start = defineCommand({
   name: 'start',
   summary: 'Start a member that is down but has its data',
   details:
-    "Checks the member's files, ends its etcd if it hangs, gives files that belong to another user back to the owner of the data directory, and starts etcd. Needs no quorum.",
+    "Checks the member's files, stops etcd if it hangs, fixes the ownership of files in the data directory, and starts etcd. Needs no quorum.",
   arguments: { '<node>': 'Node whose member to start' },
   connect: 'direct',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },

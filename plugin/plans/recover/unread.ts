@@ -29,7 +29,7 @@ export function unreadLines(nodeStates: readonly NodeState[]): string[] {
     if (places?.hasMember === false || neverWasMember(nodeState))
       return [`no data on ${node}, in ${places?.dataDir ?? ''}`];
     const last = remains?.log?.last.index;
-    const end = last === undefined ? '' : `; its log ends at entry ${last}, and what only it has is lost`;
+    const end = last === undefined ? '' : `; its log ends at entry ${last}, and any writes that only it has are lost`;
     const read = whatAndWhy(noRaft);
     return [`could not read the data on ${node}: ${read}; it is left out of the comparison${end}`];
   });

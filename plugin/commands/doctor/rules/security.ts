@@ -7,7 +7,7 @@ const gaps = [
   {
     rule: 'etcd-without-tls',
     lacks: 'tls',
-    what: 'etcd listens on the network without TLS: whoever reaches it can read its traffic, and needs no certificate',
+    what: 'etcd listens on the network without TLS: anyone who can reach it can read its traffic and connect without a certificate',
     commands: [
       'for now, let only the control-plane nodes reach these ports',
       "then give etcd certificates and https URLs: see Transport security in etcd's operations guide",
