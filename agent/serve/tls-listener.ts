@@ -98,8 +98,8 @@ export class TlsListener {
   }
 
   /**
-   * Keeps a certificate's connections open for up to 10 s after revocation, so that users who revoke their own see the
-   * result.
+   * Keeps a certificate's connections open for up to 10 s after it is revoked, so that users who revoke their own
+   * certificate still get the response.
    */
   spare(serial: string): () => void {
     if (this.#options.isRevoked(serial)) return () => undefined;

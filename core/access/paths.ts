@@ -11,7 +11,7 @@ export const accessPath = {
   register: '/v1/access/register',
   /** POST, also on the port: issues a certificate for a public key. */
   certificates: '/v1/access/certificates',
-  /** POST, socket only: issues root on the node a certificate that lasts for one command. */
+  /** POST, socket only: issues a one-command certificate to root on the node. */
   pass: '/v1/access/pass',
   /** POST, also on the port: adds the new addresses of nodes to the register. */
   moved: '/v1/access/moved',

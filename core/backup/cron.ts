@@ -14,7 +14,7 @@ export interface When {
  */
 export class Ticks {
   readonly #cron: Cron;
-  /** Caches the last result, which is requested every few seconds but changes only at a tick. */
+  /** Caches the last result, which is requested every few seconds but changes only when a scheduled time passes. */
   #known: Around = { last: undefined, next: undefined };
 
   /** @throws {Failure} `bad-cron`, exit code 2. */

@@ -12,7 +12,7 @@ export const runRecord = v.object({
   node: nodeName,
   /** Absent for a manual run. */
   schedule: v.optional(v.string()),
-  /** The time at which it was due. */
+  /** The time at which the run was due. */
   tick: v.optional(time),
   /** The store's name, or its URL if it has no name. */
   store: v.string(),
@@ -68,14 +68,14 @@ export const chainCheck = v.object({
   store: v.string(),
   /** False for a directory on the node. */
   isShared: v.boolean(),
-  /** The newest backup whose chain is complete and undamaged, and its tick. */
+  /** The newest backup whose chain is complete and undamaged, and the time it was scheduled for. */
   newest: v.optional(restorePoint),
   tick: v.optional(time),
-  /** The tick of the newest undamaged full backup. */
+  /** The scheduled time of the newest undamaged full backup. */
   fullTick: v.optional(time),
   /** Why newer backups cannot be restored; `why` names the file too. */
   broken: v.optional(v.object({ file: v.string(), why: v.string() })),
-  /** Snapshots that this node's runs name in `holdsLess`, and that are now missing or unusable. */
+  /** Snapshots named in the `holdsLess` of this node's runs that are now missing or unusable. */
   gone: v.optional(v.array(v.string())),
 });
 export type ChainCheck = v.InferOutput<typeof chainCheck>;

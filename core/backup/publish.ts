@@ -17,9 +17,9 @@ export interface Publishing {
   /** Gets each piece of `plain` before the next is requested. */
   readonly hash?: SnapshotHash | undefined;
   readonly seal: SealOptions;
-  /** Called after the last byte and before the file gets its name. If it throws, the store keeps nothing. */
+  /** Called after the last byte and before the file gets its final name. If it throws, the store keeps nothing. */
   readonly describe: (hashes: FileHashes) => SnapshotManifest;
-  /** Called once the file has its name, and no manifest yet. */
+  /** Called once the file has its final name, before its manifest is written. */
   readonly onNamed?: (() => Promise<void>) | undefined;
   readonly onReadBack: (doneBytes: number, totalBytes: number) => void;
   /** Adds fields to the manifest before it is signed. A bundle that it names is deleted if publishing fails. */
@@ -101,8 +101,8 @@ export async function putManifest(
 const takeBackWithinMs = 10_000;
 
 /**
- * Deletes what a failed attempt has written. The manifest goes first, because a connection can break after its last byte was stored. If it cannot be
- * deleted the data stays too: otherwise the store would list a snapshot that is gone.
+ * Deletes the files of a failed attempt. The manifest goes first, because it may have been stored just before the
+ * connection broke. If it can't be deleted, the data stays too, or the store would list a missing snapshot.
  * @returns whether everything was deleted. Never throws: the caller reports the original failure.
  */
 export async function takeBack(store: WritableStore, name: string, files: readonly string[]): Promise<boolean> {

@@ -6,7 +6,7 @@ import type { ScheduleRecord } from './schedule.ts';
 export interface Restorable {
   /** The newest full backup or increment whose chain is complete and undamaged. */
   readonly newest: RestorePoint | undefined;
-  /** The newest tick that can be restored, in ms since 1970. A manual backup's tick is its start time. */
+  /** The scheduled time of the newest restorable backup, in ms since 1970. For a manual backup, its start time. */
   readonly tickMs: number | undefined;
   /** Like `tickMs`, for full backups only. */
   readonly fullTickMs: number | undefined;
@@ -19,8 +19,9 @@ export type BrokenChain = NonNullable<ChainCheck['broken']> & { readonly node: s
 type Account = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: readonly RunRecord[] };
 
 /**
- * A check of the store overrides an agent's record of what it saved. A full backup's record counts until the store is
- * checked again. An increment's record counts only if there is no check at all, as with older agents.
+ * A check of the store takes precedence over an agent's record of what it saved. The record of a full backup counts
+ * until the store is checked again. The record of an increment counts only if the store was never checked, as with
+ * older agents.
  */
 export function restorableOf({ name, store }: ScheduleRecord, accounts: readonly Account[]): Restorable {
   const checks = currentChecks(

@@ -1,7 +1,7 @@
 /** Decides which agent takes a scheduled backup. Every agent computes the same order; later ones first check whether an earlier one did it. */
 import { createHash } from 'node:crypto';
 
-/** The nodes in turn order. The order differs for each tick, which spreads the work. */
+/** The order in which the nodes take their turns. It differs for each scheduled run, which spreads the work. */
 export function turnsOf(key: string, tickMs: number, nodes: readonly string[]): readonly string[] {
   return nodes
     .map((node) => ({ node, draw: hashOf(key, String(tickMs), node) }))

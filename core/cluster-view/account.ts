@@ -1,4 +1,4 @@
-/** What is known about one node's etcd. The cluster view is built from these accounts. */
+/** What is known about one node's etcd (its "account"). The cluster view is built from these. */
 import type { MemberStatus } from '../protocol/messages.ts';
 
 export interface NodeAccount {

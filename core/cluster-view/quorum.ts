@@ -65,7 +65,7 @@ function stateOf(voters: readonly Voter[], needed: number): QuorumState {
   if (count('voting') >= needed) return 'kept';
   const answering = count('voting') + count('leaderless');
   if (answering >= needed) return 'leaderless';
-  // A silent member may just be slow, unless a responding member can't hear it either.
+  // An unresponsive member may just be slow, unless a responding member can't reach it either.
   const mayGoOn = count('voting') + count('unknown') + (answering > 0 ? 0 : count('silent'));
   if (mayGoOn < needed) return 'lost';
   return answering > 0 ? 'unseen' : 'unknown';

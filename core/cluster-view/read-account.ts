@@ -16,7 +16,7 @@ export function fromMembers(node: string, reply: MembersReply | Failure): NodeAc
   return { node, ...remote, etcd: { state: 'answering', clusterId, memberId, members, status: own.status } };
 }
 
-/** From GET /v1/agent, for a node whose etcd didn't respond. `silence` says why it didn't. */
+/** Builds the account from GET /v1/agent, for a node whose etcd didn't respond. `silence` is the reason. */
 export function fromReport(node: string, report: AgentReport, silence: Reason): NodeAccount {
   const { etcd, noEtcd, process } = report;
   if (etcd === undefined) return { node, etcd: unread(noEtcd ?? silence) };
@@ -65,7 +65,7 @@ function notAnswering(process: EtcdProcess | undefined, silence: Reason, holds: 
 }
 
 /**
- * Only a timeout counts as silence. An etcd that rejects the agent, or was queried at the wrong address, may be
+ * Only a timeout counts as no answer. An etcd that rejects the agent, or was queried at the wrong address, may be
  * healthy.
  */
 function isNoAnswer({ reason, why = '' }: Reason): boolean {
@@ -73,8 +73,8 @@ function isNoAnswer({ reason, why = '' }: Reason): boolean {
 }
 
 /**
- * Peers check certificates when they connect, so an etcd started with an expired one has reached nobody. One started
- * earlier keeps its connections.
+ * Peers check certificates only when they connect, so an etcd that started with an expired certificate has reached no
+ * peer. An etcd that started before the expiry keeps its connections.
  */
 function isShutOut({ certificates, process }: NodeDetails): boolean {
   const startedAt = process?.state === 'running' ? process.startedAt : undefined;

@@ -60,7 +60,8 @@ function choose(sides: readonly Side[], mayBeElsewhere: boolean): Side | Undecid
   const large = listed.filter(({ members }) => members.length > 1);
   const [most, next] = large.filter(hasMajority).toSorted((one, other) => other.backedBy - one.backedBy);
   if (most !== undefined) return most.backedBy === next?.backedBy ? 'divided' : most;
-  // No side has quorum, so pick the one with the most members and the most data. If those differ, the user must choose.
+  // No group has quorum, so pick the one with the most members and the most data. If those are different groups, the
+  // user must choose.
   const [largest] = large.toSorted(
     (one, other) => other.members.length - one.members.length || other.revision - one.revision,
   );
@@ -72,7 +73,7 @@ function choose(sides: readonly Side[], mayBeElsewhere: boolean): Side | Undecid
   return mayBeElsewhere ? 'unknown' : only;
 }
 
-/** A rival has more data. An empty cluster started by a wiped node has less. */
+/** Another group is a rival only if it has more data. The empty cluster of a wiped node has less. */
 function isRival(side: Side, largest: Side): boolean {
   return side.revision > largest.revision;
 }

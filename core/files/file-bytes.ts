@@ -3,8 +3,8 @@ import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
 
 /**
- * Reads a file, and opens it only when the first piece is requested. A stream that is handed around unread has no 'error' listener yet, so a missing
- * file or an abort would end the process.
+ * Reads a file, opening it only when the first piece is requested. A stream that was opened earlier would have no
+ * 'error' listener yet, so a missing file or an abort would crash the process.
  */
 export async function* fileBytes(path: string, signal?: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
   yield* createReadStream(path, { highWaterMark: 1024 * 1024, signal }) as AsyncIterable<Buffer>;

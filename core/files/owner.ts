@@ -9,7 +9,10 @@ export function othersMayRead(mode: number): boolean {
   return hasModes && (mode & 0o077) !== 0;
 }
 
-/** A file of root that only our group can read: Kubernetes mounts Secrets like this for a pod with an fsGroup. */
+/**
+ * Whether the file is owned by root and readable only by our group. Kubernetes mounts Secrets that way for a pod with
+ * an fsGroup.
+ */
 export function isRootsForOurGroup({ uid, mode }: { readonly uid: number; readonly mode: number }): boolean {
   return hasModes && uid === 0 && process.getuid?.() !== 0 && (mode & 0o037) === 0;
 }

@@ -10,9 +10,9 @@ export interface PartOptions {
   readonly path: string;
   /** The temporary name, in the same directory. */
   readonly partPath: string;
-  /** The failure for a `path` that somebody else has created in the meantime. */
+  /** Builds the failure to throw if someone else creates `path` in the meantime. */
   readonly taken: () => Failure;
-  /** Turns an error of the system into a failure. */
+  /** Converts a system error to a Failure. */
   readonly explain: (thrown: unknown, during: 'create' | 'write' | 'commit', writtenBytes: number) => Failure;
 }
 
@@ -42,7 +42,7 @@ export class PartFile implements AsyncDisposable {
     }
   }
 
-  /** Waits for the system to take the bytes: this is where back-pressure begins. */
+  /** Resolves once the kernel has accepted the bytes, which provides back-pressure. */
   async write(bytes: Buffer): Promise<void> {
     try {
       await this.#file.write(bytes);
@@ -67,7 +67,7 @@ export class PartFile implements AsyncDisposable {
     try {
       await this.#file.sync();
       await this.#file.close();
-      // The sync may have taken so long that the caller gave up. Then the file must not appear.
+      // The caller may have aborted during a long sync. The file must not appear then.
       signal?.throwIfAborted();
       if (replace) await rename(partPath, path);
       const how = replace ? 'by-link' : await nameOnce(partPath, path);

@@ -3,14 +3,15 @@ import type { SnapshotManifest } from './manifest.ts';
 /** How much data a snapshot holds, according to its manifest. */
 export type Holding = Pick<SnapshotManifest, 'revision' | 'sizeBytes' | 'keys' | 'inUseBytes' | 'unleased'>;
 
-/** A snapshot below these shares of the earlier one needs a human's attention. */
+/** Warn if a snapshot has less than these shares of the previous one's data. */
 const keysShare = 1 / 2;
 const bytesShare = 1 / 4;
 const mebibyte = 1024 * 1024;
 
 /**
- * Why a snapshot holds far less than an earlier one (`3 keys instead of 1023`), which may then be the only copy of the missing data.
- * Uses the best measure that both manifests have. Sizes on disk include history, which a compaction drops without any loss, so they are the last resort.
+ * Describes how a snapshot holds far less than an earlier one (`3 keys instead of 1023`); the earlier one may then be
+ * the only copy of the missing data. Uses the best measure that both manifests have. Size on disk is the last resort,
+ * because it includes history that compaction drops without any loss.
  */
 export function farLess(one: Holding, before: Holding): string | undefined {
   if (one.revision < before.revision) return `revision ${one.revision} instead of ${before.revision}`;

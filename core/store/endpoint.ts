@@ -1,5 +1,6 @@
 /**
- * Why a text is not an endpoint, http(s)://HOST[:PORT], and what was most likely meant: other tools take HOST:PORT.
+ * Explains why the text isn't an endpoint of the form http(s)://HOST[:PORT], and suggests a correction: other tools
+ * accept HOST:PORT.
  * @returns undefined for a valid endpoint.
  */
 export function endpointTrouble(given: string): { readonly why: string; readonly instead: string } | undefined {

@@ -6,8 +6,11 @@ export interface OpenOptions {
   readonly hostRoot?: string | undefined;
   /** Whether this is a node of the cluster: `node:///DIR` is a directory here, and `file:///DIR` is somewhere else. */
   readonly onNode: boolean;
-  /** For a directory of this node. */
+  /** Decides whether a directory on this node may be written to. */
   readonly admit?: AdmitWrite | undefined;
-  /** What to run for a program of the host, where this process has another root. @throws {Failure} where it cannot be run. */
+  /**
+   * Builds the command for running a host program when this process has a different root.
+   * @throws {Failure} if it can't be run.
+   */
   readonly onHost?: ((argv: readonly string[]) => Promise<readonly string[]>) | undefined;
 }

@@ -27,7 +27,7 @@ export interface LogTail {
 }
 
 /**
- * Reads on from the previous result, or reads the newest segment.
+ * Continues reading from the previous result, or reads the newest segment.
  * @param since must be from the same log: see `findMark`.
  * @returns undefined without a log.
  */

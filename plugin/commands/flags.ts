@@ -54,7 +54,7 @@ export const connectionFlags: Texts = asInKubectl({
   '--insecure-skip-tls-verify': { text: "Do not check the API server's certificate", hidden: true },
   '--as <user>': { text: 'User to impersonate', hidden: true },
   '--as-uid <uid>': { text: 'UID to impersonate', hidden: true },
-  // kubectl does not split this one: the names of LDAP groups contain commas.
+  // kubectl doesn't split this flag at commas, because LDAP group names contain them.
   '--as-group <group>': { ...list('Group to impersonate', (group) => [group]), hidden: true },
 });
 

@@ -4,7 +4,7 @@ import type { Exits } from './exits.ts';
 import { hintFor } from './habits.ts';
 import { KubectlHelp, pathOf, type Examples } from './help.ts';
 
-/** A command of commander that prints help as kubectl does, and reports wrong usage as a `Failure`. */
+/** A commander command that prints help as kubectl does, and reports usage errors as a `Failure`. */
 export class KubectlCommand extends Command {
   examples: Examples = {};
   exits: Exits | undefined;
@@ -17,7 +17,7 @@ export class KubectlCommand extends Command {
     return new KubectlHelp(this);
   }
 
-  /** A group without a command prints its help as a result, as kubectl does, not as an error. */
+  /** Like kubectl, a group that is run without a subcommand prints its help to standard output and succeeds. */
   override help(): never {
     return super.help();
   }

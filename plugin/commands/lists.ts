@@ -7,7 +7,10 @@ export const splitNames: Split = (value) => value.split(',').map((name) => name.
 
 export const splitFiles: Split = (value) => (existsSync(value) ? [value] : value.split(','));
 
-/** Each item is a URL or a file. A URL may contain commas, so it ends only where another URL or an existing file begins. */
+/**
+ * Splits a list of URLs and files. A URL may contain commas, so it ends only where another URL or an existing file
+ * begins.
+ */
 export const splitUrlsOrFiles: Split = (value) => {
   const items: string[] = [];
   for (const part of splitFiles(value)) {

@@ -53,9 +53,9 @@ const tasks: Readonly<Record<string, readonly CommandDefinition[]>> = {
 };
 
 /**
- * The whole program, ready to parse arguments.
- * @param named the arguments, if they are known. Commands that are not among them get only a name and a summary, which saves time: with all flags,
- *   building the commands takes longer than printing the help.
+ * Builds the program, ready to parse arguments.
+ * @param named the arguments, if known. Commands that they don't mention get only a name and a summary, because
+ * building every command's flags takes longer than printing the help.
  */
 export function kubectlEtcd(context: CommandContext, named?: readonly string[]): Command {
   const { terminal } = context;

@@ -32,7 +32,8 @@ export async function reachQuickly(
   context: CommandContext,
 ): Promise<Reach> {
   const usual = async () => (await import('./reach-cluster.ts')).reachCluster(flags, context);
-  // Not with a named node, which may be too new for the access file, nor with --etcd, which `decide` doesn't pass on.
+  // Skip the fast path if a node is named, since the access file may not list it yet, or with --etcd, which `decide`
+  // doesn't pass on.
   const isPlain = flags.from === undefined && flags.etcd === undefined;
   const past = isPlain ? await reachPast(flags, context, usual) : undefined;
   return past ?? (await usual());

@@ -105,7 +105,7 @@ export async function handOver(wanted: Wanted, parts: HandoverParts): Promise<Fa
   });
 }
 
-/** Each node's site, omitting nodes whose agents don't answer. */
+/** Inspects each node's distribution, omitting nodes whose agents don't answer. */
 async function inspectServers(reach: Reach, signal: AbortSignal): Promise<ReadonlyMap<string, DistributionNode>> {
   const detailsByNode = new Map<string, DistributionNode>();
   await Promise.all(
@@ -139,7 +139,7 @@ function instructionsFor(
     readonly situation: Situation;
     readonly servers: readonly Server[];
     readonly handed: { readonly snapshot: HandedSnapshot } | undefined;
-    /** @throws {Failure} `unknown-node`. */
+    /** Looks up a server by name. @throws {Failure} `unknown-node`. */
     readonly named: (name: string, mayBeNew?: boolean) => Server;
   },
 ): Instructions {

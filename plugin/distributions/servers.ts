@@ -1,4 +1,4 @@
-/** Converts node surveys into the input for an installer's guide. Pure. */
+/** Converts node states into the input for an installer's guide. Pure. */
 import { defined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { DistributionNode } from '../../core/protocol/distributions.ts';

@@ -1,4 +1,4 @@
-/** Combines the observations of individual nodes into facts about the cluster. Pure. */
+/** Combines the inspections of individual nodes into facts about the cluster. Pure. */
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
 import { quorumUnlisted, type QuorumState, type Standing } from '../../core/cluster-view/quorum.ts';
 import { fromDetails } from '../../core/cluster-view/read-account.ts';

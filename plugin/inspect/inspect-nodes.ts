@@ -208,7 +208,8 @@ async function hashesOf(
       const hash = await sessions
         .get(name)
         ?.get(target, keySpaceHash, { timeoutMs: withinMs, signal: within })
-        // Compacted in the meantime, or busy. That isn't a fault; there is just nothing to compare.
+        // The revision may have been compacted meanwhile, or etcd may be busy. That isn't a fault; there is just
+        // nothing to compare.
         .catch((thrown: unknown) => (isMemberDamaged(thrown) ? thrown : undefined));
       return hash === undefined ? [] : [[name, hash]];
     });

@@ -14,8 +14,8 @@ export interface Lag {
 }
 
 /**
- * The lag of each voter that follows the leader, from one agent's survey. Other members have a network problem, not a
- * lag.
+ * The lag of each voter that follows the leader, as seen by one agent. A member without a leader has a network problem,
+ * not a lag.
  */
 function lags(members: readonly MemberAnswer[]): Lag[] {
   const leader = members.find(({ id, status }) => status?.leader === id);

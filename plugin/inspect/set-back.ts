@@ -8,7 +8,10 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 
 export type SetBacks = ReadonlyMap<string, SetBack>;
 
-/** Collects the set-backs of the nodes reached in time. Never throws; older agents don't support the request. */
+/**
+ * Asks the reachable nodes whether their member restarted with data missing. Never throws; older agents don't support
+ * the request.
+ */
 export async function setBacksOf(session: AgentSession, timeoutMs: number, signal: AbortSignal): Promise<SetBacks> {
   try {
     const target = `${allPrefix}${path.setBack.slice(1)}`;

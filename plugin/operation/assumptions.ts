@@ -11,7 +11,7 @@ export interface SilentNode {
   readonly urls: readonly string[];
 }
 
-/** Assumes that the node's data, etcd configuration and fence are unchanged since the survey. */
+/** Assumes that the node's data, etcd configuration and fence are unchanged since the inspection. */
 export function ownAssumptions(
   { node, raft, etcd, members, configuration, fencedBy }: NodeState,
   limits: Pick<Extract<Assumption, { that: 'data' }>, 'revisionAtMost' | 'newestAtMost'> = {},

@@ -4,19 +4,19 @@ import { operationPath } from '../../core/operation/paths.ts';
 import { askEach } from '../connect/agent/ask-agents.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
-/** The input to planning: each agent's survey of its node, or why it could not be reached. */
+/** The input to planning: each node's state, or why its agent could not be reached. */
 export interface OperationInspection {
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
 /**
- * A survey queries the container runtime, reads files and checks program versions, which takes seconds on a busy
+ * An inspection queries the container runtime, reads files and checks program versions, which takes seconds on a busy
  * machine.
  */
 const lookedWithinMs = 15_000;
 
-/** Surveys all nodes in parallel. Changes nothing, and doesn't fail when nodes are silent. */
+/** Inspects all nodes in parallel. Changes nothing, and doesn't fail when nodes are unreachable. */
 export async function inspectForOperation(reach: Reach, signal: AbortSignal): Promise<OperationInspection> {
   const answers = await askEach(
     reach,

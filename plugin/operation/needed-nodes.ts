@@ -1,20 +1,22 @@
 /**
- * Decides which silent nodes are needed to resume or roll back an operation. Every answering node takes part in an
- * operation so that it can't start another, but few have steps. Pure.
+ * Decides which unreachable nodes are needed to resume or roll back an operation. Every reachable node joins an
+ * operation so that it can't start another, but few of them have steps. Pure.
  */
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Gathered } from './gather.ts';
 
 type Known = Pick<Gathered, 'plan' | 'state' | 'unreached'>;
 
-/** The silent nodes that have a step not known to be done. */
+/** The unreachable nodes that have a step not known to be done. */
 export function neededToResume({ plan, state, unreached }: Known): ReadonlySet<string> {
   return new Set(
     allSteps(plan).flatMap(({ id, node }) => (unreached.has(node) && state.steps.get(id) !== 'done' ? [node] : [])),
   );
 }
 
-/** The silent nodes where a step may have begun. A phase only begins when the one before is done everywhere. */
+/**
+ * The unreachable nodes where a step may have begun. A phase begins only when the previous one is done on every node.
+ */
 export function neededToRollBack({ plan, state, unreached }: Known): ReadonlySet<string> {
   const needed = new Set<string>();
   for (const { steps } of plan.phases) {
@@ -28,8 +30,8 @@ export function neededToRollBack({ plan, state, unreached }: Known): ReadonlySet
 }
 
 /**
- * Silent nodes that are neither needed nor declared dead. They are skipped for now, and keep the operation open until
- * it is closed there.
+ * Unreachable nodes that are neither needed nor declared dead. They are skipped, and the operation stays open on them
+ * until it is closed there.
  */
 export function unneededSilentNodes(
   { unreached }: Known,

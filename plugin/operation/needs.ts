@@ -1,4 +1,4 @@
-/** Law 1: asks every node whether it has what the whole operation needs, before anything is changed. */
+/** Asks every node whether it has what the whole operation needs, before anything is changed. */
 import { exitCode, Failure } from '../../core/failure.ts';
 import { nodeStateReply, type NodeState } from '../../core/operation/messages.ts';
 import { needsRequestFor } from '../../core/operation/needs-of.ts';
@@ -82,14 +82,14 @@ async function checkOn(
     const { unmet, warnings } = await askAgent(reach, node, asked, signal);
     return { unmet: unmet.map((record) => failureFrom({ ...record, exit: exitCode.refused }, node.name)), warnings };
   } catch (thrown) {
-    // A survey describes only the API server's etcd.
+    // The node state describes only the API server's etcd.
     if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || request.etcd !== undefined) throw thrown;
     const asked = { target: operationPath.nodeState, schema: nodeStateReply, withinMs: checkedWithinMs };
     return checkByNodeState(request, await askAgent(reach, node, asked, signal));
   }
 }
 
-/** An older agent doesn't check needs, but its survey says how much space is free. Pure. */
+/** The fallback for an older agent, which doesn't check needs but does report its free space. Pure. */
 export function checkByNodeState({ needs, purpose }: NeedsRequest, nodeState: NodeState): CheckedNeeds {
   const uses = needs.flatMap((need) => (need === undefined ? [] : spaceUseOf(need, nodeState)));
   return {

@@ -1,4 +1,4 @@
-/** Chooses the nodes on which to open an operation that was planned from the doctor's observation. Pure. */
+/** Chooses the nodes on which to open an operation that was planned from the doctor's inspection. Pure. */
 import { refusal, type Failure } from '../../core/failure.ts';
 import { reachedNodes, type ReachedNode } from '../inspect/facts.ts';
 import type { Inspection } from '../inspect/inspection.ts';

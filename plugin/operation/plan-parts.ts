@@ -8,8 +8,8 @@ import type { DataPlaces } from '../../core/operation/places.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 
 /**
- * Short, because etcd has all acknowledged writes in its write-ahead log, and open streams would use up any longer
- * period.
+ * A short grace period is enough, because all acknowledged writes are in etcd's write-ahead log. Open streams would use
+ * up any longer one.
  */
 export const graceSeconds = 2;
 

@@ -11,7 +11,7 @@ import type { OperationView } from './view.ts';
 export interface PhaseRun {
   /** The nodes of the plan. */
   readonly reach: Reach;
-  /** All nodes of the installation: one that is left out may be back. */
+  /** All nodes of the installation, because a node that was left out may have come back. */
   readonly everywhere: Reach;
   readonly plan: Plan;
   readonly view: OperationView;
@@ -70,7 +70,8 @@ export async function runPhase(
 }
 
 /**
- * Verifies a phase before any of its steps, so that no node is stopped if one node sees a change or lacks something.
+ * Verifies a phase before running any of its steps, so that nothing is stopped if any node reports a change or an unmet
+ * need.
  */
 async function assertVerified(
   { reach, everywhere, plan, beforeStopping, signal }: PhaseRun,

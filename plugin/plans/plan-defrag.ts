@@ -1,4 +1,4 @@
-/** Plans a defragmentation from the observation, or explains why it is refused. Pure. */
+/** Plans a defragmentation from the inspection, or explains why it is refused. Pure. */
 import { defined } from '../../core/defined.ts';
 import { refusal, wrongUsage, type Failure } from '../../core/failure.ts';
 import { defragPhases, isWorthDefragmenting, leaderLast } from '../../core/operation/defrag.ts';

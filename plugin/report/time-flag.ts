@@ -10,7 +10,10 @@ const secondsOf: Readonly<Record<string, number>> = {
   y: 365 * 86_400,
 };
 
-/** The duration syntax of every flag: `90s`, `1.5h`, `1h30m`, `15d`, `2w`, `1y`. @returns seconds, or undefined if the text is no duration. */
+/**
+ * Parses the duration syntax that all flags share: `90s`, `1.5h`, `1h30m`, `15d`, `2w`, `1y`.
+ * @returns seconds, or undefined if the text isn't a duration.
+ */
 export function parseDuration(text: string): number | undefined {
   const parts = [...text.matchAll(/(\d{1,6}(?:\.\d{1,3})?)(min|[smhdwy])/g)];
   if (text === '' || parts.map(([part]) => part).join('') !== text) return undefined;

@@ -43,7 +43,7 @@ export async function withFallback(
   }
 }
 
-/** The file is fine, but it may be needed only because a newer one, for a newer key, is damaged. */
+/** This file is intact, but it may be needed only because a newer backup, encrypted to a newer key, is damaged. */
 function withNewerDamage(failure: UnreadableLink, entries: Catalog['entries'], { cluster }: SnapshotManifest): Failure {
   const { file, reason, what, node, why, next, exit } = failure;
   const afterMs = parseStoredName(file)?.time.getTime() ?? Infinity;

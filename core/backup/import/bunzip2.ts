@@ -1,6 +1,6 @@
 /**
- * Decompresses bzip2, one block at a time. The package's own stream decodes the last megabyte of its input at once, and that can be gigabytes of a
- * database with many free pages. A single block yields at most 46 MB.
+ * Decompresses bzip2 one block at a time, which yields at most 46 MB. The package's own stream decodes its last
+ * megabyte of input in one go, and for a database with many free pages that can expand to gigabytes.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import bitIterator from 'unbzip2-stream/lib/bit_iterator.js';

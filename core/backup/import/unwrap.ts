@@ -40,7 +40,7 @@ export function unwrap(
     await using reader = new ByteReader(unsealed.bytes);
     const layer = foreignLayerOf(await reader.peek(magicBytes));
     if (layer === undefined) return yield* reader;
-    // The decoder handles one stream at a time, so the inner one would wait for the outer one for ever.
+    // The decoder handles one stream at a time, so nested xz layers would deadlock.
     if (layer === 'xz' && within.includes('xz')) throw sealDamaged('xz inside xz is not supported');
     foreign.push(layer);
     yield* layer === 'xz' ? (await import('./unxz.ts')).unxz(reader) : (await import('./bunzip2.ts')).bunzip2(reader);

@@ -107,8 +107,8 @@ function withIncrements<Whole extends Candidate>(whole: Whole, increments: reado
 }
 
 /**
- * The `backup` role can take any number of backups but may not delete any. So the rules ignore these extra backups, and
- * each one is judged as if it were the only extra one.
+ * The `backup` role can take any number of backups, but may not delete any. So its "extra" backups don't count towards
+ * the rules, and each is judged as if it were the only extra one.
  */
 function decideWhole<Entry extends Listed>(
   whole: readonly JudgedCandidate<Entry>[],

@@ -70,7 +70,10 @@ export function keep<Snapshot extends Candidate>(
   };
 }
 
-/** Snapshots followed only by much smaller ones: they may be the only copy of the missing data. They stay until a newer one has as much. */
+/**
+ * Finds snapshots that are followed only by much smaller ones, and so may be the only copy of the missing data. They
+ * are kept until a newer snapshot is as large.
+ */
 function unequalled(newestFirst: readonly Candidate[]): readonly (readonly [name: string, because: string])[] {
   return newestFirst.flatMap(({ name, holding, verified }, index) => {
     const next = newestFirst[index - 1];
@@ -88,8 +91,8 @@ function newerFirst(one: Candidate, other: Candidate): number {
 }
 
 /**
- * All but one of several snapshots of the same tick, taken by agents that could not see each other. Keeps a verified, confirmed and complete one,
- * else the first by name. Ignores those being read.
+ * Finds duplicate snapshots for the same scheduled time, taken by agents that couldn't see each other. Keeps a
+ * verified, confirmed and complete one, or else the first by name. Ignores snapshots that are being read.
  */
 export function surplusOfTicks<Snapshot extends Candidate>(
   snapshots: readonly Snapshot[],

@@ -1,4 +1,4 @@
-/** The check that a database must pass before a backup of it counts. */
+/** The page check, which a database must pass before its backup counts as good. */
 import { checkDatabase } from '../../bbolt/check.ts';
 import { Failure } from '../../failure.ts';
 import type { RandomAccess } from '../../files/source.ts';

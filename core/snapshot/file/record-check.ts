@@ -14,7 +14,10 @@ export interface RecordListeners {
   readonly onRevision?: (bytes: Buffer, record: KeyValueParser, isDeletion: boolean) => void;
 }
 
-/** etcd's rules for the content of its buckets. They find damage that bbolt cannot notice: a wrong length of a page's last element. */
+/**
+ * Checks bucket contents against etcd's own rules. This finds damage that bbolt can't notice, such as a wrong length in
+ * a page's last element.
+ */
 export class RecordCheck {
   readonly #listeners: RecordListeners;
   readonly #parser = new KeyValueParser();

@@ -53,7 +53,7 @@ const mostProblems = 100;
 export interface VerifyOptions {
   readonly source: RandomAccess;
   readonly manifest?: SnapshotManifest | undefined;
-  /** Called as bytes are hashed, a few times a mebibyte at most. */
+  /** Called as bytes are hashed, at most a few times per MiB. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /** Called if pages remain to be checked after hashing. From then on, `onProgress` reports the page check. */
   readonly onPages?: (() => void) | undefined;
@@ -190,7 +190,9 @@ function alteredProblem(hashes: FileHashes): SnapshotProblem {
   };
 }
 
-/** A snapshot is exactly the database and 32 bytes; a member's own file is at least the database. */
+/**
+ * A snapshot must be exactly the database size plus 32 bytes. A member's own file must be at least the database size.
+ */
 function sizeProblems(database: Database, source: RandomAccess): SnapshotProblem[] {
   const { sizeBytes } = source;
   const databaseBytes = database.sizeBytes;

@@ -88,7 +88,10 @@ export class Chains<Entry extends Link> {
     return base;
   }
 
-  /** When a later backup first showed that etcd had left this snapshot's history; Infinity if none does. */
+  /**
+   * The time of the first later backup that shows etcd no longer has this snapshot's history; Infinity if there is
+   * none.
+   */
   #givenUpAt(whole: Entry): number {
     let atMs = this.#givenUpAtMs.get(whole);
     if (atMs === undefined) {
@@ -106,7 +109,10 @@ export function isEncryptedTo({ stored }: SnapshotManifest, recipients: readonly
   return own.every((each) => recipients.includes(each)) && recipients.every((each) => own.includes(each));
 }
 
-/** `recover` keeps etcd's cluster ID and uses revisions again, so a full snapshot from just before it can seem to fit the increments after it. */
+/**
+ * Detects a change of history. `recover` keeps etcd's cluster ID and reuses revisions, so a full snapshot from just
+ * before it can seem to match the increments after it.
+ */
 function leavesHistoryOf(later: SnapshotManifest, whole: SnapshotManifest): boolean {
   if (later.revision > whole.revision || later.cluster.etcdClusterId !== whole.cluster.etcdClusterId) return false;
   if (whole.verified === undefined || msOf(later) <= Date.parse(whole.verified.at) || !isConfirmed(later)) return false;

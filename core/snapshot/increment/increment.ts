@@ -30,9 +30,10 @@ export interface WrittenDatabase {
 }
 
 /**
- * What is new in a database, as it is stored: its last revisions, and the small buckets whole.
+ * Reads a database's changes as stored: its newest revisions, and the small buckets in full.
  * @param since the last revision that is already saved.
- * @throws {Damage} if one of these pages or records is damaged: it would spoil every later restore of the chain.
+ * @throws {Damage} if one of these pages or records is damaged, since that would break every later restore of the
+ * chain.
  */
 export async function readIncrement(database: Database, since: number): Promise<WrittenDatabase> {
   const from = revisionKey(since + 1);

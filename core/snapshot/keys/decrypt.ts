@@ -13,7 +13,7 @@ const configuration = v.object({
   ),
 });
 
-/** `key` is the key in etcd: aesgcm binds a value to it. */
+/** `key` is the etcd key, which aesgcm binds the value to. */
 interface Cipher {
   readonly open: (secret: Buffer, sealed: Buffer, key: Buffer) => Uint8Array;
   readonly seal: (secret: Buffer, plain: Buffer, key: Buffer) => Uint8Array[];

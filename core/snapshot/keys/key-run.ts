@@ -1,7 +1,7 @@
 import { compareRanges } from '../../bbolt/format.ts';
 import type { KeyRecord } from './revision-match.ts';
 
-/** Length of the key, six numbers, lease; then the key's bytes. Little-endian. */
+/** The entry header: key length, six numbers and the lease, all little-endian. The key's bytes follow. */
 const headBytes = 4 + 6 * 8 + 8;
 /** Entries are written and read in blocks of this size. */
 const blockBytes = 32 * 1024;

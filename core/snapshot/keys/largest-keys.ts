@@ -19,8 +19,8 @@ export class LargestKeys {
   #revisions = new Float64Array(1024);
   readonly #names = new Map<number, string>();
   /**
-   * Keys up to this size are not among the largest so far. None is missed: sizes only grow, and each revision checks
-   * its key again.
+   * Keys up to this size aren't among the largest so far. No key is missed: sizes only grow, and each revision rechecks
+   * its key.
    */
   #leastBytes = 0;
 

@@ -5,8 +5,9 @@ import type { KeyValueParser } from './key-value.ts';
 const mostTracked = 65_536;
 
 /**
- * Measures the data that is meant to last: live keys without a lease. Old revisions, free pages and events come and go, and say nothing about lost data.
- * Beyond 65,536 keys it tracks a sample chosen by hash, so that memory stays bounded; the totals are then estimates.
+ * Measures long-lived data: live keys without a lease. Old revisions, free pages and events come and go, so they don't
+ * indicate data loss. Beyond 65,536 keys it tracks a sample chosen by hash to bound memory, and the totals become
+ * estimates.
  */
 export class UnleasedKeys {
   /** Bytes of key and value, by the key's hash. */
@@ -14,7 +15,7 @@ export class UnleasedKeys {
   /** A key is in the sample if none of these bits is set in its hash. */
   #mask = 0;
 
-  /** Takes the records of the `key` bucket, oldest first. */
+  /** Call with each record of the `key` bucket, oldest first. */
   see(bytes: Uint8Array, record: KeyValueParser, isDeletion: boolean): void {
     const { keyStart, keyEnd } = record;
     // `snapshot restore --bump-revision` leaves an empty key, which no client can read.

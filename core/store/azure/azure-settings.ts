@@ -8,7 +8,7 @@ export interface AzureFound {
   readonly credentials: AzureCredentials;
   /** The settings that the credentials were taken from. */
   readonly used: readonly Setting[];
-  /** All settings beside them, with the parts of a connection string or SAS URL. */
+  /** All the settings in the same section, including the parts of a connection string or SAS URL. */
   readonly settings: readonly Setting[];
 }
 
@@ -17,7 +17,10 @@ const connectionString = /(^|;)\s*(AccountKey|SharedAccessSignature)=/i;
 const connectionPart =
   /^(DefaultEndpointsProtocol|Account(Name|Key)|[a-z]+Endpoint|EndpointSuffix|SharedAccessSignature)=.*;/i;
 
-/** Matches these names with one of Azure's prefixes, or none. GITHUB_CLIENT_SECRET ends like one of them, and is not Azure's. */
+/**
+ * Matches these names alone or with one of Azure's prefixes. Other prefixes don't match, so GITHUB_CLIENT_SECRET isn't
+ * mistaken for Azure's.
+ */
 export function azureName(names: string): RegExp {
   return new RegExp(`^(azure|az|arm|aad)?(blob)?(storage)?(${names})$`);
 }
@@ -27,7 +30,10 @@ export function azureInEnvironment(environment: Values): AzureFound | undefined 
   return azureAmong(settingsOf(environment).filter(({ name }) => /^AZURE_/i.test(name)));
 }
 
-/** A file with settings, or with a connection string, a SAS, a SAS URL or a key alone. @throws {Failure} `bad-credentials` */
+/**
+ * Parses a file that holds settings, or just a connection string, a SAS, a SAS URL or a key.
+ * @throws {Failure} `bad-credentials`
+ */
 export async function azureInText(text: string): Promise<AzureFound> {
   return azureInSections(await azureSections(text));
 }

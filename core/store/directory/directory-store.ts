@@ -144,7 +144,7 @@ export class DirectoryStore implements Store {
           );
         at += bytes.length;
         next = readAt(at);
-        // Read ahead: a failure is reported in the next round, however long the reader takes.
+        // Read ahead. If that read fails, the next iteration reports it, however long the consumer takes.
         next.catch(() => undefined);
         yield bytes;
       }
@@ -162,7 +162,7 @@ export class DirectoryStore implements Store {
     signal: AbortSignal,
   ): Promise<Written> {
     const replace = options.replace === true;
-    // Ask before creating anything.
+    // Get permission before creating anything.
     const leaveFreeBytes = await this.#told('write to', () => this.#admit(this.url, this.#directory));
     await this.#make();
     // Fail early rather than after gigabytes. The final hard link is what really prevents overwriting.
@@ -260,7 +260,7 @@ export class DirectoryStore implements Store {
     throw fileMissing(this.url, name);
   }
 
-  /** Only the last component: a missing folder above it is a mistyped path, or a disk that is not mounted. */
+  /** Creates only the last path component. A missing parent means a mistyped path or an unmounted disk. */
   async #make(): Promise<void> {
     try {
       await mkdir(this.#directory, { mode: 0o700 });

@@ -4,7 +4,7 @@ import type { Asked } from './google-session.ts';
 /** In an object's metadata. */
 export const writeIdName = 'kubectl-etcd-write';
 
-/** What Google has answered instead of what was asked for. */
+/** An error response from Google. */
 export class Refused extends Error {
   readonly status: number;
 

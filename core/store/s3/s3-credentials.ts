@@ -31,7 +31,7 @@ export interface S3Access extends Pick<StoreOptions, 'endpoint' | 'region'> {
   readonly keys?: S3Keys | KeysNow;
 }
 
-/** The store's keys, and the server that their file on the node names, unless the store has an endpoint of its own. */
+/** The store's keys, plus the server named in their file on the node if the store has no endpoint of its own. */
 export async function readS3Credentials(
   { url, credentials, options }: OpenableStore,
   { hostRoot = '/' }: { readonly hostRoot?: string | undefined },

@@ -47,8 +47,8 @@ export function prefixesIn(settings: readonly Setting[]): string[] {
 }
 
 /**
- * An ID and the secret with the same prefix. Of several sets, AWS's or the one without a prefix is used.
- * @throws {Failure} `bad-credentials` if there is none, half of one, or no way to choose.
+ * Finds a key ID and a secret that share a prefix. If there are several pairs, uses the AWS or unprefixed one.
+ * @throws {Failure} `bad-credentials` if there is no pair, half a pair, or no way to choose.
  */
 export function keysAmong(settings: readonly Setting[]): NamedKeys {
   const prefixes = prefixesIn(settings);

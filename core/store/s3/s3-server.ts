@@ -7,8 +7,8 @@ import { prefixesIn, type NamedKeys } from './s3-keys.ts';
 export type Beside = (names: string) => Setting | undefined;
 
 /**
- * A setting belongs to the keys if it has their prefix, a part of it, or a general one such as S3_. So k3s's `etcd-s3-endpoint` does, and its
- * `datastore-endpoint` does not. The closest prefix wins.
+ * A setting belongs to the keys if it has their prefix, part of it, or a generic prefix such as S3_. For example, k3s's
+ * `etcd-s3-endpoint` belongs to them, but its `datastore-endpoint` doesn't. The closest prefix wins.
  */
 export function besideKeys(settings: readonly Setting[], { prefix }: Pick<NamedKeys, 'prefix'>): Beside {
   const ofOtherKeys = prefixesIn(matching(settings, /./)).filter((other) => other !== prefix);

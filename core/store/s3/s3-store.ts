@@ -13,7 +13,7 @@ import { partBytesFor } from './s3-parts.ts';
 import { readObject } from './s3-read.ts';
 import { gather, type Gathered } from './s3-upload.ts';
 
-/** Two concurrent writers of one name have both finished by then. */
+/** Long enough for two concurrent writers of the same name to finish. */
 const settledMs = 500;
 
 /** Objects under a prefix of a bucket, on any S3-compatible server. */

@@ -68,18 +68,22 @@ export function parseVariables(text: string): Values {
   return Object.fromEntries(Object.entries(parseEnv(lines.join('\n'))).filter(([name]) => /^[\w.-]+$/.test(name)));
 }
 
-/** Uses the AWS SDK's reader. That drops sections with a space in their name and lines before the first one, so the sections are numbered for it. */
+/**
+ * Uses the AWS SDK's parser. It drops sections with a space in their name and lines before the first section, so we
+ * rename the sections to numbers first.
+ */
 async function parseIni(text: string): Promise<Section[]> {
   const names = ['default'];
   const lines = text.split(/\r?\n/).flatMap((line) => {
     const name = sectionHeader.exec(line)?.[1]?.replace(/^profile\s+"?([^"]+)"?$/i, '$1');
     if (name !== undefined) return `[${names.includes(name) ? names.indexOf(name) : names.push(name) - 1}]`;
     const setting = line.replace(setter, '').replace(/^(\s*[\w.-]+)\s*:/, '$1=');
-    // For the SDK an empty value opens a nested block, and is lost. s3cmd has many; AWS nests only below a service's name.
+    // The SDK treats an empty value as the start of a nested block, and loses it. s3cmd files have many empty values;
+    // AWS nests only under a service name.
     return /^\s*(?!s3|sts)[\w.-]+\s*=\s*$/.test(setting) ? `${setting}""` : setting;
   });
   const { externalDataInterceptor, loadSharedConfigFiles } = await import('@smithy/core/config');
-  // The SDK reads only files. This way it gets the text from memory: the file may have been a pipe, or a Secret.
+  // The SDK only reads files, so hand it the text from memory. The original may have been a pipe or a Secret.
   const filepath = randomUUID();
   externalDataInterceptor.interceptFile(filepath, ['[0]', ...lines].join('\n'));
   try {

@@ -63,7 +63,7 @@ const placeholders: readonly (readonly [RegExp, string])[] = [
   [/[\p{Cc}\p{Cf}\u00a0]/u, 'contains a line break or an invisible character'],
 ];
 
-/** Why a value is not the real one, as the rest of a sentence that begins with its name. */
+/** Why a value looks like a placeholder, as a clause to follow the setting's name. */
 export function placeholderIn(value: string): string | undefined {
   return placeholders.find(([pattern]) => pattern.test(value))?.[1];
 }

@@ -87,7 +87,7 @@ async function openPart({ connection, url, directory }: SftpPlace, part: string)
   return await connection.openFile(part, 'wx');
 }
 
-/** Unknown where the server lacks OpenSSH's statvfs extension. */
+/** The free space is unknown if the server lacks OpenSSH's statvfs extension. */
 async function roomOnServer({ connection, directory }: SftpPlace): Promise<Room> {
   return { freeBytes: await connection.freeBytes(directory)?.catch(() => undefined) };
 }

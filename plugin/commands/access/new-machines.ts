@@ -15,9 +15,9 @@ export function hasFenced(register: Register, added: readonly string[]): boolean
 }
 
 /**
- * Lifts fences from replacement machines. Fences go by node name, but a reinstalled machine with that name may run a
- * current member that quorum depends on. Its fence is lifted only if a node that is neither new nor fenced lists that
- * member in the same cluster. Members that were left out are in no such list. Pure.
+ * Lifts fences from replacement machines. Fences apply by node name, but a reinstalled machine with that name may run a
+ * member that the quorum depends on. The fence is lifted only if a node that is neither new nor fenced lists that
+ * member in the same cluster, which is never true of a member that was left out. Pure.
  */
 export function withoutFencesOfNewMachines(register: Register, { added, members, at }: Newcomers): Register {
   const standing = standingFences(register);

@@ -19,7 +19,10 @@ export async function runAlarmList({ flags, context, open }: CommandInput): Prom
   return alarms.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** `alarm disarm`: clears the alarms whose cause is gone. Others would come back with the next write, or hide that data is damaged. */
+/**
+ * `alarm disarm`: clears the alarms whose cause is gone. Any other alarm would return with the next write, or clearing
+ * it would hide damaged data.
+ */
 export async function runAlarmDisarm({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { reach, alarms } = await look({ context, open });

@@ -25,7 +25,7 @@ export interface Finding {
   readonly remedies?: readonly Remedy[];
 }
 
-/** One, several, or an empty list. */
+/** One finding, or a list of any length. */
 export type Findings = Finding | readonly Finding[];
 
 /** Rules are pure: they make no requests. */

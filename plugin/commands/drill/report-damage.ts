@@ -9,8 +9,8 @@ import type { Reach } from '../../connect/agent/reach.ts';
 const readsWithinMs = 10 * 60_000;
 
 /**
- * A drill that fails while this machine fetches the backup never reaches a node. So ask the agents to recheck the file,
- * or they would keep extending its chain. Their errors are ignored: the drill's own failure is the result.
+ * If a drill fails while this machine is fetching the backup, no node finds out. So ask the agents to recheck the file,
+ * or they would keep extending its chain. Their errors are ignored, since the drill's own failure is the result.
  */
 export async function reportDamage(
   thrown: unknown,

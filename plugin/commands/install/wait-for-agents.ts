@@ -11,8 +11,8 @@ import type { Courier } from './courier.ts';
 
 const pollEveryMs = 500;
 /**
- * The old agent may respond through the new pod for this long before it is replaced. If it still responds after that,
- * it is staying.
+ * The old agent may keep responding through the new pod for this long before it is replaced. After that, assume that it
+ * won't be replaced.
  */
 const successionMs = 8_000;
 

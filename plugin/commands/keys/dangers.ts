@@ -52,7 +52,7 @@ export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'ke
     return undefined;
   }
 
-  /** No undo brings back a disk that Kubernetes has deleted. */
+  /** Checks for changes that release a volume, because a disk that Kubernetes has deleted can't be recovered. */
   async function whyVolumeIsReleased(): Promise<string | undefined> {
     const { resource, name = '' } = parseKeyName(key, etcdPrefix) ?? {};
     const isClaim = resource === 'persistentvolumeclaims';

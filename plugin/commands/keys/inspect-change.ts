@@ -14,9 +14,9 @@ import { keyBytes, keyText, type KeyWithValue, type ListedKey } from './reader.t
 import { whyUnreadable, type NewValue, type Surroundings } from './unreadable-value.ts';
 
 export interface WantedChange {
-  /** Bytes, one character each. */
+  /** The key as latin1, one character per byte. */
   readonly key: string;
-  /** As `get` reads it: decrypted, if the node has the key. */
+  /** The current value, decrypted if the node has the key. */
   readonly before: KeyWithValue | undefined;
   /** Undefined deletes the key. */
   readonly value: Buffer | undefined;
@@ -56,7 +56,7 @@ export async function inspectChange(
   const name = parseKeyName(text, etcdPrefix);
   const saved = savedAs(flags.file, text);
   const isPlain = given !== undefined && encryptionOf(given) === undefined;
-  // Our own files hold the stored bytes, but the first release saved them decrypted.
+  // Our saved files hold the bytes as stored, except that the first release saved them decrypted.
   const encryptAs = isPlain && (flags.encrypt === true || saved === 'value') ? name?.resource : undefined;
   const { facts, isOldAgent } = await askAgent({ key, value: given?.toString('base64'), encryptAs });
   if (!isOldAgent && facts.stored?.modRevision !== before?.modRevision)

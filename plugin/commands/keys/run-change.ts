@@ -43,7 +43,7 @@ function misuse(what: string, next: string): Failure {
   return wrongUsage({ reason: 'wrong-usage', what, next });
 }
 
-/** Node turns bytes of an argument that are not UTF-8 into this character, so the original is lost. */
+/** Node replaces invalid UTF-8 in an argument with this character, so the original bytes are lost. */
 const replacement = '\ufffd';
 
 function checkArguments({ what, name, flags }: Options): void {

@@ -87,7 +87,7 @@ async function prefixesToWatch(
   });
 }
 
-/** Keeps the writes in the namespace of -n. Ctrl-C is the normal way to end a watch, so it is no failure. */
+/** Filters the writes by the -n namespace. Ctrl-C is the normal way to end a watch, so it isn't an error. */
 async function* wanted(
   writes: AsyncIterable<KeyWrite>,
   flags: WatchFlags,

@@ -1,4 +1,4 @@
-/** Decides whether the API server could read a value. A single one that it cannot read breaks every list of that resource. Pure. */
+/** Decides whether the API server could read a value. One unreadable value breaks every list of its resource. Pure. */
 import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
 import { parseForCheck, wrongField } from '../../../core/kubernetes/check-types.ts';
 import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
@@ -17,11 +17,11 @@ export interface NewValue {
   readonly stored: Buffer;
   /** Their plain form, if they are encrypted and the node has the key. */
   readonly decrypted: Buffer | undefined;
-  /** Set if `put` or `del` saved it from this key. It is then trusted where it cannot be checked. */
+  /** Set if `put` or `del` saved the value from this key. Such a value is trusted if it can't be checked. */
   readonly isOldValue: boolean;
 }
 
-/** What the cluster says about a key's resource. */
+/** The cluster's context for a key's resource. */
 export interface Surroundings {
   readonly name: KeyName;
   /** Null if the API server encrypts nothing; undefined if unknown. */
@@ -98,12 +98,15 @@ function whyWrongFields({ form, apiVersion, kind, object }: Decoded, plain: Buff
   return wrong && `in the new value, ${wrong}`;
 }
 
-/** The API server reads any JSON as a custom resource. For other kinds we need their fields, and a version that this server knows. */
+/**
+ * The API server accepts any JSON for a custom resource. To check other kinds, we must know their fields, and that this
+ * server knows the version.
+ */
 function isCheckable({ form, apiVersion, kind }: Decoded, { name, samples }: Surroundings): boolean {
   if (name.resource.includes('.') && !isBuiltIn(name.resource)) return true;
   const isInUse = samples.some((each) => 'kind' in each && each.apiVersion === apiVersion && each.kind === kind);
   if (messageOfKind(apiVersion, kind) !== undefined) return isInUse || !/alpha|beta/.test(apiVersion);
-  // Nobody edits protobuf by hand.
+  // Trust protobuf, since nobody edits it by hand.
   return isInUse && form === 'protobuf';
 }
 

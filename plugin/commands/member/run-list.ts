@@ -83,7 +83,7 @@ async function listed(open: () => Promise<Reach>, { terminal, signal }: CommandC
   progress.wait(`asking ${reach.nodes.length} nodes`);
   const inspection = await inspectMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersInspection> => {
     if (!isForbidden(thrown)) throw thrown;
-    // Only admins may survey the nodes, but every role may ask for the members.
+    // Only admins may inspect the nodes, but every role may list the members.
     return { nodes: reach.nodes, nodeStates: [], unreached: new Map(), views: await viewsOf(reach, signal) };
   });
   try {

@@ -55,7 +55,7 @@ export async function runRestore(
   const asked = parsePart(flags);
   const open = once(options.open);
   if (given === standardInput && flags.dryRun !== true) {
-    // A pipe can be read only once: don't use it up if the restore cannot be confirmed.
+    // A pipe can be read only once, so check first that the restore can be confirmed.
     terminal.takeInput();
     checkCanConsent(flags, terminal, (await open()).cluster.name);
   }

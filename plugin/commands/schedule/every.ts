@@ -1,7 +1,11 @@
 import { wrongUsage } from '../../../core/failure.ts';
 import { parseDuration } from '../../report/time-flag.ts';
 
-/** `--every 2h` as a cron expression. The interval must divide an hour or a day: with 50m, cron would wait 50 and 10 minutes in turn. @throws {Failure} `bad-time`. */
+/**
+ * Converts `--every 2h` to a cron expression. The interval must divide an hour or a day evenly: for 50m, cron would
+ * alternate between 50 and 10 minutes.
+ * @throws {Failure} `bad-time`.
+ */
 export function cronEvery(text: string): string {
   const minutes = (parseDuration(text.trim()) ?? 0) / 60;
   const hours = minutes / 60;

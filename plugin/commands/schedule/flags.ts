@@ -1,7 +1,7 @@
 import type { RuleFlags } from '../store/rule-flags.ts';
 
 export interface SetFlags extends RuleFlags {
-  /** Required for a new schedule. Like every omitted flag, it otherwise keeps its value. */
+  /** Required for a new schedule. For an existing one, any omitted flag keeps its value. */
   readonly cron?: string;
   /** A simpler way to give `cron`. */
   readonly every?: string;

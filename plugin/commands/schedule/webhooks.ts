@@ -7,8 +7,10 @@ import { placeholderIn } from '../../../core/store/settings/setting.ts';
 const mostBytes = 64 * 1024;
 
 /**
- * `--notify`: the URL of a webhook, a program on the nodes, or a file with one of these on each line, which keeps them out of the shell's history.
- * @throws {Failure} `wrong-usage`, exit code 2. A webhook's URL is its password, so neither the file's content nor a mistyped URL is shown.
+ * Parses `--notify`: a webhook URL, a program on the nodes, or a file with one of these per line (which keeps them out
+ * of the shell history).
+ * @throws {Failure} `wrong-usage`, exit code 2. A webhook URL is a secret, so errors show neither the file's content
+ * nor a mistyped URL.
  */
 export async function webhooksOf(given: readonly string[] | undefined): Promise<string[] | undefined> {
   return given && [...new Set((await Promise.all(given.map(webhooksIn))).flat())];

@@ -16,8 +16,8 @@ interface ToCheck {
 }
 
 /**
- * Checks the pages of a snapshot that is about to be copied, unless its signed manifest says that they were checked. Older versions saved damaged
- * databases as verified, and a copy of one could push good backups out of its new store.
+ * Checks a snapshot's pages before it is copied, unless its signed manifest says that they were checked. Older versions
+ * marked damaged databases as verified, and such a copy could push good backups out of the new store.
  * @throws {Failure} `snapshot-not-sound`, exit code 5; `snapshot-altered`; `disk-full` without room to unpack it.
  */
 export async function checkBeforeCopy(

@@ -35,7 +35,7 @@ export interface InspectedAgent {
   readonly reason?: string | undefined;
 }
 
-/** The raw observations that `assess` interprets. */
+/** The raw inspection results that `assess` interprets. */
 export interface InspectedCluster {
   readonly cluster: { readonly name: string; readonly uid: string | null };
   readonly nodes: readonly StatusNode[];
@@ -62,7 +62,7 @@ export interface Assessment {
   readonly exit: ExitCode;
 }
 
-/** Turns the observations into the status document and its exit code. Pure; never throws. */
+/** Turns the inspection into the status document and its exit code. Pure; never throws. */
 export function assess(inspected: InspectedCluster): Assessment {
   const { cluster, nodes, reply, agentReports: asked, pluginVersion } = inspected;
   const inspectedAccess = inspected.access ?? { state: undefined, file: undefined };

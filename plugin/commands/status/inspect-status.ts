@@ -32,7 +32,7 @@ export interface StatusInspection {
   readonly view: ClusterView | undefined;
   /** Set if members have applied the same log but hold different data. */
   readonly differing?: AppliedAlike | undefined;
-  /** Access state of the agent that returned the survey; absent if none did, or the agent is too old. */
+  /** Access state of the agent that returned the member list; absent if none did, or the agent is too old. */
   readonly access: AccessState | undefined;
   /**
    * The other agents' access states (or failures), fetched through that agent. This tests the route that remains when
@@ -43,13 +43,13 @@ export interface StatusInspection {
   readonly backups: readonly BackupState[] | undefined;
   /** Nodes whose members restarted with data missing. */
   readonly setBacks?: SetBacks;
-  /** Reports from individual agents, requested only if the survey leaves something unclear. */
+  /** Reports from individual agents, requested only if the member list leaves something unclear. */
   readonly reports: ReadonlyMap<string, AgentReport | Failure>;
 }
 
 /**
- * Inspects the cluster. Starts with one agent's survey, asks the others if it is inconclusive, and gets a report from
- * each node whose member doesn't answer.
+ * Inspects the cluster. Starts with one agent's member list, asks the others if that is inconclusive, and gets a report
+ * from each node whose member doesn't answer.
  */
 export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<StatusInspection> {
   const looked = await firstAnswer(reach, signal, (session, stop) => askFirstAgent(session, reach, stop)).catch(

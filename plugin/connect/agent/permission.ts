@@ -2,7 +2,7 @@
 import { shell } from '../../../core/shell.ts';
 
 const role = 'kubectl-etcd-operator';
-/** What the ClusterRole and the Role of that name allow (manifests/rbac.yaml). */
+/** The permissions granted by our ClusterRole and by our Role (manifests/rbac.yaml). */
 const ofClusterRole = /^(?:get namespaces|(?:get|list) nodes)$/;
 const ofRole = /^(?:(?:get|list|watch) (?:pods|daemonsets)|(?:create|get) pods\/exec)$/;
 

@@ -13,8 +13,8 @@ export function isOidc({ authProvider }: UserEntry): boolean {
 }
 
 /**
- * The id-token of the auth provider `oidc`, refreshed if it has expired. New tokens are written back, as kubectl does: many issuers accept a
- * refresh-token only once.
+ * Returns the `oidc` auth provider's id-token, refreshed if it has expired. Writes new tokens back to the kubeconfig as
+ * kubectl does, because many issuers accept a refresh-token only once.
  */
 export async function oidcToken({ file = '', name }: UserEntry, context: LoginContext): Promise<Credentials> {
   return await kept(JSON.stringify([file, name]), async () => {

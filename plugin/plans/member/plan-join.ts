@@ -72,7 +72,10 @@ export function planJoin({ kind, leaving }: Join, { may, inspection, now, apart,
   };
 }
 
-/** Until the new member joins, the member list must be unchanged, and a quorum must remain. Afterwards only the cluster must be the same. */
+/**
+ * Until the new member joins, the member list must be unchanged and a quorum must remain. After that, only the
+ * cluster's identity must stay the same.
+ */
 function withAssumptions(
   phases: readonly Phase[],
   { facts, membership }: RejoinCheck,

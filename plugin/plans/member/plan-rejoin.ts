@@ -41,8 +41,8 @@ export interface RejoinFacts {
    */
   readonly others: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[];
   /**
-   * The final members, if more join after this one, so that the configuration can list them all. Default: `others` plus
-   * the new member.
+   * The final member list, if more members will join after this one, so that the configuration can name them all.
+   * Default: `others` plus the new member.
    */
   readonly atTheEnd?: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[];
   /** Join without a vote first. Requires that all members support learners (3.4 and later). */
@@ -157,8 +157,8 @@ function setUpWords({ furnishing, through }: RejoinFacts): string {
 }
 
 function stopSteps({ id, node, furnishing }: RejoinFacts): Step[] {
-  // A rollback must not start what a fence stopped, an etcd without data (it would form its own cluster), or a draft
-  // that never ran.
+  // Whether a rollback should restart etcd. It must not if the node was fenced, has no data (etcd would form its own
+  // cluster), or has only a drafted configuration.
   const hadEtcd = node.places.hasMember && furnishing?.draft === undefined;
   const canRun = { etcd: hadEtcd, controlPlane: hadEtcd || furnishing?.draft !== undefined };
   const all = workloadsOf({ id, node });
@@ -194,8 +194,8 @@ function startEtcd(facts: RejoinFacts): Step {
 }
 
 /**
- * Whether copying the database may outlast the startup probe. Only for learners: restoring the probe takes a restart,
- * which a voter doesn't get.
+ * Whether copying the database may outlast the startup probe. Applies only to learners, because resetting the probe
+ * needs a restart and voters aren't restarted.
  */
 function copiesLong({ asLearner, through }: RejoinFacts): boolean {
   return asLearner && through.dbSizeBytes >= longCopyBytes;

@@ -46,7 +46,7 @@ export interface ServersUpdate {
 
 /**
  * Restarts the API servers one at a time with the new list.
- * @param surveys the nodes whose API servers keep running.
+ * @param nodeStates the nodes whose API servers keep running.
  * @param started the node whose API server is started anyway.
  * @throws {Failure} `etcd-servers-not-editable`, exit code 5.
  */

@@ -56,8 +56,8 @@ export function updateInitialCluster({
         `restart etcd with a manifest that lists all ${members.length} members`,
         [
           { node, does: { kind: 'settle', endpoints } },
-          // Stop the API server too. Before starting the new etcd, the kubelet asks it to delete the old pod, and that
-          // request would wait for this etcd.
+          // Stop the API server too. Before starting the new etcd, the kubelet asks the API server to delete the old
+          // pod, and that request would block on this etcd.
           { node, does: { kind: 'stop', workloads: [...apiServers, ...etcd], graceSeconds, startsAgain: true } },
           { node, does: { kind: 'start', workloads: etcd, etcdFlags: flags } },
           ...(apiServers.length === 0

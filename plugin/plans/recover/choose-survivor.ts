@@ -18,7 +18,7 @@ export interface Choice {
 }
 
 /**
- * @param surveys the nodes that may take part.
+ * @param nodeStates the nodes that may take part.
  * @param from the node that the user asked for.
  * @param unreached why the other nodes can't take part.
  */

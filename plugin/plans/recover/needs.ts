@@ -6,7 +6,7 @@ import { checkNeeds, needsOfPlan } from '../../operation/needs.ts';
 import { planRestore } from '../restore/plan-restore.ts';
 import type { Recoverable } from './refusals.ts';
 
-/** Holds back the nodes that could not rejoin, so that they don't keep the cluster from coming back. */
+/** Leaves out the nodes that could not rejoin, so that they don't block the recovery. */
 export async function holdBackUnready(
   may: Recoverable,
   { reach, plan, signal }: { readonly reach: Reach; readonly plan: Plan; readonly signal: AbortSignal },

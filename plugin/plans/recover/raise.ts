@@ -14,7 +14,7 @@ export interface Raise {
 /**
  * Raises the revisions if a lost member may have served higher ones. Reusing them for different content would corrupt
  * every watch and cache (etcd#16028).
- * @param surveys all remaining nodes.
+ * @param nodeStates all remaining nodes.
  */
 export function chooseRaise({ node, raft, nodeState }: Candidate, nodeStates: readonly NodeState[]): Raise {
   const voters = (nodeState.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);

@@ -25,7 +25,7 @@ import { unreadYet } from './unread.ts';
 export interface RecoveryInspection {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
-  /** Surveys of the nodes whose agents answer. */
+  /** The states of the nodes whose agents answer. */
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
   /** The member list from an answering member; empty if none answers. */
@@ -48,7 +48,7 @@ export interface Recoverable {
   readonly candidates: readonly Candidate[];
   /** The other reachable nodes. They are stopped, then rejoined one by one. */
   readonly others: readonly ReadyNode[];
-  /** Surveys of all nodes that take part. */
+  /** The states of all nodes that take part. */
   readonly here: readonly NodeState[];
   /** Nodes that run only an API server. */
   readonly apiServerNodes?: readonly NodeState[];
@@ -83,8 +83,8 @@ export function recoverable(all: AskedRecovery, looked: RecoveryInspection): Rec
     ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
     ...notMadeOut.values(),
     ...unread,
-    // The choice means nothing while members are unread. "No survivor", for example, would wrongly send the user to a
-    // snapshot.
+    // Skip these refusals while some members' data couldn't be read. "No survivor", for example, would wrongly send the
+    // user to a snapshot.
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []

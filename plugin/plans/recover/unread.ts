@@ -5,7 +5,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { refusal, whatAndWhy, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 
-/** Refuses while a just-started etcd is writing to its data. That passes in seconds, and the data may be the newest. */
+/**
+ * Refuses while an etcd that has just started is writing to its data. That takes only seconds, and its data may be the
+ * newest.
+ */
 export function unreadYet(nodeState: NodeState): Failure[] {
   const { node, raft, noRaft, members } = nodeState;
   const isChanging = raft !== undefined && members === undefined;

@@ -4,7 +4,10 @@ import type { ReadyNode } from './ready-node.ts';
 
 /** Used when the cluster's last revision is unknown. */
 const unknownBump = 1_000_000_000;
-/** Stays above what informer caches can have seen, including writes since the inspection. */
+/**
+ * A safety factor, to stay above any revision that informer caches may have seen, including writes since the
+ * inspection.
+ */
 const margin = 1.2;
 /** Allows for writes while the user reads the plan. */
 const leastBump = 1_000_000;

@@ -1,5 +1,5 @@
 /**
- * Chooses the nodes to restore. Others may be left out only if they can't form a quorum of the old cluster, or are
+ * Chooses the nodes to restore. The others may be left out only if they can't form a quorum of the old cluster, or are
  * declared dead by name. Pure.
  */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
@@ -45,7 +45,7 @@ interface OldMember {
 export interface KnownCluster {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
-  /** Surveys of the nodes whose agents answer. */
+  /** The states of the nodes whose agents answer. */
   readonly nodeStates: readonly NodeState[];
   /** The member list with each member's status; empty if no member answered. */
   readonly live?: readonly MemberAnswer[];
@@ -124,7 +124,7 @@ function mayFormQuorum(
   return left.length >= Math.floor(members.length / 2) + 1;
 }
 
-/** Finds a member's node from the agents' surveys, else by name, else by address. */
+/** Finds a member's node from the agents' reports, else by name, else by address. */
 function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState[]) {
   const nodeOfName = new Map(
     nodeStates.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
@@ -140,8 +140,8 @@ function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState
 }
 
 /**
- * The old cluster as each member sees it. The views may differ, and none may keep a quorum. If no view is available,
- * every node counts as a member.
+ * The old cluster's member list according to each member. The lists may differ, and none of them may be left with a
+ * quorum. If there is no list, every node counts as a member.
  */
 function viewsOf(
   known: readonly NodeAddresses[],

@@ -4,7 +4,7 @@ import type { Workload } from '../../../core/operation/workload.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { withOwnAside, type Steps } from '../../operation/plan-parts.ts';
 
-/** A node whose survey has everything that a restore needs. */
+/** A node that has everything that a restore needs. */
 export interface ReadyNode {
   readonly name: string;
   readonly etcd: FoundEtcd;

@@ -112,7 +112,7 @@ export function assertSameCluster(identities: Identities): void {
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
 }
 
-/** Law 7: the kube-system namespace inside the snapshot identifies its cluster. */
+/** The kube-system namespace inside the snapshot identifies its cluster. */
 function identityRefusals({ cluster, snapshot, differentCluster }: Identities): Failure[] {
   const { clusterUid, manifest, file } = snapshot;
   const of = manifest?.cluster.name ?? clusterUid;
@@ -207,7 +207,7 @@ function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
   ];
 }
 
-/** Law 6: a member on a node that isn't restored would keep running with the old data, possibly with others. */
+/** A member on a node that isn't restored would keep running with the old data, and could form a second cluster. */
 function memberRefusals(nodeStates: readonly NodeState[], { accounted }: Part): Failure[] {
   const here = new Set(nodeStates.flatMap(({ etcd }) => (etcd === undefined ? [] : [etcd.name])));
   // A fenced node's member list is from an earlier cluster.

@@ -47,7 +47,7 @@ export async function openableByAgent(store: OpenableStore, environment: NodeJS.
     return environment['GOOGLE_APPLICATION_CREDENTIALS'] ? await withVariables(store, place, environment) : store;
   if (place.kind !== 's3') return store;
   const profile = environment['AWS_PROFILE'];
-  // Amazon's client would silently skip half a key, and use other credentials.
+  // The AWS SDK would silently ignore an incomplete key pair and use other credentials.
   if ((environment['AWS_ACCESS_KEY_ID'] || environment['AWS_SECRET_ACCESS_KEY']) && !profile) {
     const variables = Object.entries(environment).filter(([name]) => /^AWS_(.*_KEY(_ID)?|.*_TOKEN)$/.test(name));
     return await withVariables(store, place, Object.fromEntries(variables));

@@ -12,7 +12,7 @@ import type { Finding, Findings, Rule } from '../finding.ts';
 
 const dayMs = 24 * 3_600_000;
 
-/** Covers only snapshots that the agents know of, not files that users save themselves. */
+/** Covers only snapshots that the agents know about, not files that users save themselves. */
 export const snapshots: Rule = (inspection) => {
   // Without quorum, another finding already advises saving a snapshot.
   if (factsOf(inspection).quorum !== 'kept') return [];

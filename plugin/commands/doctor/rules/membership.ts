@@ -178,8 +178,8 @@ export const addressesDiffer: Rule = (inspection) => {
 };
 
 /**
- * --initial-cluster names members that no longer exist. etcd ignores it while it has data, but would try to contact
- * them without.
+ * --initial-cluster names members that no longer exist. etcd ignores the flag while it has data, but would try to
+ * contact them if it lost its data.
  */
 export const initialClusterStale: Rule = (inspection) => {
   const facts = factsOf(inspection);

@@ -58,7 +58,7 @@ function differ(facts: Facts, { rule, held, evidence }: Held): Findings {
   if (alike.length < 2) return [];
   const [most = [], ...others] = alike;
   const odd = others.flat().map(({ name }) => name);
-  // Two against one is a majority; one against one is not.
+  // The larger group counts as right only if it is strictly larger.
   const sure = most.length > odd.length;
   return {
     severity: 'critical',

@@ -1,4 +1,4 @@
-/** Where `snapshot save` puts a snapshot. Encryption never changes that. */
+/** Decides where `snapshot save` puts a snapshot. Encryption flags don't affect the destination. */
 import { stat } from 'node:fs/promises';
 import { basename, dirname, resolve } from 'node:path';
 import { storePath } from '../../../../core/backup/paths.ts';

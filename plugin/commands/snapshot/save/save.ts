@@ -30,13 +30,13 @@ export interface SaveOptions {
   readonly file: string;
   readonly replace: boolean;
   /**
-   * Snapshot a copy of the data with a temporary etcd. For members that are stopped, or lack quorum and would omit the
-   * end of their log.
+   * Take the snapshot from a copy of the data, using a temporary etcd. For a member that is stopped, or that lacks
+   * quorum and would omit the end of its log.
    */
   readonly ofCopy?: boolean;
   /** Keeps the file of a damaged database, without a manifest. The save still fails, with exit code 3. */
   readonly allowDamaged?: boolean;
-  /** Why the member isn't known to belong to the cluster. Recorded in the manifest. */
+  /** Set if the member may not belong to the cluster; holds the reason. Recorded in the manifest. */
   readonly outside?: Promise<string | undefined> | undefined;
   readonly signal: AbortSignal;
   readonly progress: Pick<Progress, 'state' | 'bytes'>;
