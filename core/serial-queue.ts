@@ -1,4 +1,4 @@
-/** Runs actions one after the other, in the order in which they were added. One that fails does not stop the next. */
+/** Runs actions one at a time, in the order in which they were added. A failed action doesn't stop the next. */
 export class SerialQueue {
   #last: Promise<unknown> = Promise.resolve();
 

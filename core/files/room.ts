@@ -12,7 +12,7 @@ export interface Room {
 export interface RoomNeeded {
   readonly bytes: number;
   readonly inodes?: number;
-  /** Must still be free afterwards, because the node uses the same disk. */
+  /** Space that must still be free afterwards, because the node uses the same disk. */
   readonly leaveFreeBytes?: number;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Lets an API server decode an object by a dry-run creation, in protobuf with a JSON reply. Used only for parts that this program does not know:
- * defaults and admission may change the others.
+ * Has an API server decode an object, by a dry-run create with a protobuf request and a JSON response. Used only for
+ * the fields that we can't decode, because defaulting and admission may change the others.
  */
 import { readFields } from '../protobuf.ts';
 import type { Json } from './exact-json.ts';

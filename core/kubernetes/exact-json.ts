@@ -25,7 +25,7 @@ export function stringifyExactly(value: unknown, indent?: number): string {
   try {
     return JSON.stringify(value, undefined, indent);
   } catch {
-    // It has a bigint. That is rare, and a replacer would slow down every long listing.
+    // The value contains a bigint. That is rare, and always using a replacer would slow down every long listing.
     const raw = (_name: string, each: unknown) => (typeof each === 'bigint' ? json.rawJSON(String(each)) : each);
     return JSON.stringify(value, raw, indent);
   }

@@ -1,4 +1,4 @@
-/** Reads single fields of a Kubernetes object whose shape nobody has checked. */
+/** Reads individual fields of a Kubernetes object whose shape hasn't been validated. */
 import { isObject } from './decode-message.ts';
 import type { Json } from './exact-json.ts';
 

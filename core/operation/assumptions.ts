@@ -1,6 +1,6 @@
 /**
- * What a plan assumes about the cluster. The agents check it right before the phase that relies on it, on every run, as people may take days to
- * confirm or resume.
+ * What a plan assumes about the cluster. The agents check each assumption right before the phase that relies on it, on
+ * every run, because users may take days to confirm or resume.
  */
 import * as v from 'valibot';
 import { path, count, hexId, shortText } from '../protocol/values.ts';
@@ -38,11 +38,11 @@ const data = v.object({
   walDir: v.optional(path),
   clusterId: hexId,
   memberId: hexId,
-  /** All members that it knows. A member that joined since would keep running with the old data. */
+  /** All members that this member knows of. One that joined later would keep running with the old data. */
   members: v.optional(v.array(hexId)),
-  /** The new revisions begin above this. */
+  /** The new cluster's revisions start above this one. */
   revisionAtMost: v.optional(count),
-  /** The newest entry in its log. Any later entries would be lost. */
+  /** The newest entry in the member's log. Any later entries would be lost. */
   newestAtMost: v.optional(v.object({ term: count, index: count })),
 });
 

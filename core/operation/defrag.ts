@@ -7,7 +7,7 @@ type Endpoint = StepOf<'defragment'>['endpoints'][number];
 /** Freeing less than this is not worth an interruption, however large its share of the file. */
 export const worthwhileBytes = 16 * 1024 ** 2;
 
-/** @param leastShare of the file that must be free, from 0 to 1. */
+/** @param leastShare the share of the file that must be free, from 0 to 1. */
 export function isWorthDefragmenting(sizeBytes: number, inUseBytes: number, leastShare: number): boolean {
   const freeBytes = sizeBytes - inUseBytes;
   return freeBytes >= worthwhileBytes && freeBytes >= leastShare * sizeBytes;
@@ -26,7 +26,7 @@ export function leaderLast<Member extends { readonly leads: boolean }>(members: 
   return members.toSorted((one, other) => Number(one.leads) - Number(other.leads));
 }
 
-/** One phase for each turn: wait until all `voters` have settled, then defragment the member. */
+/** One phase per member: wait until all `voters` have settled, then defragment that member. */
 export function defragPhases(turns: readonly DefragTurn[], voters: readonly Endpoint[]): Phase[] {
   return turns.map(({ node, member, what, others }, at) => {
     const name = `defragment-${at + 1}`;

@@ -165,8 +165,8 @@ export const nodeStateReply = v.object({
     v.array(v.object({ path: v.string(), takenAt: v.string(), clusterId: v.string(), revision: count })),
   ),
   /**
-   * Which etcd cluster IDs were replaced by which through operations on this node, with the new cluster's first
-   * revision.
+   * The etcd clusters that operations on this node have replaced: the old and new cluster IDs, and the new cluster's
+   * first revision.
    */
   succeeded: v.optional(v.array(v.object({ from: v.string(), to: v.string(), revision: v.optional(count) }))),
   /** When `kubectl etcd install` created this installation, if known. */

@@ -10,7 +10,7 @@ import type { Workload } from './workload.ts';
 const mib = 1024 ** 2;
 /** etcd preallocates the current and the next file of its write-ahead log. */
 const logBytes = 128 * mib;
-/** For the database to grow while the operation runs. */
+/** Extra space, because the database may grow while the operation runs. */
 const growthBytes = 128 * mib;
 /** The space that new data takes in addition to its database. */
 export const besideDatabaseBytes = logBytes + growthBytes;
@@ -44,12 +44,12 @@ export function needsRequestFor(
     { need: 'space', bytes: journalBytes },
     ...around.pending.flatMap((step) => needsOfStep(step, around)),
   ];
-  // Space adds up; anything else is checked once.
+  // Space requirements add up; every other need is checked once.
   const distinct = new Map(needs.map((each, at) => [each.need === 'space' ? at : JSON.stringify(each), each]));
   return { purpose: purposes[plan.kind], ...defined({ etcd: plan.etcd }), needs: [...distinct.values()] };
 }
 
-/** These run on one node, but make other members write to their disks. */
+/** These steps run on one node, but make other members write to their disks. */
 function affectsAllMembers({ kind }: Step): boolean {
   return kind === 'compact' || kind === 'defragment';
 }
@@ -84,7 +84,7 @@ const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around)
   'exchange-files': ({ files }) => files.map(({ file }) => ({ need: 'replaceable', file })),
   'fetch-authority': ({ authorities }) => authorities.flatMap(newPair),
   'replace-addresses': ({ files }) => files.map((file) => ({ need: 'replaceable', file })),
-  // These talk to etcd, an API server or systemd, or write a few bytes into the agent's state.
+  // These steps only talk to etcd, an API server or systemd, or write a few bytes to the agent's state.
   fence: nothing,
   'own-data': nothing,
   'lift-fence': nothing,
@@ -179,7 +179,7 @@ function startEtcd(etcd: NextEtcd, planned: readonly Step[]): Need[] {
   ];
 }
 
-/** The database that etcd must accept a write on; undefined where the operation leaves the data as it is. */
+/** The database that must fit in etcd's quota; undefined if the operation doesn't change the data. */
 function databaseAfter(planned: readonly Step[]) {
   if (find(planned, 'force-new-cluster') !== undefined) return 'own';
   const joining = find(planned, 'catch-up');

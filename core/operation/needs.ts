@@ -6,7 +6,7 @@ import { addressMoves } from './address-moves.ts';
 import { configurationText } from './steps.ts';
 import { workload } from './workload.ts';
 
-/** The etcd that will be started, with its configuration if the operation has yet to write that. */
+/** The etcd that will be started, with its configuration if the operation hasn't written that yet. */
 const nextEtcd = v.object({
   workload,
   draft: v.optional(configurationText),
@@ -21,7 +21,7 @@ const space = v.object({
   /** Absent for the agent's state directory. */
   folder: v.optional(path),
   bytes: count,
-  /** A file or folder whose present size is needed on top. */
+  /** A file or folder whose current size must be added. */
   copyOf: v.optional(path),
 });
 
@@ -82,7 +82,7 @@ export const needsPath = '/v1/needs';
 export const needsRequest = v.object({
   /** For messages: `the restore`. */
   purpose: shortText,
-  /** As in a plan. */
+  /** Same as the plan's field. */
   etcd: v.optional(shortText),
   /** A need that this version doesn't know is decoded as undefined. */
   needs: v.pipe(v.array(v.fallback(v.optional(need), undefined)), v.maxLength(1000)),
@@ -90,9 +90,9 @@ export const needsRequest = v.object({
 export type NeedsRequest = v.InferOutput<typeof needsRequest>;
 
 export const needsReply = v.object({
-  /** Only what would certainly fail. */
+  /** Only the problems that would certainly cause a failure. */
   unmet: v.array(failureRecord),
-  /** What may be a problem, or could not be checked. */
+  /** Possible problems, and needs that could not be checked. */
   warnings: v.array(v.string()),
 });
 export type NeedsReply = v.InferOutput<typeof needsReply>;

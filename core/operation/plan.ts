@@ -72,7 +72,7 @@ export const plan = v.object({
   /** The address, unit or manifest of the etcd that the steps act on, if it isn't the API server's. */
   etcd: v.optional(shortText),
   createdAt: time,
-  /** `anna@laptop` */
+  /** Who started the operation, such as `anna@laptop`. */
   by: shortText,
   /** The participating nodes, sorted by name, which is also the locking order. */
   nodes: v.pipe(v.array(shortText), v.minLength(1)),

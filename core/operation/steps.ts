@@ -61,7 +61,10 @@ const forceNewCluster = v.object({
   /** The commit index at inspection. The log must reach at least this far. */
   commitAtLeast: count,
   revisionAtLeast: count,
-  /** Raises its revisions, as watchers may have seen higher ones from lost members. That also makes it a new cluster. Absent if not needed, or not possible. */
+  /**
+   * Raises the copy's revisions, because watchers may have seen higher ones from lost members. This also makes it a new
+   * cluster. Absent if unnecessary or impossible.
+   */
   raised: v.optional(v.object({ by: count, token: v.string(), identity: clusterIdentity })),
 });
 const stop = v.object({

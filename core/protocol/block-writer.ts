@@ -152,8 +152,8 @@ class Packer {
 }
 
 /**
- * Compresses a block in one call, without copies. zlib's zstdCompress leaves garbage that takes a third of the agent's
- * CPU to collect.
+ * Compresses a block in one call, without copies. zlib's zstdCompress creates so much garbage that collecting it takes
+ * a third of the agent's CPU.
  */
 function compress(bytes: Buffer): Promise<Buffer> {
   return new Promise((resolve, reject) => {

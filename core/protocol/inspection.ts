@@ -137,7 +137,7 @@ export const nodeDetails = v.object({
     v.object({
       dataDir: v.string(),
       totalBytes: count,
-      /** Less is available to users other than root. */
+      /** Non-root users can use less than this. */
       freeBytes: count,
       hasMember: v.boolean(),
       leftovers: v.optional(v.array(defragLeftover)),
@@ -179,7 +179,7 @@ export const nodeDetails = v.object({
       undoing: v.boolean(),
       /** True if this node's journal shows that it is too late to roll back. */
       served: v.optional(v.boolean()),
-      /** False if it has no step that stops etcd on this node. */
+      /** False if the operation has no step that stops etcd on this node. */
       stopsEtcd: v.optional(v.boolean()),
     }),
   ),

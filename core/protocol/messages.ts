@@ -80,8 +80,8 @@ const openOperation = v.object({ id: operationId, title: v.string(), by: v.strin
 export type OpenOperation = v.InferOutput<typeof openOperation>;
 
 /**
- * A voter that came back with less data than it had: its disk was lost, replaced or reverted. It may then have voted
- * for a leader that lacks data too.
+ * A voter that restarted with less data than it had, because its disk was lost, replaced or reverted. It may since have
+ * voted for a leader that also lacks data.
  */
 export const setBack = v.object({
   foundAt: v.string(),

@@ -203,7 +203,7 @@ export async function readStoredManifest(
   return parseManifest(Buffer.concat(pieces).toString('utf8'), manifestPath(name));
 }
 
-/** Detects a manifest that belongs to another file, whose claims would otherwise be trusted for this one. */
+/** Detects a manifest that belongs to a different file, so that its claims aren't trusted for this file. */
 function contradiction({ stored, sizeBytes }: SnapshotManifest, file: ListedFile): string | undefined {
   if (stored !== undefined && stored.name !== file.name) return `its manifest belongs to ${stored.name}`;
   const expected = stored?.sizeBytes ?? sizeBytes;

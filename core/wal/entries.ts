@@ -86,7 +86,10 @@ class Uncommitted {
     this.entries.push(entry);
   }
 
-  /** A leader never replaces its own entries, so they are safe across lost records if the term is still the same. */
+  /**
+   * A leader never overwrites its own entries. So if the term is unchanged after lost records, the buffered entries are
+   * still valid.
+   */
   #dropUnless(term: number): void {
     if (this.isInterrupted && this.entries.at(-1)?.term !== term) this.entries = [];
     this.isInterrupted = false;

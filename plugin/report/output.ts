@@ -45,8 +45,8 @@ export function formatValue(value: object, format: 'json' | 'yaml'): string {
 }
 
 /**
- * Only double quotes allow the escapes that control characters need. In a block scalar, the library loses
- * whitespace-only text, and kubectl reads a leading tab as indentation. An unquoted key `<<` would merge its value into
+ * Whether a string needs double quotes. Control characters can be escaped only there. Block scalars lose
+ * whitespace-only text, and kubectl reads a leading tab as indentation. An unquoted `<<` key would merge its value into
  * the map.
  */
 function needsQuotes(text: string): boolean {

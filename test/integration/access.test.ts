@@ -211,7 +211,7 @@ describe('access files', () => {
     await until(async () => (await revoked()).includes((await known()) ?? 'none'), 25_000);
   }, 45_000);
 
-  test('a file issued with another file expires and is revoked with it; revoke lists the exposed stores', async () => {
+  test('an access file expires and is revoked together with the file that issued it; revoke lists the exposed stores', async () => {
     const file = join(work, 'carl.json');
     const issued = join(work, 'dora.json');
     await plugin(['access', 'save', file, '--name', 'carl', '--life', '30d']);

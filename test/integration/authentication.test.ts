@@ -61,7 +61,7 @@ describe.each([
     expect(cluster.members.map(({ etcd }) => etcd.exitCode ?? etcd.signalCode)).toEqual([null, null, null]);
   });
 
-  test('a member that is down does not hide why the others refuse', async () => {
+  test('still reports the authentication error of the other members when one member is down', async () => {
     await cluster.killEtcd('n1');
     await cluster.untilHealthy('n2', 'n3');
     const { members } = JSON.parse((await plugin('status -o json')).stdout) as StatusDocument;

@@ -322,7 +322,7 @@ describe('stores and schedules', () => {
     }
   });
 
-  test('takes one backup per tick even if the first agent in line is killed, and defragments afterwards', async () => {
+  test('takes one backup per scheduled time even if the first agent in line is killed, and defragments afterwards', async () => {
     for (let write = 0; write < 24; write += 1) putMebibyte('/overwritten');
     compact();
     const path = directory('ticks');

@@ -91,7 +91,7 @@ describe('snapshots in stores, in sequence', () => {
     noneLeft();
   });
 
-  test('save treats directories and files the same with and without encryption, and takes an unknown store name as a file', async () => {
+  test('save handles directory and file targets the same with and without encryption, and treats an unknown store name as a file', async () => {
     const sealed = ['--encrypt-to', recipient];
     for (const [folder, how, name] of [
       ['./plain-ones/', [], /^local-.*\.db$/],

@@ -214,7 +214,7 @@ test("an agent's own drill finds the damaged link, and the next increment does n
   done(await plugin('snapshot', 'verify', await increment('drilled'), '--store', 'drilled'));
 });
 
-test('a new key, no key and another store each start a new chain at once', async () => {
+test('starts a new chain at once when the key is changed or removed, or the store changes', async () => {
   await chain('keys', { encryptTo: [await newKey('old.txt')] });
   await nextFull('keys', '--encrypt-to', await newKey('new.txt'));
   done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys', '--identity', 'new.txt'));
@@ -227,7 +227,7 @@ test('a new key, no key and another store each start a new chain at once', async
   expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
 });
 
-test('when damage leads to a backup for an earlier key, the error names the damaged file', async () => {
+test('names the damaged file when the fallback backup is encrypted to an earlier key', async () => {
   await chain('rekeyed', { encryptTo: [await newKey('a.txt')] });
   done(await plugin('schedule', 'run', 'rekeyed'));
   done(await plugin('schedule', 'set', 'rekeyed', '--encrypt-to', await newKey('b.txt')));
@@ -240,7 +240,7 @@ test('when damage leads to a backup for an earlier key, the error names the dama
   expect(stderr).toMatch(new RegExp(`cannot decrypt[^]*${name} cannot be used: it is damaged`));
 });
 
-test('a backup whose file is missing is no longer called kept, and can be deleted', async () => {
+test("doesn't list a backup as kept if its file is missing, and lets it be deleted", async () => {
   const etcdctl = join(etcdDirectory, 'etcdctl');
   const endpoint = ['--endpoints', cluster.member('n1').clientUrl];
   const puts = Array.from({ length: 100 }, (_, key) => `put /many/${key} v`).join('\n');
@@ -256,7 +256,7 @@ test('a backup whose file is missing is no longer called kept, and can be delete
   expect(Object.keys(await listed('gone'))).not.toContain(full);
 });
 
-test('the backup role cannot displace a backup through retention, immediately or later', async () => {
+test('backups taken with the backup role never make retention delete another backup', async () => {
   const { full, three } = await chain('role', { keep: { last: 2 } });
   put('/later');
   done(await plugin('access', 'save', 'job.json', '--name', 'job', '--role', 'backup'));

@@ -32,7 +32,7 @@ describe.each(etcdVersions)('etcd %s', (version) => {
     }
   });
 
-  test('gets as far as checking its name when there is no conflict', async () => {
+  test('passes the check for conflicting flags and variables when there is no conflict', async () => {
     const { said } = await run(['--initial-cluster=c=http://127.0.0.1:1', '--name=a']);
     expect(complaint.exec(said)?.[0]).toBe("couldn't find local name");
   });

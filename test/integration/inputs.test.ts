@@ -83,7 +83,7 @@ describe('snapshots', () => {
     expect(done(await piped('s.tar.xz', ...command.split(' '))).stdout).toMatch(expected);
   });
 
-  test('import says that a pipe has no date', async () => {
+  test('import reports that a piped snapshot has no date', async () => {
     const { stdout, stderr } = done(await piped('s.db', 'snapshot', 'import', '-', './store'));
     expect(stdout).toMatch(/^Imported standard input/);
     expect(stderr).toContain('counts as taken now');
@@ -103,7 +103,7 @@ describe('snapshots', () => {
     expect(expectCode(await piped('cut.db.xz', 'restore', '-'), 5).stderr).toContain('--yes --cluster-name');
   });
 
-  test('does not wait for a snapshot to be typed', async () => {
+  test('does not wait for a snapshot when standard input is a terminal', async () => {
     const ran = await runAtTerminal(['snapshot', 'status', '-'], { environment: environment(), cwd: work, types: [] });
     expect(ran).toMatchObject({ code: 2, screen: expect.stringContaining('nothing is piped in') as unknown });
   });
@@ -138,7 +138,7 @@ describe('credentials', () => {
     return plugin('store', 'add', name, url, '--credentials-file', name);
   };
 
-  test('stores keep the endpoints of their files, and no output has a secret', async () => {
+  test('stores use the endpoints from their credentials files, and no output reveals a secret', async () => {
     const profile = `[backup]\r\naws_access_key_id=AK\r\naws_secret_access_key=${secret}\r\nendpoint_url=http://127.0.0.1:9\r\n`;
     const connection = `AccountName=acct;AccountKey=${secret};BlobEndpoint=http://127.0.0.1:10/acct`;
     const ran = [

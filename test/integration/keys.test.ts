@@ -140,7 +140,7 @@ describe('put and del', () => {
     expect(expectCode(await undo(), 5).stderr).toContain('leave out --lease');
   });
 
-  test.concurrent('put creates any key, but no object by its short name', async () => {
+  test.concurrent('put can create any raw key, but not an object given by its short name', async () => {
     for (const key of ['foo', 'foo/bar']) {
       const undo = await change('put', key, 'bar');
       expect(done(await plugin('get', key, '-o', 'raw')).stdout).toBe('bar');
@@ -193,7 +193,7 @@ describe('reading', () => {
     expectCode(await plugin('ls', '/registry/', '-n', 'shop'), 2);
   });
 
-  test.concurrent('watch refuses a misspelled resource, but not one without objects', async () => {
+  test.concurrent('watch rejects a misspelled resource, but accepts a valid one that has no objects', async () => {
     expect(expectCode(await plugin('watch', 'podz', '--for', '1s'), 1).stderr).toContain('no resource "podz"');
     expect(done(await plugin('watch', 'pods', '-A', '--for', '1s')).stdout).toMatch(/^0 writes/);
   });

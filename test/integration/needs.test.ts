@@ -88,34 +88,37 @@ describe('defrag', () => {
     expect((await plugin('operation', 'list')).stdout).not.toContain('defragment');
   });
 
-  test.each(['n2', 'n1'])('is refused by the agent of %s if nobody checked before, as in a schedule', async (node) => {
-    using _ = filledUp(4 * mib);
-    const signal = AbortSignal.timeout(30_000);
-    const reach = await reachByAccessFile(cluster.accessFile, signal);
-    const endpoints = [{ name: 'n2', url: cluster.member('n2').clientUrl }];
-    const phase = phaseOf('defragment', 'n2', [{ node, does: { kind: 'defragment', endpoints } }]);
-    const plan: Plan = {
-      format: 1,
-      id: `d-from${node}`,
-      kind: 'defrag',
-      title: 'unchecked',
-      cluster: { name: 'local' },
-      createdAt: new Date().toISOString(),
-      by: 'tester',
-      nodes: ['n1', 'n2', 'n3'],
-      phases: [phase],
-    };
-    await takeUp(reach, plan, { nodes: plan.nodes, by: plan.by, signal });
-    const running = Promise.all(
-      phase.steps.map((step) =>
-        runStep({ reach, plan, step, way: 'do', onProgress: () => undefined, interrupted: signal }),
-      ),
-    ).finally(() => close(reach, plan, plan.nodes, 'abandoned', plan.by));
-    await expect(running).rejects.toMatchObject({ reason: 'no-room', node: 'n2' });
-    etcdctl(['get', 'still-serves'], '', 'n2');
-  });
+  test.each(['n2', 'n1'])(
+    'is refused by the agent of %s even without an earlier check, as in a scheduled run',
+    async (node) => {
+      using _ = filledUp(4 * mib);
+      const signal = AbortSignal.timeout(30_000);
+      const reach = await reachByAccessFile(cluster.accessFile, signal);
+      const endpoints = [{ name: 'n2', url: cluster.member('n2').clientUrl }];
+      const phase = phaseOf('defragment', 'n2', [{ node, does: { kind: 'defragment', endpoints } }]);
+      const plan: Plan = {
+        format: 1,
+        id: `d-from${node}`,
+        kind: 'defrag',
+        title: 'unchecked',
+        cluster: { name: 'local' },
+        createdAt: new Date().toISOString(),
+        by: 'tester',
+        nodes: ['n1', 'n2', 'n3'],
+        phases: [phase],
+      };
+      await takeUp(reach, plan, { nodes: plan.nodes, by: plan.by, signal });
+      const running = Promise.all(
+        phase.steps.map((step) =>
+          runStep({ reach, plan, step, way: 'do', onProgress: () => undefined, interrupted: signal }),
+        ),
+      ).finally(() => close(reach, plan, plan.nodes, 'abandoned', plan.by));
+      await expect(running).rejects.toMatchObject({ reason: 'no-room', node: 'n2' });
+      etcdctl(['get', 'still-serves'], '', 'n2');
+    },
+  );
 
-  test('names an unfinished copy, as does doctor, and succeeds once the copy is deleted', async () => {
+  test('reports a leftover temporary copy (as does doctor), and succeeds once it is deleted', async () => {
     using _ = filledUp(14 * mib);
     const leftover = join(small, 'member/snap/db.tmp.123');
     writeFileSync(leftover, Buffer.alloc(10 * mib));
@@ -188,7 +191,7 @@ describe.each([
   });
 });
 
-test('restore adds up what it needs on one file system', async () => {
+test('restore adds up the space that it needs on the same file system', async () => {
   using _ = filledUp(200 * mib);
   await expectRefused(['restore', 'saved.db', '--dry-run'], /not enough space for the restore[^]*n2[^]*needs 26\d MiB/);
 });

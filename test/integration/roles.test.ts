@@ -146,7 +146,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('the tables cover every command', () => {
+test('the role tables list every command', () => {
   const lines = [...roles.flatMap((role) => Object.keys(allowed[role])), ...onlyForAdmins, ...withoutAccessFile];
   expect(new Set(lines.map(commandOf))).toEqual(new Set(helps.keys()));
 });
@@ -158,7 +158,7 @@ describe.each(roles)('with the role %s', (role) => {
   const isBackup = role === 'backup';
 
   test.each(Object.entries({ ...allowed['read-only'], ...(isBackup ? allowed.backup : {}) }))(
-    '%s shows the true state',
+    '%s works and shows the real state',
     async (line, state) => {
       const { code, stdout, stderr } = await run(line);
       expect(stdout).toMatch(state);
@@ -171,7 +171,7 @@ describe.each(roles)('with the role %s', (role) => {
   );
 
   test.each([...onlyForAdmins, ...(isBackup ? [] : Object.keys(allowed.backup))])(
-    '%s names the role',
+    '%s is refused with an error that names the role',
     async (line) => {
       const { code, stdout, stderr } = await run(line);
       expect(stderr).toMatch(

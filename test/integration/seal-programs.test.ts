@@ -45,7 +45,7 @@ describe('the standard tools open our files', () => {
     ['zstd', ['zstd', '-d', '-q', '-c']],
     ['gzip', ['gzip', '-d', '-c']],
     ['none', ['cat']],
-  ] as const)('%s and age', async (compress, [program, ...flags]) => {
+  ] as const)('%s and age can open our files', async (compress, [program, ...flags]) => {
     await writeFile(at('ours.age'), await all(seal(file('plain'), { compress, encryptTo: [recipient] }).bytes));
     await run('age', ['-d', '-i', at('key'), '-o', at('ours'), at('ours.age')]);
     await run('sh', ['-c', `${[program, ...flags].join(' ')} <"$1" >"$2"`, 'sh', at('ours'), at('opened')]);
@@ -59,7 +59,7 @@ describe("the commands in every store's README.txt", () => {
     ['.db.gz.age', 'gzip', true],
     ['.db.age', 'none', true],
     ['.db.zst', 'zstd', false],
-  ] as const)('NAME%s', async (suffix, compress, isEncrypted) => {
+  ] as const)('open a file named NAME%s', async (suffix, compress, isEncrypted) => {
     const encryptTo = isEncrypted ? [recipient] : [];
     await writeFile(at(`one${suffix}`), await all(seal(file('plain'), { compress, encryptTo }).bytes));
     const line = readmeText.split('\n').find((each) => each.includes(` NAME${suffix} `)) ?? 'false';

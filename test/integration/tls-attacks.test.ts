@@ -183,7 +183,7 @@ test('reports a port that is in use, and binds it once it is free', async () => 
 }, 20_000);
 
 describe('socket-only requests', () => {
-  test('refuses requests for the CA key, register updates and passes over the network', async () => {
+  test('refuses requests over the network for the CA key, register updates and one-off certificates', async () => {
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
     using session = new AgentSession(await dialAgent(target, anna, AbortSignal.timeout(5_000)), agent.node);
     const send = { method: 'PUT', json: { nodes: [], certificates: [], revocations: [] } } as const;

@@ -131,7 +131,7 @@ describe('finds a Node', () => {
     ['v8.17.0', false],
     ['nonsense', false],
     ['""', false],
-  ])('on PATH: %s: %s', async (version, good) => {
+  ])('with Node version %s on PATH, accepts it: %s', async (version, good) => {
     const node = await nodeIn('bin', version);
     const said = await run();
     if (good) expect(ran(said)).toContain(realNode);

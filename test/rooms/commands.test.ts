@@ -54,6 +54,6 @@ test.each([
   ['=ls', "'=ls'"],
   ['', "''"],
   [['a', 'b c'], "a 'b c'"],
-])('%j becomes %s', (value, quoted) => {
+])('quotes %j as %s', (value, quoted) => {
   expect(shell`rm ${value} -r`).toBe(`rm ${quoted} -r`);
 });

@@ -13,13 +13,16 @@ beforeAll(() => {
 });
 afterAll(() => giveBack());
 
-test.each(reported)('$title: $rule without the checks, no harm with them', async ({ rule, ...story }) => {
-  // Some stories are races, and one more request in the product shifts every random delay after it.
-  for (let seed = 1; seed <= 20; seed += 1) {
-    const whole = { seed, nodes: 3, namesItselfAlone: true, ...story };
-    if ((await play({ ...whole, isTrusting: true })).harm?.rule !== rule) continue;
-    expect((await play(whole)).harm).toBeUndefined();
-    return;
-  }
-  throw new Error(`no seed leads to ${rule} without the checks`);
-});
+test.each(reported)(
+  '$title: violates $rule without the safety checks, and does no harm with them',
+  async ({ rule, ...story }) => {
+    // Some stories are races, and one more request in the product shifts every random delay after it.
+    for (let seed = 1; seed <= 20; seed += 1) {
+      const whole = { seed, nodes: 3, namesItselfAlone: true, ...story };
+      if ((await play({ ...whole, isTrusting: true })).harm?.rule !== rule) continue;
+      expect((await play(whole)).harm).toBeUndefined();
+      return;
+    }
+    throw new Error(`no seed leads to ${rule} without the checks`);
+  },
+);

@@ -83,7 +83,7 @@ describe('under faults', () => {
   });
 });
 
-test('lists nothing from a killed writer, and its name can be reused', async () => {
+test('lists no file from a killed writer, and lets its name be reused', async () => {
   await killInMidWrite(definitionOf('killed'));
   const store = await open('killed');
   expect(await listed(store)).toEqual([]);

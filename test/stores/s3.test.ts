@@ -266,7 +266,7 @@ describe('gives a specific reason for', () => {
   });
 });
 
-test('lists nothing from a killed writer, and a sweep removes its leftovers', async () => {
+test('lists no file from a killed writer, and a sweep removes the leftovers', async () => {
   const { endpoint, region, credentials } = swift;
   await killInMidWrite({ url: 's3://bucket/killed', credentials, options: { endpoint, region } });
   const store = await open('killed');

@@ -255,7 +255,7 @@ describe('under faults', () => {
   });
 });
 
-test('lists nothing from a killed writer, and a sweep removes its leftovers', async () => {
+test('lists no file from a killed writer, and a sweep removes the leftovers', async () => {
   await killInMidWrite({
     url: server.url('killed'),
     credentials: { kind: 'sftp', privateKey: server.privateKey },

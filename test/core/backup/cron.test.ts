@@ -74,7 +74,7 @@ describe('rejects an invalid schedule as a usage error', () => {
     ['? * * * *', 'UTC'],
     ['0 0 * * *', 'Mars/Phobos'],
     ['', 'UTC'],
-  ])('"%s" in %s', (cron, timeZone) => {
+  ])('rejects "%s" in the time zone %s', (cron, timeZone) => {
     let thrown: unknown;
     try {
       new Ticks({ cron, timeZone });

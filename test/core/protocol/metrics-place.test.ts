@@ -13,6 +13,6 @@ test.each([
   ['127.0.0.1:65536', undefined],
   ['::1:2382', undefined],
   ['a b:1', undefined],
-])('parses %s as %j', (text, place) => {
+])('parses the metrics address %s as %j', (text, place) => {
   expect(metricsPlace(text)).toEqual(place);
 });

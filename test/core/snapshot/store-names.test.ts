@@ -44,7 +44,7 @@ describe('names in a store', () => {
     'prod-20261121T101502Z.db.xz',
     'prod-20261121T101502Z.db.json',
     '-20261121T101502Z.db',
-  ])('rejects %s', (name) => {
+  ])('rejects the file name %s', (name) => {
     expect(parseStoredName(name)).toBeUndefined();
   });
 });

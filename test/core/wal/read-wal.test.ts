@@ -196,7 +196,7 @@ test.each([
   ['up to the one in which it begins', ['0-0', '1-10', '2-20'], 16, ['1-10', '2-20']],
   ['in their order, whatever the folder says', ['2-20', '0-0', '1-10'], 40, ['2-20']],
   ['where older ones are gone', ['7-70', '8-80'], 3, ['7-70', '8-80']],
-] as const)('segments: %s', (_, names, since, wanted) => {
+] as const)('selects the segments to read: %s', (_, names, since, wanted) => {
   const full = (name: string) =>
     `${name
       .split('-')

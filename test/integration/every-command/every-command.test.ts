@@ -62,7 +62,7 @@ test('the agent serves metrics', async () => {
   expect(await (await fetch(stage.values['metrics'] ?? '')).text()).toMatch(/^# HELP kubectl_etcd_/m);
 });
 
-test("the bridge relays the agent's greeting", async () => {
+test("the bridge command relays the agent's first HTTP/2 frame", async () => {
   const env = { ...stage.environment, KUBECTL_ETCD_SOCKET: stage.values['socket'] };
   const bridge = spawn(agentProgram, ['bridge'], { env, stdio: ['pipe', 'pipe', 'inherit'] });
   const [frame] = (await once(bridge.stdout, 'data')) as [Buffer];
@@ -88,7 +88,7 @@ test.each(lazyParts.filter(({ source, isLoadedByUs }) => !isLoadedByUs || source
   },
 );
 
-test('the steps have loaded every other lazy part', () => {
+test('running every command has loaded all other lazily imported modules', () => {
   const loaded = new Set(readFileSync(stage.environment.LOADED_MODULES, 'utf8').split('\n'));
   const missing = lazyParts.filter(({ file, source }) => !loaded.has(file) && !(source in onlyLoaded));
   const advice = (source: string) =>

@@ -42,7 +42,7 @@ describe.each(leaves)('$path', ({ path, command }) => {
   const operands = command.registeredArguments.flatMap((each) => (each.required ? (each.argChoices?.[0] ?? 'x') : []));
   const parseWith = async (...words: string[]) => (await parse([...path.split(' '), ...operands, ...words])).flags;
 
-  test('drops no value of any flag', async () => {
+  test('never silently drops the value of a repeated flag', async () => {
     expect(flagsOf(command)).toHaveLength(command.options.length);
     for (const flag of flagsOf(command).filter(({ required, flags }) => required && !(flags in connectionFlags))) {
       const [name, field] = [`--${flag.name()}`, flag.attributeName()];
@@ -102,7 +102,7 @@ describe('a comma inside an item', () => {
     [splitUrlsOrFiles, ['https://a/?to=1,2', 'exec://b']],
     [splitHostKeys, ['host,10.0.0.1 ssh-ed25519 AAAAC3+/=', 'host,10.0.0.1 ssh-rsa AAAAB3']],
     [splitHostKeys, ['ssh-ed25519 AAAAC3 root@host', 'ssh-rsa AAAAB3']],
-  ])('%p: stays in %j', (split, items) => {
+  ])('%p keeps the comma in %j', (split, items) => {
     expect(split(items.join(','))).toEqual(items);
   });
 });

@@ -171,7 +171,7 @@ describe('flags before the command, and help as a command', () => {
     expect(inOrder((await said('--version')).program, typed.split(' ')).join(' ')).toBe(meant);
   });
 
-  test('a flag takes a value with every command, or with none', async () => {
+  test('a flag either takes a value in every command, or in none', async () => {
     const { program } = await said('--version');
     const all = (command: Command): string[] => [
       ...command.options.flatMap(({ long, short, required }) =>

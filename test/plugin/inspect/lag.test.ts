@@ -53,7 +53,7 @@ describe('a member that is far behind', () => {
     expect(rulesIn(inspection)).toEqual(['warning reads-unconfirmed cp3']);
   });
 
-  test('triggers a second look from 1,000 entries on', () => {
+  test('is checked a second time if it lags by 1,000 entries or more', () => {
     const seen = (applied: number) => farBehindIn(seenBy(cluster(applied, 50_000)) ?? { members: [] });
     expect(seen(49_000)).toEqual([{ id: 'a003', entries: 1_000 }]);
     expect(seen(49_001)).toEqual([]);

@@ -34,21 +34,21 @@ describe('space for a restore of 1 GiB over data of 1 GiB', () => {
   });
 });
 
-test("under NOSPACE, a restore needs quota for the snapshot's live data only, and room to defragment that", () => {
+test("under NOSPACE, a restore needs quota only for the snapshot's live data, plus room to defragment it", () => {
   const snapshot = snapshotWith({ alarms: [{ memberId: 'a1', alarm: 'NOSPACE' }], liveBytes: 5 * mib });
   const { needs } = needsRequestFor(planRestore(factsOf([nodeState, nodeStateOf('cp2')], { snapshot })), 'cp2');
   expect(needs).toContainEqual(expect.objectContaining({ need: 'quota', database: { bytes: 5 * mib } }));
   expect(needs).toContainEqual({ need: 'space', folder: '/var/lib/etcd', bytes: 5 * mib });
 });
 
-test("an older agent's survey refuses a defragmentation that does not fit", () => {
+test("refuses a defragmentation that doesn't fit in the free space reported by an older agent", () => {
   const members = [nodeState.etcd?.name ?? ''];
   const full = { ...nodeState, places: nodeState.places && { ...nodeState.places, freeBytes: mib } };
   const needs = [{ need: 'space-to-defragment', members, compactsFirst: false } as const];
   expect(checkByNodeState({ purpose: 'it', needs }, full).unmet).toMatchObject([{ reason: 'no-room', node: 'cp1' }]);
 });
 
-test('an agent skips a need that only a newer plugin knows', () => {
+test('an agent skips a requirement that only a newer plugin knows about', () => {
   const text = JSON.stringify({ purpose: 'it', needs: [{ need: 'luck' }, { need: 'memory' }] });
   expect(decodeJson(needsRequest, text, { what: 'the request' }).needs).toEqual([undefined, { need: 'memory' }]);
 });

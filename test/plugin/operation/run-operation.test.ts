@@ -283,7 +283,7 @@ describe('stopped half-way', () => {
     );
   });
 
-  test('stays open when a node that lost its record refuses to open it again', async () => {
+  test('stays open if a node has lost its record of the operation and refuses to reopen it', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const folder = agents.store('n3').folderOf(plan.id);

@@ -51,7 +51,7 @@ test("prints a bug's stack trace with -v", () => {
 test.each([
   ['a string', 'error: a bug in kubectl etcd: a string\n'],
   [undefined, 'error: a bug in kubectl etcd: undefined\n'],
-])('thrown %p', (thrown, start) => expect(renderFailure(thrown, { verbose: false })).toMatch(start));
+])('reports a thrown %p as a bug', (thrown, start) => expect(renderFailure(thrown, { verbose: false })).toMatch(start));
 
 test('stops at a cycle of causes', () => {
   const first = new Error('first');

@@ -95,7 +95,7 @@ test.each([
   ['节点一', 4, '节…'],
   ['abc', 1, '…'],
   ['abc', 0, ''],
-])('%s cut to %d is %s', (text, width, cut) => expect(cutToWidth(text, width)).toBe(cut));
+])('truncates %s to %d columns as %s', (text, width, cut) => expect(cutToWidth(text, width)).toBe(cut));
 
 test.each([
   ['two\nlines', 'two lines'],
@@ -103,4 +103,4 @@ test.each([
   ['\u001b]0;title\u0007text', 'text'],
   ['bell\u0007', 'bell'],
   ['  trimmed\t', 'trimmed'],
-])('%j becomes %j', (text, clean) => expect(oneLine(text)).toBe(clean));
+])('reduces %j to the single line %j', (text, clean) => expect(oneLine(text)).toBe(clean));

@@ -26,7 +26,7 @@ test.each([
   { env: { FORCE_COLOR: '1' }, onTerminal: false, colours: true },
   { env: { FORCE_COLOR: '0' }, onTerminal: true, colours: false },
   { env: { FORCE_COLOR: '1', NO_COLOR: '1' }, onTerminal: false, colours: true },
-])('$env on a terminal: $onTerminal, colours: $colours', ({ env, onTerminal, colours }) => {
+])('with $env and terminal output $onTerminal, uses colours: $colours', ({ env, onTerminal, colours }) => {
   const { terminal } = openScreen({ env, terminals: onTerminal ? ['stdout'] : [] });
   expect(terminal.paint('red', 'x') !== 'x').toBe(colours);
 });

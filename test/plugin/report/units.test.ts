@@ -32,7 +32,7 @@ test.each([
   [8 * gib, '8.0 GiB'],
   [2 ** 53, '8192 TiB'],
   [-1, '0 B'],
-])('size %d is %s', (sizeBytes, text) => expect(formatSize(sizeBytes)).toBe(text));
+])('formats %d bytes as %s', (sizeBytes, text) => expect(formatSize(sizeBytes)).toBe(text));
 
 test('formats a rate as a size per second', () => expect(formatRate(131 * mib)).toBe('131 MiB/s'));
 
@@ -43,7 +43,7 @@ test.each([
   [1000, 1000, '100 %'],
   [1200, 1000, '100 %'],
   [5, 0, '0 %'],
-])('%d of %d is %s', (part, whole, text) => expect(formatShare(part, whole)).toBe(text));
+])('formats %d of %d as %s', (part, whole, text) => expect(formatShare(part, whole)).toBe(text));
 
 test.each([
   [-5 * second, '0s'],

@@ -95,7 +95,7 @@ describe('a file that appears only when it is complete', () => {
     }
   });
 
-  test('reports a delayed write error, which the system returns to only one sync', async () => {
+  test('reports a delayed write error, although the kernel reports it to only one fsync', async () => {
     // A 300 MB file system on an 80 MB disk: writes are accepted, then fail when flushed.
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=80m', 'tmpfs', directory]);
     const [disk, mounted] = [join(directory, 'disk'), join(directory, 'mounted')];

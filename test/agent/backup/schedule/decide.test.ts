@@ -20,7 +20,7 @@ const known: Known = { node: first, nodes, attempts: [] };
 const nothing: Seen = { tickMs, stored: false, doneBy: [], underWay: [] };
 const failed = (clock: string) => ({ tickMs, endedAtMs: at(clock), result: 'failed' as const });
 
-/** `wait 08:02:00`, `look`, `take`, `settle` */
+/** Summarizes a decision as text, such as `wait 08:02:00`, `look`, `take` or `settle`. */
 const said = (clock: string, changes: { known?: Partial<Known>; seen?: Partial<Seen>; task?: Partial<Task> } = {}) => {
   const seen = changes.seen === undefined ? undefined : { ...nothing, ...changes.seen };
   const action = decide(at(clock), { ...task, ...changes.task }, { ...known, ...changes.known }, seen);

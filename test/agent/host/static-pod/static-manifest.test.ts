@@ -114,7 +114,7 @@ describe('maps paths of the container to the host', () => {
     ['/database', undefined],
     ['/scratch/x', undefined],
     ['default.etcd', undefined],
-  ])('maps %s to %s', (inside, outside) => {
+  ])('maps the container path %s to the host path %s', (inside, outside) => {
     expect(container?.hostPath(inside)).toBe(outside);
   });
 });

@@ -30,7 +30,7 @@ test.each([
   ['xz', '--block-size=100000'],
   ['bzip2', '-1'],
   ['bzip2', '-9'],
-])('reads %s %s', async (program, flag) => {
+])('reads the output of %s %s', async (program, flag) => {
   expect((await read(packed(program, plain, flag))).equals(plain)).toBe(true);
 });
 

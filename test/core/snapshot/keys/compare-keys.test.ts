@@ -123,7 +123,7 @@ describe('comparing keys', () => {
     ['another, much older cluster', new Keyspace().put(c, b, ...hundred), /different writes/],
     ['another, much newer one', new Keyspace(undefined, 1000).put(a, b), /no key in both/],
     ['an etcd with every key deleted', new Keyspace(snapshot).delete(a, b, c), undefined],
-  ])('with %s', async (_what, live, why) => {
+  ])('decides whether revisions are comparable with %s', async (_what, live, why) => {
     const found = await compared(snapshot, live);
     expect(found.why).toEqual(why === undefined ? undefined : expect.stringMatching(why));
   });

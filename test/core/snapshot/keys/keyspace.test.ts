@@ -77,7 +77,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
   test.each([
     [29, 'revision-compacted', '--revision 30'],
     [68, 'revision-future', 'omit --revision for the newest state'],
-  ])('revision %i: %s', async (revision, reason, next) => {
+  ])('rejects revision %i as %s', async (revision, reason, next) => {
     const database = await databaseOf(name);
     await expect(keysAt({ database, revision })).rejects.toMatchObject({ reason, next });
     await expect(readKey({ database, keys: ['/registry/a'], revision })).rejects.toMatchObject({ reason });

@@ -43,7 +43,7 @@ test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
   expect(after.fences).toHaveLength(2);
 });
 
-test('two new machines do not vouch for each other', () => {
+test("a new machine's member list can't lift the fence of another new machine", () => {
   const members = new Map([says('cp2', 'c1 b2: b2 b3'), says('cp3', 'c1 b3: b2 b3')]);
   const after = withoutFencesOfNewMachines(register, { added: ['cp2', 'cp3'], members, at: new Date() });
   expect(standingFences(after)).toHaveLength(2);

@@ -79,6 +79,6 @@ test.each([
   ['in the middle of the second bucket', histogram(50, 100), undefined, 0.75, 12],
   ['since a moment before', histogram(50, 100), histogram(0, 50), 0.5, 4],
   ['nothing since', histogram(50, 100), histogram(50, 100), 0.99, undefined],
-])('a percentile %s', (_, now, before, share, expected) => {
+])('computes a percentile %s', (_, now, before, share, expected) => {
   expect(percentileMs(now, before, share)).toBe(expected);
 });

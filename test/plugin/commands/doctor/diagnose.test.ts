@@ -291,7 +291,7 @@ describe('advice', () => {
   });
 });
 
-test('diagnoses any mix of faults, and never exits with 0 without quorum', () => {
+test('handles any mix of faults, and never exits with 0 if quorum is lost', () => {
   const anyChange = fc.constantFrom<Change | undefined>(
     undefined,
     agentSilent,
@@ -377,7 +377,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
     );
   });
 
-  test('advises nothing destructive next to a leaderless member either', () => {
+  test('advises nothing destructive when a member without a leader is among them', () => {
     fc.assert(
       fc.property(fc.array(unreadable, { minLength: 2, maxLength: 2 }), (others) => {
         const { diagnosis } = diagnose(inspected([leaderless(0), ...others]));
@@ -394,7 +394,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
   });
 });
 
-test('offers only commands that are accepted after a rejoin has removed the old member', () => {
+test('suggests only commands that are still accepted once a rejoin has removed the old member', () => {
   const openOperation = { id: 'j-7kq2m', title: 'rejoin cp3', by: 'anna', undoing: false };
   const two = ['cp1', 'cp2'];
   const inspection = inspected([

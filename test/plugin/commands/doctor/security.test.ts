@@ -14,7 +14,7 @@ test.each([
   ['--listen-client-urls=https://10.0.0.1:2379 --trusted-ca-file=/ca', []],
   ['--listen-peer-urls=https://10.0.0.1:2380 --client-cert-auth', ['etcd-without-client-certificates']],
   ['--listen-peer-urls=https://10.0.0.1:2380 --peer-client-cert-auth=true', []],
-])('%s is reported as %j', (flags, rules) => {
+])('reports etcd with the flags %s under the rules %j', (flags, rules) => {
   const exposure = { listeners: openListeners(readFlags(flags.split(' '))), readable: [] };
   expect([openToNetwork(inspected([{ exposure }]))].flat().map(({ rule }) => rule)).toEqual(rules);
 });

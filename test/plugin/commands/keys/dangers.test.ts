@@ -127,5 +127,5 @@ describe('values that the API server could not read', () => {
     ['encrypted by a KMS', byKms, using(kms), /cannot be checked/],
     ['encrypted by a KMS, saved from this key', byKms, { ...using(kms), isOldValue: true }, /^$/],
     ['encrypted by a KMS that is gone', byKms, { ...using(cbc), isOldValue: true }, /does not use/],
-  ])('a Secret: %s', (_what, value, more, expected) => expect(why('secrets', value, more)).toMatch(expected));
+  ])('checks a Secret: %s', (_what, value, more, expected) => expect(why('secrets', value, more)).toMatch(expected));
 });

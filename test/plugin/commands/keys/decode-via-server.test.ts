@@ -104,7 +104,7 @@ test.each([
   [422, 'spec.volumes: Invalid value', 'server-cannot-decode'],
   [403, 'podsecuritypolicies.policy is forbidden', 'forbidden'],
   [401, 'Unauthorized', 'unauthorized'],
-])('reports status %i: %s', async (code, message, reason) => {
+])('reports HTTP status %i with the message %s', async (code, message, reason) => {
   await using server = await serverOf([{ code, body: statusOf(code, message) }]);
   await expect(decodedBy(server.flags)).rejects.toMatchObject({ reason, why: message });
 });

@@ -7,7 +7,7 @@ test.each([
   ['new.example.com', 'new.example.com:6443'],
   ['10.0.0.21', '10.0.0.21:6443'],
   ['[fd00::21]:6443', '[fd00::21]:6443'],
-])('--endpoint %s is %s', (given, endpoint) => {
+])('parses --endpoint %s as %s', (given, endpoint) => {
   expect(endpointFrom(given)).toBe(endpoint);
 });
 

@@ -33,7 +33,7 @@ test('advises restoring the label and taint of a control-plane node', () => {
   );
 });
 
-test('gives that advice for unnamed nodes too', () => {
+test("gives the same advice for nodes that aren't listed by name", () => {
   expect(joinedSince('a', 'b', 'c', 'cp4')[1]?.next).toContain('kubectl label node NODE ');
 });
 
@@ -49,7 +49,7 @@ test.each([
   expect(found.some(({ next }) => next?.startsWith('kubectl etcd install') === true)).toBe(said);
 });
 
-test("lists revoked permissions that return, within the plan's length limit", () => {
+test("lists the revoked permissions that a restore brings back, within the plan's length limit", () => {
   const of = (...permissions: string[]) => ({ permissions });
   const told = (broughtBack: object, setBack: object | null) => {
     const lost = { live: { keys: 1 }, lost: { groups: [] }, broughtBack, setBack } as unknown as Compared;

@@ -82,7 +82,7 @@ describe('asking any agent', () => {
     expect((await nodeOfCluster(reach, never)).name).toBe('cp2');
   });
 
-  test('returns failures as part of the observation instead of throwing', async () => {
+  test('includes failures in the inspection instead of throwing', async () => {
     const { memberList, reports } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
     expect(memberList).toMatchObject({ reason: 'link-lost' });
     expect([...reports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);

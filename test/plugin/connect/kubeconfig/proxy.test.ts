@@ -8,7 +8,7 @@ test.each<[string, NodeJS.ProcessEnv, string | undefined]>([
   ['https://api.example:6443', { HTTPS_PROXY: 'socks5://proxy:1080' }, 'socks5://proxy:1080'],
   ['https://api.example:6443', { HTTP_PROXY: 'proxy:3128' }, undefined],
   ['http://api.example:8080', { HTTP_PROXY: 'proxy:3128' }, 'http://proxy:3128'],
-])('%s with %j: %s', (url, environment, proxy) => {
+])('for %s with the environment %j, uses the proxy %s', (url, environment, proxy) => {
   expect(proxyFor(url, environment)).toBe(proxy);
 });
 
@@ -40,7 +40,7 @@ test.each([
   ['fd00::5', 'https://[fd00::5]:6443', true],
   ['[fd00::5]:6443', 'https://[fd00::5]:6443', true],
   ['10.0.0.0/99,/,:,', 'https://10.1.2.3:6443', false],
-])('NO_PROXY=%s and %s: %s', (NO_PROXY, url, excepted) => {
+])('with NO_PROXY=%s, %s bypasses the proxy: %s', (NO_PROXY, url, excepted) => {
   for (const environment of [{ NO_PROXY }, { no_proxy: NO_PROXY }])
     expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128', ...environment }) === undefined).toBe(excepted);
 });

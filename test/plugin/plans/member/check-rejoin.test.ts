@@ -128,7 +128,7 @@ describe('the phases of a rejoin', () => {
     expect(new Set(ids).size).toBe(ids.length);
   });
 
-  test("all touch the node, and can't be rolled back once the old member leaves", () => {
+  test("all count as changing the node, and can't be rolled back once the old member has left", () => {
     expect(phases.every(({ touches }) => touches === true)).toBe(true);
     expect(phases.filter(({ servesNewData }) => servesNewData !== true).map(({ name }) => name)).toEqual([
       'stop-cp3',

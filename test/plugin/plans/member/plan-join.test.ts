@@ -54,7 +54,7 @@ describe('adding a member', () => {
     expect(shown(() => added(cluster))).toBe(phases);
   });
 
-  test("starts a set-aside manifest from where it is, and doesn't let a rollback start it", () => {
+  test("starts a manifest that was set aside, and doesn't let a rollback start it", () => {
     const parked = [podOf('etcd', 'cp3')].map((each) => ({
       ...each,
       aside: '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml',
@@ -330,7 +330,7 @@ describe("stopping a node's own member", () => {
     expect(stop?.assumes).toContainEqual({ node: 'cp1', assumes: { that: 'serving', endpoints } });
   });
 
-  test('when removing first, assumes the same members until the add, and the same cluster afterwards', () => {
+  test('when the old member is removed first, assumes an unchanged member list until the add, and the same cluster afterwards', () => {
     const raft = {
       clusterId: 'c0ffee',
       memberId: 'a001',

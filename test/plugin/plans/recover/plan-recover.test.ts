@@ -124,7 +124,7 @@ describe('phases', () => {
   });
 });
 
-test('builds a valid plan for any mix of node states, which never sets force-new-cluster and serves from the survivor first', () => {
+test('for any mix of node states, builds a valid plan that never sets force-new-cluster and starts with the survivor', () => {
   const held = fc.constantFrom('live', 'disk', 'wiped', 'dead');
   fc.assert(
     fc.property(fc.tuple(held, held, held), (states) => {

@@ -52,7 +52,7 @@ test('counts the applied index if it is ahead of the commit index on disk', () =
   expect(ranked([orderly, killed]).map(({ node }) => node)).toEqual(['cp1', 'cp2']);
 });
 
-test("ranks first a log that covers every member's commit index, in any input order", () => {
+test("always ranks first a member whose log reaches every member's commit index", () => {
   const raft = fc
     .tuple(fc.nat(20), fc.nat(3), fc.nat(20))
     .map(([committed, term, index]) => `${committed}/${term}.${index}`);

@@ -66,7 +66,7 @@ describe('auto', () => {
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump: 1_700_000_000, warnings: [] });
   });
 
-  test('adds another billion for a fenced node, which missed later bumps', () => {
+  test('adds another billion revisions for a fenced node, which missed later bumps', () => {
     const fenced = nodesAt(undefined).map(({ name, nodeState }) => ({
       name,
       nodeState: { ...nodeState, fencedBy: 'r-2345' },

@@ -66,15 +66,18 @@ describe('nodes left out', () => {
     // With four members, two aren't a quorum but three are.
     [4, 'cp1 cp2', '', 'cp1 cp2', ''],
     [4, 'cp1', '', 'cp1', 'left-out-quorum'],
-  ])('%i members, restoring %s, dead: %s, answering: %s; refusals: %s', (members, nodes, dead, up, refused) => {
-    const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
-    const part = choosePart(asked, inspection(members, words(up)));
-    expect(part.refusals.map(({ reason }) => reason)).toEqual(words(refused));
-    for (const { exit, next } of part.refusals)
-      expect({ exit, told: next !== undefined }).toEqual({ exit: 5, told: true });
-    const left = names(members).filter((name) => !part.nodes.has(name));
-    expect(part.leftOut).toEqual(left.map((node) => ({ node, declaredDead: words(dead).includes(node) })));
-  });
+  ])(
+    'with %i members, restoring %s, declared dead: %s, reachable: %s, refuses with: %s',
+    (members, nodes, dead, up, refused) => {
+      const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
+      const part = choosePart(asked, inspection(members, words(up)));
+      expect(part.refusals.map(({ reason }) => reason)).toEqual(words(refused));
+      for (const { exit, next } of part.refusals)
+        expect({ exit, told: next !== undefined }).toEqual({ exit: 5, told: true });
+      const left = names(members).filter((name) => !part.nodes.has(name));
+      expect(part.leftOut).toEqual(left.map((node) => ({ node, declaredDead: words(dead).includes(node) })));
+    },
+  );
 
   const onto = (nodes: string, dead = ''): AskedPart => ({ nodes: words(nodes), dead: words(dead) });
   const known = knownNodes(names(3));
@@ -94,7 +97,7 @@ describe('nodes left out', () => {
     ]);
   });
 
-  test("refuses if any member's view of the cluster would keep a quorum", () => {
+  test("refuses if the left-out nodes would have a quorum according to any member's list", () => {
     const nodeStates = [
       nodeStateOf('cp1', { members: listOf(['cp1']) }),
       nodeStateOf('cp2', { members: listOf(names(5)) }),
@@ -111,7 +114,7 @@ describe('nodes left out', () => {
     expect(reasons(onto('cp1'), [own])).toEqual(['left-out-quorum']);
   });
 
-  test('accounts for and fences a member on an unknown node only if it is declared dead by name', () => {
+  test('accepts and fences a member on an unknown node only if it is declared dead by name', () => {
     const two = knownNodes(names(2));
     const nodeStates = ['cp1', 'cp2'].map((name) => nodeStateOf(name, { members: listOf(names(3)) }));
     expect([...choosePart({ nodes: undefined, dead: [] }, { known: two, nodeStates }).accounted]).toEqual([]);

@@ -322,7 +322,7 @@ describe('versions', () => {
     ['3.9', '3.10.1', false],
     ['4.0', '3.6.1', true],
     [undefined, '3.4.1', false],
-  ])('written by %s, running %s: refused %s', (etcdVersion, runs, refused) => {
+  ])('a snapshot from etcd %s on a node that runs %s is refused: %s', (etcdVersion, runs, refused) => {
     const looked = inspection({
       snapshot: snapshotWith({ etcdVersion }),
       nodeStates: all.map((nodeState) => ({ ...nodeState, etcdVersion: runs })),

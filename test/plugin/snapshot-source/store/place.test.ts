@@ -27,7 +27,7 @@ test.each([
   ['off_site', 'bad-store-name, 2'],
   ['-', 'bad-store-name, 2'],
   ['', 'bad-store-name, 2'],
-])('STORE %j', (given, expected) => {
+])('parses the STORE argument %j', (given, expected) => {
   expect(told(() => parsePlace(given))).toBe(expected);
 });
 
@@ -49,7 +49,7 @@ describe('SNAPSHOT', () => {
     ['s3://b/.part', undefined, 'bad-snapshot-name, 2'],
     ['s3://b/prod.db', 'offsite', 'bad-snapshot-name, 2'],
     ['prod.db', 'Off Site', 'bad-store-name, 2'],
-  ])('%j with --store %j', (given, store, expected) => {
+  ])('parses the SNAPSHOT argument %j with --store %j', (given, store, expected) => {
     expect(told(() => parseSnapshotPlace(given, store))).toBe(expected);
   });
 });
