@@ -7,7 +7,7 @@ import { readWal, type WalFacts } from '../../core/wal/read-wal.ts';
 
 /** The paths of a member's files, as this process sees them. */
 export interface MemberFiles {
-  /** `DATA-DIR/member`. */
+  /** The path of `DATA-DIR/member`. */
   readonly member: string;
   /** The write-ahead log: `member/wal`, unless configured otherwise. */
   readonly wal: string;

@@ -82,7 +82,10 @@ function portOf(url: string): string {
   return URL.canParse(url) ? new URL(url).port : url;
 }
 
-/** `/etc/kubernetes/manifests/etcd.yaml`, `etcd.yaml`, `etcd-events.service`, `etcd-events`, `https://127.0.0.1:2381`, `127.0.0.1:2381`. */
+/**
+ * An etcd can be named by its manifest (`etcd.yaml`, or the full path), its unit (`etcd-events`, with or without
+ * `.service`) or its client address (`127.0.0.1:2381`, with or without a scheme).
+ */
 function matchesName({ name, source, found }: Candidate, wanted: string): boolean {
   if ([name, source, posix.basename(source)].includes(wanted)) return true;
   if (found instanceof Failure) return false;

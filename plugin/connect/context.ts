@@ -33,7 +33,7 @@ export interface CommandContext {
     words: readonly string[],
     replaced: Pick<CommandContext, 'terminal' | 'open'>,
   ) => Promise<ExitCode>;
-  /** Set by a command that runs this one, if its connection to the agents must be used instead of the flags. */
+  /** A connection to the agents, supplied by a command that runs this one. It overrides the connection flags. */
   readonly open?: () => Promise<Reach>;
 }
 

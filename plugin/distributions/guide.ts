@@ -4,7 +4,7 @@ import { shell } from '../../core/shell.ts';
 
 /** One step of a procedure. The user continues only if it has the expected result. */
 export interface Instruction {
-  /** `Stop RKE2 and its containers`. */
+  /** What the step does, such as `Stop RKE2 and its containers`. */
   readonly does: string;
   /**
    * Where to run it: node names in order, or a description. Empty means any machine with the necessary tools and

@@ -5,7 +5,7 @@ import type { Plan } from '../../core/operation/plan.ts';
 export interface KindWords {
   /** The first letter of the operation's ID. */
   readonly letter: string;
-  /** `Restored in 41 s` */
+  /** The word that reports success, such as `Restored` in `Restored in 41 s`. */
   readonly done: string;
   /** Explains why rollback is refused once clients may have seen the new state. */
   readonly noWayBack: string;

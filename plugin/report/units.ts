@@ -5,7 +5,7 @@ export { formatSize };
 
 const secondsPer = { minute: 60, hour: 3_600, day: 86_400, year: 365 * 86_400 } as const;
 
-/** `131 MiB/s`. */
+/** Formats a transfer rate, as in `131 MiB/s`. */
 export function formatRate(bytesPerSecond: number): string {
   return `${formatSize(bytesPerSecond)}/s`;
 }
@@ -63,7 +63,7 @@ function twoUnits(seconds: number, [big, bigLetter]: Unit, [small, smallLetter]:
   return `${Math.floor(seconds / big)}${bigLetter}${rest === 0 ? '' : `${rest}${smallLetter}`}`;
 }
 
-/** `4.2 ms`, `42 ms`. */
+/** Formats a short duration, as in `4.2 ms` or `42 ms`. */
 export function formatMs(milliseconds: number): string {
   return `${milliseconds < 10 ? milliseconds.toFixed(1) : Math.round(milliseconds)} ms`;
 }

@@ -31,7 +31,7 @@ export function placesFor(token: string): RunbookPlaces {
 export interface NewMember {
   readonly name: string;
   readonly peerUrl: string;
-  /** `cp1=https://10.0.0.11:2380,cp2=...` */
+  /** The value of `--initial-cluster`, such as `cp1=https://10.0.0.11:2380,cp2=...`. */
   readonly initialCluster: string;
   readonly token: string;
 }

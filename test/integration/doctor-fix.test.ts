@@ -67,14 +67,14 @@ testAll.each([
   ['Ctrl-C', '\u0003', 130, 'nothing was touched'],
   ["the cluster's name", 'local\r', 0, 'Ran: kubectl etcd member start n1'],
 ])(
-  'at a terminal it shows the plan, and obeys %s',
+  'at a terminal, shows the plan and acts on the answer %s',
   async (_, type, exit, words) => {
     await scene.powerCut();
     const { environment, directory: cwd } = scene.cluster;
     const types = [{ when: /Start the member on n1.*Type the name of the cluster/s, type }];
     const { code, screen } = await runAtTerminal(['doctor', '--fix'], { environment, cwd, types });
     expect(screen).toContain(words);
-    // A slow disk is a warning.
+    // Tolerate exit code 3, because a slow test disk produces a warning.
     expect(code === 3 ? 0 : code).toBe(exit);
     expect(screen.includes('Started in')).toBe(exit === 0);
   },
@@ -82,7 +82,7 @@ testAll.each([
 );
 
 testAll(
-  'with --ssh, every remedy uses that one login, and needs no access file',
+  'with --ssh, all fixes share one login and need no access file',
   async () => {
     await scene.powerCut();
     const home = scene.cluster.directory;

@@ -1,4 +1,4 @@
-/** Law 1 on three real members: an operation that would fail for lack of something is refused before it changes anything. */
+/** Checks on three real members that an operation with a missing prerequisite is refused before it changes anything. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';

@@ -1,4 +1,7 @@
-/** Runs every command with the smaller roles against a healthy cluster. Each must show the true state or name the role. */
+/**
+ * Runs every command against a healthy cluster with the restricted roles. Each must show the true state or say which
+ * role it needs.
+ */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
@@ -17,8 +20,8 @@ const roles = ['read-only', 'backup'] as const;
 const yes = '-y --cluster-name local';
 
 /**
- * Command lines that a role may run, with their output for a healthy cluster. Each role may also run those of the
- * previous role.
+ * The command lines each role may run, and their expected output. A role may also run the commands of the roles before
+ * it.
  */
 const allowed: Readonly<Record<(typeof roles)[number], Readonly<Record<string, RegExp>>>> = {
   'read-only': {

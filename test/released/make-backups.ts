@@ -62,7 +62,7 @@ export async function increments(recipient: string): Promise<void> {
   await saved();
   for (const name of names) await plugin(['schedule', 'set', name, '--suspend']);
   writeFileSync(join(root, 'moments.json'), `${JSON.stringify(moments, null, 1)}\n`);
-  // `put` and `del` saved the old values in their working directory.
+  // Collect the files in which `put` and `del` saved the old values. They are in the working directory.
   mkdirSync(join(root, 'old-values'));
   for (const name of readdirSync(root))
     if (name.endsWith('.value')) renameSync(join(root, name), join(root, 'old-values', name));

@@ -46,7 +46,7 @@ export function perform(world: World, { text, killedAfter, killedWhen, thinksMs 
     const end = exit === undefined ? (failure?.message.split('\n')[0] ?? 'killed') : `exit ${exit}`;
     world.tell(`  ${line}: ${end}`);
     if (exit === 0) world.judge(() => judgeSuccess(world, line));
-    // Exempt `operation` commands, because they inherit whatever state the operation is in.
+    // Skip `operation` commands, because they start from whatever state the interrupted operation left.
     const isAlone =
       !line.startsWith('operation') &&
       world.acts === count &&

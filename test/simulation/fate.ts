@@ -39,7 +39,7 @@ export const fate: Readonly<Record<string, (world: World, node: string) => void>
   // Caused by an upgrade or by configuration management.
   'has the first manifest of its etcd again': (world, node) => {
     const machine = world.machine(node);
-    // If no operation is open, the consequences are the administrator's responsibility.
+    // With no operation open, the administrator is responsible for what the emptied node does next.
     if (openOperation(world) === undefined) machine.emptiedBy = undefined;
     else world.mayAbandon = true;
     world.files.write(machine.here(`${manifestFolder}/etcd.yaml`), manifestsFor(machine, world).get('etcd.yaml') ?? '');
@@ -66,7 +66,7 @@ export function putManifestsBack(world: World): void {
         const [from, to] = [`${aside}/${id}/${name}`, machine.here(`${manifestFolder}/${name}`)];
         if (world.files.find(from) !== undefined && world.files.find(to) === undefined) world.files.rename(from, to);
       }
-    // If an etcd without data now starts a cluster, that is the administrator's doing.
+    // If this emptied etcd now starts a new cluster, blame the administrator and not an operation.
     machine.emptiedBy = undefined;
   }
 }

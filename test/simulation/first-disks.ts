@@ -42,7 +42,7 @@ export function manifestsFor(site: Site, { nodes, namesItselfAlone }: FirstDisks
 export function writeFirstDisks(files: Files, wanted: FirstDisks, atMs: number): Entry {
   const sites = sitesOf(wanted.nodes);
   const members = sites.map(({ name, address }) => ({ name, peerUrls: [peerUrl(address)] }));
-  // Avoid kubeadm's default token, or a wiped node would get the same IDs again.
+  // Don't use kubeadm's default token, or a wiped node would compute the same cluster and member IDs again.
   const identity = identityOf(members, 'an earlier restore');
   const listed = identity.members.map((member, at) => ({
     ...member,

@@ -30,7 +30,7 @@ export interface Entry {
   /** The operations that have changed this history so far, by a restore or a membership change. */
   readonly operations: readonly string[];
   /**
-   * Those of `operations` that created a new cluster: from a snapshot, from one member, or by emptying an etcd's data
+   * The operations that created a new cluster, whether from a snapshot, from one member, or by emptying a data
    * directory.
    */
   readonly founders: readonly string[];

@@ -47,7 +47,7 @@ export class Machine {
   /** Keyed by manifest path. */
   readonly containers = new Map<string, Container>();
   isOn = true;
-  /** The operation that emptied etcd's data directory, for as long as it stays empty. */
+  /** The operation that emptied etcd's data directory. Cleared when the directory has data again. */
   emptiedBy: string | undefined;
   /** Whether the node is connected to the network. */
   isPlugged = true;

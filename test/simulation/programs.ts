@@ -63,7 +63,7 @@ export class Program {
 }
 
 /**
- * The promise that a killed program waits on. Each needs its own, because a shared one would keep all its waiters in
+ * Returns a promise that never settles, to halt a killed program. A shared promise would keep every halted program in
  * memory.
  */
 function never(): Promise<never> {

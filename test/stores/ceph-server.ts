@@ -22,7 +22,7 @@ interface CephKeys {
 }
 
 export interface CephServer {
-  /** `http://127.0.0.1:PORT` */
+  /** The server's URL, `http://127.0.0.1:PORT`. */
   readonly endpoint: string;
   readonly credentials: CephKeys;
   /** Adds a user without permissions. Bucket policies refer to it as `arn:aws:iam:::user/NAME`. */

@@ -26,7 +26,7 @@ export interface SftpServer {
   readonly files: string;
   /** Holds the keys and configuration. */
   readonly directory: string;
-  /** `sftp://USER@ADDRESS:PORT/FILES/folder` */
+  /** Returns the URL of a folder on the server, `sftp://USER@ADDRESS:PORT/FILES/folder`. */
   url(folder: string): string;
   /** Authorizes another public key. */
   authorize(publicKey: string): Promise<void>;

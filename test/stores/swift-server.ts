@@ -17,7 +17,7 @@ import { mountForAttributes } from './mount-for-attributes.ts';
 export const swiftPackages = ['swift-proxy', 'swift-account', 'swift-container', 'swift-object', 'memcached'];
 
 export interface SwiftServer {
-  /** `http://ADDRESS:PORT` */
+  /** The server's URL, `http://ADDRESS:PORT`. */
   readonly endpoint: string;
   readonly port: number;
   readonly region: string;

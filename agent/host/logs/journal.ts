@@ -8,7 +8,7 @@ import type { LogsWanted } from '../host.ts';
 import { plainLines } from './log-lines.ts';
 
 interface JournalOf extends HostNode {
-  /** `etcd.service` */
+  /** The systemd unit, such as `etcd.service`. */
   readonly unit: string;
 }
 

@@ -93,7 +93,7 @@ function volume(text: string): HostMount[] {
   return from.startsWith('/') && at.startsWith('/') ? [{ from, at }] : [];
 }
 
-/** `type=bind,source=/on/host,target=/in/container`. */
+/** Parses a `--mount` value, such as `type=bind,source=/on/host,target=/in/container`. */
 function bind(text: string): HostMount[] {
   const fields = new Map(text.split(',').map((field) => [field.split('=')[0], field.slice(field.indexOf('=') + 1)]));
   const from = fields.get('source') ?? fields.get('src');

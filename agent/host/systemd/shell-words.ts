@@ -14,7 +14,7 @@ export interface ShellToken {
 }
 
 const blank = /(?:[^\S\n]|\\\n)+/y;
-/** `$NAME`, `$1`, `$@`. */
+/** Matches a shell variable, such as `$NAME`, `$1` or `$@`. */
 const variable = /\$(?:[A-Za-z_]\w*|[\d@*#?$!-])/y;
 const operator = /(?:\d*|&)(?:<<<|<<-?|>>|[<>]&|<>|>\||[<>])(?!\()|&&|\|\|?|;;?|&|[()\n]/y;
 

@@ -4,7 +4,7 @@ import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
 
 /** A key of the running etcd, as named on the command line. */
 export interface NamedKey {
-  /** `deployment`, `deployment/cart`, `/registry/...` */
+  /** A kind, an object or a key, such as `deployment`, `deployment/cart` or `/registry/...`. */
   readonly what: string;
   readonly name: string | undefined;
   readonly flags: { readonly namespace?: string; readonly etcdPrefix: string };

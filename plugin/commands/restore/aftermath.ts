@@ -119,7 +119,7 @@ const credentialKinds: ReadonlySet<string> = new Set([
   'certificatesigningrequests.certificates.k8s.io',
 ]);
 
-/** `worker-8, worker-9 and 3 more`. */
+/** Lists the first few names, as in `worker-8, worker-9 and 3 more`. */
 function namesIn(groups: readonly DifferenceGroup[]): string {
   const named = groups.flatMap(({ examples, namespace }) =>
     examples.map((name) => (namespace === undefined ? name : `${namespace}/${name}`)),

@@ -82,7 +82,7 @@ function itemsOf(difference: Difference, whole?: 'wholeNamespaces'): string[] {
   ];
 }
 
-/** `namespace legacy with 61 objects`. */
+/** Describes whole namespaces, as in `namespace legacy with 61 objects`. */
 function namespaceItems(
   { groups, namespaces }: Difference,
   gone: ReadonlySet<string>,
@@ -129,7 +129,7 @@ function byResource(groups: readonly DifferenceGroup[]): ResourceItem[] {
   );
 }
 
-/** `1 deployment (shop/cart)`, `3 configmaps (shop)`, `2 nodes (w1, w2)`, `14 pods`. */
+/** Describes the objects of one resource, as in `1 deployment (shop/cart)`, `2 nodes (w1, w2)` or `14 pods`. */
 function itemOf({ resource, keys, groups }: ResourceItem): string {
   return `${counted(keys, resource)}${place(groups, keys)}`;
 }

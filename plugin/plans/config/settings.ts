@@ -80,7 +80,7 @@ export function valueInEffect(name: SettingName, written: string | null | undefi
   return isDefault ? settings[name].defaultIn(version) : written;
 }
 
-/** `8.0 GiB`, `100 ms`, `info (default)`. */
+/** Formats a setting's effective value, as in `8.0 GiB`, `100 ms` or `info (default)`. */
 export function showSetting(name: SettingName, written: string | null | undefined, version: string): string {
   const value = valueInEffect(name, written, version);
   return `${settings[name].show?.(value) ?? value}${value === written ? '' : ' (default)'}`;

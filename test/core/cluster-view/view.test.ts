@@ -6,7 +6,7 @@ import { clusterView, isOfCluster } from '../../../core/cluster-view/view.ts';
 import type { ClusterView } from '../../../core/cluster-view/view.ts';
 import { accounts } from './accounts.ts';
 
-/** `found cp2,cp3 kept; apart cp1; unknown cp4` */
+/** Summarizes a view in one line, such as `found cp2,cp3 kept; apart cp1; unknown cp4`. */
 function inShort(view: ClusterView): string {
   const nodesOf = ({ nodes }: ClusterView['others'][number]) => nodes.toSorted().join();
   return [

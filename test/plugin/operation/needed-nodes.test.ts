@@ -8,7 +8,7 @@ import { assertReached } from '../../../plugin/operation/find-operation.ts';
 import { withoutDead } from '../../../plugin/operation/without-dead.ts';
 import { journalsOf, planOf } from '../../core/operation/plans.ts';
 
-/** Like a change to one member. n4 has no steps; it takes part only to block other operations. */
+/** A plan shaped like a change to one member. n4 has no steps, and takes part only to block other operations. */
 const rejoin: Plan = {
   ...planOf('prepare: n1', 'stop!: n1', 'remove!!: n2', 'restart!!: n3'),
   id: 'j-7kq2m',

@@ -1,4 +1,4 @@
-/** What a plan needs, and how much of that an older agent's survey can answer. */
+/** Tests a plan's prerequisites, and which of them can be checked when an agent is older than the plugin. */
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { needsRequestFor } from '../../../core/operation/needs-of.ts';

@@ -20,7 +20,7 @@ const learner = (sizeMib: number): Change => ({
 const leaderless: Change = { member: member(0, names, { leader: '0', readMs: undefined }) };
 const planned = (changes: readonly (Change | undefined)[], ...named: string[]) =>
   planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection: inspected(changes), named });
-/** `compact cp1 | defragment cp1 | ...` */
+/** Lists the planned steps in one line, such as `compact cp1 | defragment cp1 | ...`. */
 const steps = (changes: readonly (Change | undefined)[], ...named: string[]) =>
   planned(changes, ...named)
     ?.plan.phases.map((phase) => {
@@ -31,7 +31,7 @@ const steps = (changes: readonly (Change | undefined)[], ...named: string[]) =>
 const full = ['memberID:1 alarm:NOSPACE '];
 
 describe('defragment', () => {
-  // cp1 leads in these observations.
+  // cp1 is the leader in these cases.
   const cases: readonly [
     what: string,
     changes: readonly (Change | undefined)[],

@@ -1,4 +1,4 @@
-/** Law 8: destructive actions require the cluster's name. */
+/** Tests that destructive actions require typing the cluster's name. */
 import { describe, expect, test } from '@jest/globals';
 import { PassThrough } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -104,7 +104,7 @@ function savedDamaged(file: string, node: string, damage: string): Failure {
   });
 }
 
-/** `prod-eu1  saving from cp2 (follower)  revision 48120994` */
+/** Returns the heading of a save, such as `prod-eu1  saving from cp2 (follower)  revision 48120994`. */
 export function savingText({ cluster }: Reach, node: NodeView, { role, confirmedRevision }: SnapshotSource): string {
   const revision = confirmedRevision === undefined ? '' : `  revision ${confirmedRevision}`;
   return `${cluster.name}  saving from ${node.name} (${role})${revision}`;

@@ -3,7 +3,7 @@ import { unreadableBy } from '../../../../core/snapshot/keys/decryptable.ts';
 import type { EncryptionConfiguration, EncryptionProvider } from '../../../../core/snapshot/keys/decryptable.ts';
 import type { StoredEncryption } from '../../../../core/snapshot/keys/stored-encryption.ts';
 
-/** `aescbc:a,b`, `kms/v2:vault`, `identity`. */
+/** Builds a provider from shorthand such as `aescbc:a,b`, `kms/v2:vault` or `identity`. */
 function provider(text: string): EncryptionProvider {
   const [, name = '', version, keys] = /^(\w+)(?:\/(v\d))?(?::(.*))?$/.exec(text) ?? [];
   return {
@@ -24,7 +24,7 @@ function configuration(...rules: readonly string[]): EncryptionConfiguration {
   };
 }
 
-/** `secrets aescbc/v1:a`, `pods identity`. */
+/** Describes how a resource is stored, from shorthand such as `secrets aescbc/v1:a` or `pods identity`. */
 function stored(text: string): StoredEncryption {
   const [resource = '', how = ''] = text.split(' ');
   const { provider: name, version, keyNames } = provider(how);

@@ -1,6 +1,6 @@
 /**
- * cp1 was restored alone, and cp2 and cp3 are fenced. cp2 now enrols: either a new machine, or the old one without its
- * agent's state.
+ * Tests enrolling cp2 while it is fenced (kept from starting etcd) after a restore. It may be a new machine, or the old
+ * one without its agent's state.
  */
 import { expect, test } from '@jest/globals';
 import { emptyRegister, standingFences } from '../../../../core/access/register.ts';

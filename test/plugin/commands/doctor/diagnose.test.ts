@@ -1,4 +1,4 @@
-/** Maps observations to findings, with the expected commands for each disaster. */
+/** Tests the findings and suggested commands for each disaster. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
@@ -348,7 +348,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
       fc.property(fc.array(fc.oneof(unreadable, well), { minLength: 3, maxLength: 5 }), (changes) => {
         const all = changes.map((_, at) => `cp${at + 1}`);
         const own = changes.map((change, at) => change ?? { member: member(at, all) });
-        // Every member responds to other nodes' agents: it is healthy, and only its own agent can't tell.
+        // The other agents can reach every member, so the member is healthy even if its own agent can't reach it.
         const members = listed(all).map((each, at) => ({ ...each, status: member(at, all).status }));
         const ofNodes = changes.map((change, at) =>
           change === undefined

@@ -1,4 +1,4 @@
-/** Builds observations of a healthy three-node cluster, with per-test changes. */
+/** Builds inspections of a healthy three-node cluster, with per-test changes. */
 import { Failure } from '../../../../core/failure.ts';
 import type {
   CertificateReport,

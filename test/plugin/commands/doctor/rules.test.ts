@@ -1,4 +1,4 @@
-/** For each rule, observations that trigger it and observations that don't. */
+/** Tests each rule with inspections that trigger it and inspections that don't. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';

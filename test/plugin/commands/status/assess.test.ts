@@ -12,7 +12,10 @@ import { membersOf, nodesNamed, inspected, pluginVersion, reportOf } from './clu
 interface Case {
   readonly is: string;
   readonly members: readonly string[];
-  /** health, exit code, healthy/members needed canLose */
+  /**
+   * The expected result: the health, the exit code, how many members are healthy, how many are needed, and how many may
+   * fail.
+   */
   readonly then: string;
 }
 

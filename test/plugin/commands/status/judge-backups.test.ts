@@ -6,7 +6,7 @@ import { backupProblems, backupsView } from '../../../../plugin/commands/status/
 import { judgeSchedules } from '../../../../plugin/commands/status/judge-backups.ts';
 import { newestVerifiedOf } from '../../../../plugin/inspect/backup-states.ts';
 
-/** On 2026-11-20. */
+/** Returns the timestamp for a time of day on 2026-11-20. */
 const at = (time: string) => `2026-11-20T${time}:00.000Z`;
 const schedule: ScheduleRecord = {
   version: 1,
@@ -102,7 +102,7 @@ test.each<[what: string, states: readonly BackupState[], expected: string | unde
     [state('cp2', [run('08:00', { result: 'settled', node: 'cp2' })]), state('cp1', [run('08:00')])],
     'done 08:00',
   ],
-  // Otherwise an older success would be shown, suggesting a problem that doesn't exist.
+  // Without the fallback, `status` would show an older success, and backups would wrongly look late.
   [
     "falls back to another node's record if that node is off",
     [state('cp2', [run('08:00', { result: 'settled' }), run('06:00', { node: 'cp2' })])],

@@ -13,7 +13,7 @@ import { join } from 'node:path';
 import type { NetworkAccess } from '../../../../core/access/access-file.ts';
 import { followAgents, followed } from '../../../../plugin/connect/agent/follow-agents.ts';
 
-/** `cp1 10.0.0.11,10.9.9.1 2378` */
+/** Parses a node's name, addresses and port, such as `cp1 10.0.0.11,10.9.9.1 2378`. */
 const place = (line: string) => {
   const [name = '', addresses = '', port = '2378'] = line.split(' ');
   return { name, addresses: addresses.split(',').filter(Boolean), port: Number(port) };

@@ -136,7 +136,7 @@ describe('adding a member', () => {
     const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection: cluster });
     const add = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'member-add')?.does;
     expect(add).toMatchObject({ asLearner: isLearner });
-    // The phase also confirms a member that votes at once.
+    // The promote phase exists even for a member that joins as a voter, because it also confirms the join.
     expect(plan.phases.map(({ name }) => name)).toContain('promote');
   });
 

@@ -27,7 +27,7 @@ function lying(changes: Partial<Record<CertificateReport['role'], Change>> = {})
   return [...roles, 'etcd-ca' as const].map((role) => report(role, changes[role]));
 }
 
-/** Like `lying`, but the server and peer certificates share a key. */
+/** Builds the same certificate reports, except that the server and peer certificates share a key. */
 function sharing(changes: Parameters<typeof lying>[0]): CertificateReport[] {
   const all = lying(changes);
   const keyFile = all.find(({ role }) => role === 'etcd-server')?.keyFile ?? '';

@@ -76,7 +76,8 @@ describe('phases', () => {
         `add-${node}!!: cp1 member-add`,
         `start-etcd-${node}!!: ${node} start(etcd)`,
         `catch-up-${node}!!: ${node} catch-up`,
-        // With 1 GiB to copy, even the last node restarts to restore its startup probe.
+        // With a 1 GiB database, each node gets a longer startup probe, so even the last one must restart to get its
+        // own back.
         `list-members-${node}!!: ${node} list-members(etcd)`,
         `promote-${node}!!: cp1 member-promote`,
         `start-control-plane-${node}!!: ${node} start${controlPlane}`,

@@ -99,7 +99,7 @@ describe('an explicit bump', () => {
   ])('%s', (flag, bump) => {
     const chosen = chooseBump(flag, snapshot, nodesAt(250_000_000));
     expect(chosen.bump).toBe(bump);
-    // Warns about no bump, or one that doesn't reach the current revision.
+    // Expect a warning if the bumped revision stays below the cluster's current revision.
     expect(chosen.warnings).toHaveLength((bump ?? 0) < 200_000_000 ? 1 : 0);
   });
 

@@ -1,4 +1,4 @@
-/** Law 6: which nodes may be left out. */
+/** Tests which nodes a restore may leave out. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
@@ -42,7 +42,7 @@ describe('nodes left out', () => {
     [1, 'cp1', '', 'cp1', ''],
     [3, undefined, '', 'cp1 cp2 cp3', ''],
     [3, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
-    // One of three can't form a quorum, so a silent agent is enough.
+    // One member of three can't form a quorum, so its node may be left out just because its agent doesn't respond.
     [3, 'cp1 cp2', '', 'cp1 cp2', ''],
     [3, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
     [3, undefined, 'cp3', 'cp1 cp2', ''],
