@@ -53,7 +53,10 @@ export async function addWorker(shape: LabShape): Promise<void> {
 
 async function moveToVirtualIp(nodes: readonly Node[], cluster: object): Promise<void> {
   const repoint = `s|server: https://${first.name}:[0-9]*|server: https://${virtualIp.endpoint}|`;
-  await shell(first, `${admin} -n kube-public get cm cluster-info -o yaml | sed '${repoint}' | ${admin} replace -f -`);
+  await shell(
+    first,
+    `${admin} -n kube-public get cm cluster-info -o yaml | sed '/resourceVersion:/d; ${repoint}' | ${admin} replace -f -`,
+  );
   for (const node of nodes) {
     await addLoadBalancer(node, nodes);
     // The API server picks up its new certificate by itself.
