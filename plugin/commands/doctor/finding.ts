@@ -17,7 +17,7 @@ export interface Finding {
   readonly what: string;
   /** The affected nodes; empty for the cluster as a whole. */
   readonly where: readonly string[];
-  /** The observations behind the finding, as sentences. */
+  /** The evidence for the finding, as sentences. */
   readonly evidence: readonly string[];
   /** The fix, in order: commands or manual steps. */
   readonly commands: readonly string[];

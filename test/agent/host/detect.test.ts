@@ -152,13 +152,13 @@ describe('systemd unit', () => {
     ],
     ['in no file', '', { 'a.env': 'ETCD_NAME=a\n', 'b.env': '' }, undefined],
     [
-      'in the command line, though a file has it, too',
+      'in both the command line and a file',
       ' --initial-cluster-state=new',
       { 'a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\n', 'b.env': '' },
       undefined,
     ],
     [
-      'in the command line, out of a variable',
+      'in the command line, through a variable',
       ' $MORE',
       { 'a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\nMORE=--initial-cluster=a=http://a:2380\n', 'b.env': '' },
       undefined,
@@ -214,7 +214,7 @@ describe('plain process', () => {
 
   test.each([
     ['no description', {}, 'etcd-not-found'],
-    ['half a description', { '/run/a/etcd.json': '{"command":' }, 'process-description-unreadable'],
+    ['an incomplete description', { '/run/a/etcd.json': '{"command":' }, 'process-description-unreadable'],
     [
       'another program',
       { '/run/a/etcd.json': '{"command":["sleep"],"logFile":"x"}' },

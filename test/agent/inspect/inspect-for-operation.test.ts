@@ -1,6 +1,6 @@
 /**
  * Tests finding a node's mount points, write-ahead log and free space.
- * @integration because the survey asks etcd's tools for their versions.
+ * @integration because the inspection asks etcd's tools for their versions.
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';

@@ -7,13 +7,13 @@ test.each<[string, Room, RoomNeeded, string | undefined]>([
   ['fits exactly', { freeBytes: 5 * mib }, { bytes: 5 * mib }, undefined],
   ['too large', { freeBytes: 5 * mib }, { bytes: 11 * mib }, 'it needs 11.0 MiB, but only 5.0 MiB is free'],
   [
-    'would eat into the reserve',
+    'would use the reserved space',
     { freeBytes: 5 * mib },
     { bytes: mib, leaveFreeBytes: 8 * mib },
     'it needs 1.0 MiB, and 8.0 MiB must stay free for the node, but only 5.0 MiB is free',
   ],
   ['no inodes', { freeBytes: mib, freeInodes: 3 }, { bytes: 1, inodes: 20 }, 'it is out of inodes: 3 free, 20 needed'],
-  ['unknown figures refuse nothing', { freeBytes: undefined }, { bytes: 2 ** 60, inodes: 20 }, undefined],
+  ['unknown sizes are not refused', { freeBytes: undefined }, { bytes: 2 ** 60, inodes: 20 }, undefined],
 ])('%s', (_, room, needed, why) => {
   expect(whyNoRoom(room, needed)).toBe(why);
 });

@@ -15,7 +15,7 @@ describe('givingBack', () => {
     const reads = ['first', 'second', 'third'].map((word) => Buffer.from(word.repeat(40_960)));
     const chunks = reads.flatMap((read) => [read.subarray(0, 5), read.subarray(5)]);
     const wanted = chunks.map((chunk) => chunk.toString());
-    // oxlint-disable-next-line typescript/require-await -- a stream
+    // oxlint-disable-next-line typescript/require-await -- the code under test expects an async iterable
     async function* stream() {
       yield* chunks;
     }

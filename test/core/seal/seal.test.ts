@@ -142,7 +142,7 @@ describe('sealing', () => {
     for (const compress of compressions) {
       let pieces = 0;
       let left = false;
-      // oxlint-disable-next-line typescript/require-await -- a source that has everything at once
+      // oxlint-disable-next-line typescript/require-await -- an async source whose data is all available at once
       async function* endless(): AsyncGenerator<Buffer, void, undefined> {
         try {
           for (;;) {
@@ -301,7 +301,7 @@ describe('recipients', () => {
     ['an SSH key', 'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHsKLqeplhpW+uObz5dvMgjz1OxfM/XXUB+VHtZ6isGN'],
   ])('refuses %s before reading any input', async (_, bad) => {
     let read = false;
-    // oxlint-disable-next-line typescript/require-await -- it must not be asked
+    // oxlint-disable-next-line typescript/require-await -- an async source that must never be read
     async function* source(): AsyncGenerator<Buffer, void, undefined> {
       read = true;
       yield half;

@@ -16,7 +16,7 @@ const uncounted = { ...older, keys: undefined };
 
 test.each<[what: string, one: Partial<Holding>, before: Partial<Holding>, expected: string | undefined]>([
   ['the same data', {}, {}, undefined],
-  ['a cluster that was founded anew', { revision: 4, keys: 1 }, {}, 'revision 4 instead of 1000'],
+  ['a recreated cluster', { revision: 4, keys: 1 }, {}, 'revision 4 instead of 1000'],
   ['an old state, restored without a revision bump', { revision: 999 }, {}, 'revision 999 instead of 1000'],
   ['history was compacted and defragmented', small, {}, undefined],
   ['leased keys have expired', { ...small, keys: 800 }, { keys: 50_000 }, undefined],

@@ -73,8 +73,14 @@ test("reports a gateway's body size limit and the size to allow", async () => {
 });
 
 test.each([
-  ['a console, which has a page for everything', 200, 'text/html', '<html><title>Console</title></html>', /Console/],
-  ['a page for people to log in', 403, 'text/html; charset=utf-8', page(403, 'Forbidden'), /403 Forbidden/],
+  [
+    'a web console that serves a page for every path',
+    200,
+    'text/html',
+    '<html><title>Console</title></html>',
+    /Console/,
+  ],
+  ['a login page', 403, 'text/html; charset=utf-8', page(403, 'Forbidden'), /403 Forbidden/],
   ['a plain web server', 404, 'text/plain', 'no such page', /404 no such page/],
 ])('detects a server that is not S3: %s', async (_what, status, type, body, why) => {
   const endpoint = `http://${await listening(createServer(answering(status, type, body)))}`;

@@ -22,7 +22,11 @@ describe('space for a restore of 1 GiB over data of 1 GiB', () => {
     ['one disk is a byte short', { freeBytes: data + state - 1 }, '/var/lib/etcd'],
     ['two disks hold their parts', { oneFileSystem: false, freeBytes: data, stateFreeBytes: state }, undefined],
     ['the data disk is short', { oneFileSystem: false, freeBytes: data - 1, stateFreeBytes: state }, '/var/lib/etcd'],
-    ['the other is short', { oneFileSystem: false, freeBytes: data, stateFreeBytes: state - 1 }, "the agent's state"],
+    [
+      'the other disk is short',
+      { oneFileSystem: false, freeBytes: data, stateFreeBytes: state - 1 },
+      "the agent's state",
+    ],
   ])('%s', (_, places, tooSmall) => {
     const { unmet } = checkByNodeState(request, {
       ...nodeState,

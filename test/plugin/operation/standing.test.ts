@@ -18,10 +18,10 @@ test.each<[what: string, n1: string, n2: string | undefined, stands: string]>([
   ['all done', all, 'build done, stop done', 'done, not closed'],
   ['all done, closed on one node', `${all}, closed done`, 'build done, stop done', 'done, not closed everywhere'],
   ['closed', `${all}, closed done`, 'build done, stop done, closed done', 'done'],
-  ['closed where it was reached', `${all}, closed done`, undefined, 'done'],
+  ['closed on the reachable nodes', `${all}, closed done`, undefined, 'done'],
   ['being rolled back', `${built}, stop done, stop undoing`, 'build done, stop undone', 'being rolled back on n1, n2'],
   ['rolled back', 'stage undone, closed rolled-back', 'build undone, closed rolled-back', 'rolled-back'],
-  ['ended in two ways', 'closed abandoned', 'closed withdrawn', 'abandoned, withdrawn'],
+  ['closed with different outcomes on two nodes', 'closed abandoned', 'closed withdrawn', 'abandoned, withdrawn'],
 ])('%s', (_what, n1, n2, stands) => {
   const journals = journalsOf(n2 === undefined ? { n1 } : { n1, n2 });
   const away = new Failure({ reason: 'agent-unreachable', what: 'the agent does not answer', node: 'n2' });

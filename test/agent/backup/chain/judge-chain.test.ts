@@ -64,13 +64,13 @@ test.each<[what: string, stored: Backup[], more: Partial<Found>, expected: Expec
     { newest: mixed, needsFull: true },
   ],
   [
-    'the base is damaged, and an equal one has the old key',
+    'the base is damaged, and its duplicate is encrypted with the old key',
     [oldKey, idle],
     { recipients: ['new'], unusable: damaged(newKey) },
     { newest: oldKey, broken: newKey, needsFull: true },
   ],
   [
-    'the base is gone, and an equal one has the old key',
+    'the base is gone, and its duplicate is encrypted with the old key',
     [oldKey, idle],
     { recipients: ['new'] },
     { newest: oldKey, before: idle, needsFull: true },

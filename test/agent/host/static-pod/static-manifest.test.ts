@@ -205,7 +205,7 @@ describe('parses quickly and throws only a Failure, given', () => {
       'many anchors',
       `kind: Pod\n${Array.from({ length: 10_000 }, (_, index) => `k${index}: &a${index} *a${index - 1}`).join('\n')}`,
     ],
-    ['a key many times', `kind: Pod\n${Array.from({ length: 20_000 }, (_, index) => `key${index}: 1`).join('\n')}`],
+    ['a repeated key', `kind: Pod\n${Array.from({ length: 20_000 }, (_, index) => `key${index}: 1`).join('\n')}`],
   ])('%s', (_, text) => {
     const cpuMs = cpuMsOf(() => {
       quiet(Buffer.from(text));

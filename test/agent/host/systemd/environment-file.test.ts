@@ -4,7 +4,7 @@ import { readContainerEnvironmentFile, readEnvironmentFile } from '../../../../a
 test.each<[what: string, text: string, variables: Readonly<Record<string, string>>]>([
   ['plain lines, comments and blank ones', '# A=0\n;B=0\n\nA=1\n  B = 2 \n', { A: '1', B: '2' }],
   ['quotes', `A="b c"\nB='"d"'\nC="e"f\nD=g"h"\n`, { A: 'b c', B: '"d"', C: 'ef', D: 'g"h"' }],
-  ['quotes over lines', 'A="b\nc"\nB=1\n', { A: 'b\nc', B: '1' }],
+  ['a quoted value that spans lines', 'A="b\nc"\nB=1\n', { A: 'b\nc', B: '1' }],
   [
     'a backslash',
     String.raw`A=b\ c
@@ -14,7 +14,7 @@ C='\e'
     { A: 'b c', B: String.raw`\d"$`, C: String.raw`\e` },
   ],
   ['a continuation line', 'A=b,\\\nc\nB=1', { A: 'b,c', B: '1' }],
-  ['the last of two', 'A=1\nA=2\n', { A: '2' }],
+  ['the last of two assignments', 'A=1\nA=2\n', { A: '2' }],
   ['Windows line ends', 'A=1\r\nB=2\r\n', { A: '1', B: '2' }],
   ['invalid names', '\uFEFFA=1\nexport B=2\nC D=3\n4E=5\n', {}],
 ])('parses like systemd: %s', (_, text, variables) => {

@@ -203,9 +203,9 @@ describe('when killed halfway', () => {
 });
 
 test.each([
-  ['somebody has put a file back', () => writeFileSync(at(`${pki}/server.key`), 'x'), 'certificate-came-back'],
+  ['an old file was put back by hand', () => writeFileSync(at(`${pki}/server.key`), 'x'), 'certificate-came-back'],
   [
-    'the new ones are gone',
+    'the new files are gone',
     () => rmSync(at(`${pki}/.kubectl-etcd/c-test1/new`), { recursive: true }),
     'certificate-not-issued',
   ],

@@ -47,25 +47,25 @@ test.each<[string, RetentionRules, string]>([
   ['weekly 3', { weekly: 3 }, '21T11 v; 15T01 v; 02T01 v'],
   ['monthly 5', { monthly: 5 }, '21T11 v'],
   ['two days', { withinSeconds: 2 * 86_400 }, '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v'],
-  ['an hour to the second', { withinSeconds: 3_600 }, '21T11 v'],
+  ['a snapshot exactly at the age limit', { withinSeconds: 3_600 }, '21T11 v'],
   ['35 bytes', { totalBytes: 35 }, '21T11 v; 21T10:30 v; 21T10 v'],
-  ['less than one fits', { totalBytes: 5 }, '21T11 v'],
-  ['any rule is enough', { last: 1, daily: 2, weekly: 2 }, '21T11 v; 20T23 v; 15T01 v'],
+  ['a size limit smaller than one snapshot', { totalBytes: 5 }, '21T11 v'],
+  ['keeps a snapshot that any rule keeps', { last: 1, daily: 2, weekly: 2 }, '21T11 v; 20T23 v; 15T01 v'],
 ])('applies the rule: %s', (_, rules, expected) => {
   expect(kept(hours, rules)).toBe(expected);
 });
 
 test.each<[string, string, RetentionRules, string]>([
-  ['the newest verified one stays', '21T11; 21T10; 21T09 v; 21T08 v', { last: 1 }, '21T11; 21T09 v'],
+  ['keeps the newest verified snapshot', '21T11; 21T10; 21T09 v; 21T08 v', { last: 1 }, '21T11; 21T09 v'],
   ['keeps the newest if none is verified', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
   [
-    "another cluster's stay, and count for nothing",
+    "keeps another cluster's snapshots without counting them",
     '21T11 other; 21T10 v; 20 other; 19 v',
     { last: 1 },
     '21T11 other; 21T10 v; 20 other',
   ],
   [
-    'the newest confirmed one stays too',
+    'also keeps the newest confirmed snapshot',
     '21T11 v cut; 21T10 v cut; 21T09 v; 21T08 v',
     { last: 1 },
     '21T11 v cut; 21T09 v',
@@ -85,12 +85,12 @@ test.each<[string, string, RetentionRules, string]>([
   ],
   ['drops the large snapshot once a newer one is as large', '21T11 v; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11 v'],
   [
-    'keeps the large snapshot if its newer equal is unverified',
+    'keeps the large snapshot if the newer large one is unverified',
     '21T11; 21T10 v keys=2; 21T09 v',
     { last: 1 },
     '21T11; 21T10 v keys=2; 21T09 v',
   ],
-  ["doesn't treat half the keys as far less", '21T11 v keys=50; 21T10 v', { last: 1 }, '21T11 v keys=50'],
+  ["doesn't treat losing half the keys as a large drop", '21T11 v keys=50; 21T10 v', { last: 1 }, '21T11 v keys=50'],
 ])('%s', (_, all, rules, expected) => {
   expect(kept(all, rules)).toBe(expected);
 });

@@ -209,7 +209,10 @@ describe('hashing in a thread during the page walk', () => {
     ['an altered checksum', (snapshot) => flipped(snapshot, snapshot.length - 1)],
     ['a damaged page', (snapshot) => flipped(snapshot, 4096 * 2 + 8)],
     ['a damaged page, resealed', (snapshot) => resealed(flipped(snapshot, 4096 * 2 + 8))],
-    ['noise behind the metas', (snapshot) => Buffer.concat([snapshot.subarray(0, 8192), Buffer.alloc(57_376, 0xa5)])],
+    [
+      'random bytes after the meta pages',
+      (snapshot) => Buffer.concat([snapshot.subarray(0, 8192), Buffer.alloc(57_376, 0xa5)]),
+    ],
     ['no checksum', (snapshot) => Buffer.concat([snapshot.subarray(0, -32), Buffer.alloc(65_536)])],
     ['cut to a page', (snapshot) => snapshot.subarray(0, 4096)],
     ['cut to look like a snapshot', (snapshot) => snapshot.subarray(0, 8192 + 32)],
@@ -217,7 +220,7 @@ describe('hashing in a thread during the page walk', () => {
     ['too long', (snapshot) => Buffer.concat([snapshot, Buffer.from('tail')])],
     ['no database', () => Buffer.alloc(5_000_000, 'no backup today\n')],
     ['hardly anything', () => Buffer.alloc(33, 'x')],
-    ['less than a checksum', () => Buffer.alloc(31, 'x')],
+    ['a file shorter than a checksum', () => Buffer.alloc(31, 'x')],
     ['nothing', () => Buffer.alloc(0)],
   ])('gives the same verdict as without a thread for %s', async (_what, change) => {
     const [beside, alone] = await bothWays(change(await readFixture('etcd35')));

@@ -25,7 +25,7 @@ function request(text: string): Action {
 
 /** Each log begins with three renewals of a lease, at revisions 100 to 102. */
 test.each([
-  ['a whole life', 'a=x@0 a=y@103 a@104', 105, 'a=x:103 a=y:104 a:105'],
+  ['a key that is created, updated and deleted', 'a=x@0 a=y@103 a@104', 105, 'a=x:103 a=y:104 a:105'],
   ['a second creation', 'a=x@0 a=no@0 a@103', 104, 'a=x:103 a:104'],
   ['a conflict', 'a=x@0 a=y@103 a=no@103 a@104', 105, 'a=x:103 a=y:104 a:105'],
   ['a failed creation of a key that is older than the log', 'a=no@0 a@7', 103, 'a:103'],

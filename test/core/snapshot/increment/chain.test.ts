@@ -52,10 +52,10 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
   ['a full snapshot stands alone', [night, one], night, ['night']],
   ['all increments since the full one', [three, two, one, night], three, ['night', 'one', 'two', 'three']],
   ['starts from a full snapshot taken mid-chain', [three, two, one, night, noon], three, ['noon', 'two', 'three']],
-  ['without the first full one', [three, two, noon], three, ['noon', 'two', 'three']],
+  ['the first full snapshot is missing', [three, two, noon], three, ['noon', 'two', 'three']],
   ['a link is missing', [three, one, night], three, 'two, which it continues, is missing'],
   [
-    'a link is another file',
+    'a link was replaced by another file',
     [two, { ...one, manifest: { ...one.manifest, sha256: 'other' } }, night],
     two,
     'one, which it continues, is another file',
@@ -73,13 +73,13 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
     ['full', 'next'],
   ],
   [
-    'a full one whose revision fits, but from before etcd was restored',
+    'a full snapshot with a matching revision, taken before etcd was restored',
     [made({ name: 'old', revision: 320, minute: 20 }), anew, next],
     next,
     'there is no full snapshot to begin with: it is the first',
   ],
   [
-    'a full one of another cluster',
+    'a full snapshot of another cluster',
     [made({ name: 'other', revision: 320, minute: 31, etcdClusterId: 'b' }), anew, next],
     next,
     'there is no full snapshot to begin with: it is the first',

@@ -111,17 +111,21 @@ describe('comparing keys', () => {
   test.each<[what: string, live: Keyspace, why: RegExp | undefined]>([
     ['the snapshot as it is', new Keyspace(snapshot), undefined],
     ['an etcd that continued from the snapshot', new Keyspace(snapshot).put(a).delete(b), undefined],
-    ['one restored from an older state with a bump', new Keyspace(past, 1000).put(b), undefined],
+    ['an etcd restored from an older state with a revision bump', new Keyspace(past, 1000).put(b), undefined],
     ['an etcd restored with a bump, with every key rewritten', new Keyspace(past, 1000).put(a, b, c), undefined],
-    ['one that is behind the snapshot', past, /etcd is at revision 4, but the snapshot is at 7/],
-    ['one restored from an older state without a bump', new Keyspace(past).put(b, c, a, b), /different writes/],
+    ['an etcd that is behind the snapshot', past, /etcd is at revision 4, but the snapshot is at 7/],
+    [
+      'an etcd restored from an older state without a revision bump',
+      new Keyspace(past).put(b, c, a, b),
+      /different writes/,
+    ],
     [
       'an etcd that reused a few revisions, undetectably and harmlessly',
       new Keyspace(past).put(b, ...hundred),
       undefined,
     ],
     ['another, much older cluster', new Keyspace().put(c, b, ...hundred), /different writes/],
-    ['another, much newer one', new Keyspace(undefined, 1000).put(a, b), /no key in both/],
+    ['another, much newer cluster', new Keyspace(undefined, 1000).put(a, b), /no key in both/],
     ['an etcd with every key deleted', new Keyspace(snapshot).delete(a, b, c), undefined],
   ])('decides whether revisions are comparable with %s', async (_what, live, why) => {
     const found = await compared(snapshot, live);

@@ -179,7 +179,7 @@ describe('indexed keys', () => {
     ['with its first blocks in the wrong order', (whole) => swapped(whole)],
     ['of another format', (whole) => Buffer.from(whole.toString('latin1').replace('keys 3', 'keys 9'), 'latin1')],
     [
-      'of the format before',
+      'of the previous format',
       () => Buffer.from('{"format":"kubectl-etcd keys 1","identity":"1-2"}\n["/registry/a",1,1,0,1,1,null]\n'),
     ],
     ['noise', (whole) => new SeededRandom('noise').bytes(whole.length)],

@@ -20,16 +20,20 @@ function says(node: string, text: string): [string, MembersReply] {
 
 test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
   ['a member of the present cluster', [says('cp1', 'c2 a1: a1 a2'), says('cp2', 'c2 a2: a1 a2')], ['cp3']],
-  ['one of the cluster before a restore', [says('cp1', 'c2 a1: a1'), says('cp2', 'c1 b2: b1 b2 b3')], ['cp2', 'cp3']],
   [
-    'one of before a recovery, which keeps the id of the cluster',
+    'a member of the cluster as it was before a restore',
+    [says('cp1', 'c2 a1: a1'), says('cp2', 'c1 b2: b1 b2 b3')],
+    ['cp2', 'cp3'],
+  ],
+  [
+    'a member from before a recovery, which keeps the cluster ID',
     [says('cp1', 'c1 b1: b1'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
   ['nobody else answers', [says('cp2', 'c2 a2: a1 a2')], ['cp2', 'cp3']],
   ['its own member does not answer', [says('cp1', 'c2 a1: a1 a2')], ['cp2', 'cp3']],
   [
-    'only one that is fenced itself vouches for it',
+    'only another fenced node lists it as a member',
     [says('cp3', 'c1 b3: b1 b2 b3'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],

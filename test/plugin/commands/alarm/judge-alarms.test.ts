@@ -17,7 +17,7 @@ test.each<[string, Change, Partial<ReturnType<typeof judgeAlarms>[number]>]>([
   ['at its quota', raised(noSpace, quotaBytes), { node: 'cp1', isOver: false, next: 'kubectl etcd defrag' }],
   ['below it again', raised(noSpace, gib), { node: 'cp1', isOver: true, next: null }],
   ['of a member that has left', raised('memberID:9 alarm:NOSPACE', quotaBytes), { node: null, isOver: true }],
-  ['data that nobody has compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
+  ['data that was not compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
   ['an unknown alarm', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
 ])('%s', (_, change, expected) => {
   expect(judgeAlarms(inspected([change]))).toEqual([expect.objectContaining(expected)]);

@@ -49,17 +49,17 @@ const well: Measured = {
 
 test.each<[what: string, change: Partial<Measured>, expected: string, exit: number]>([
   ['all well', {}, '', 0],
-  ['no writes wanted', { writes: undefined }, '', 0],
+  ['the write check is skipped', { writes: undefined }, '', 0],
   ['other data', { inspection: inspection(7, 7, 8) }, 'same-data failed', 1],
   ['a member that was not compared', { inspection: inspection(7, 7) }, 'same-data unknown', 3],
   ['a slow disk', { after: loads(load(histogram(50, 100)), load(), load()) }, 'log-fsync failed', 3],
   [
-    'slow before, not now',
+    'a disk that is no longer slow',
     { before: loads(load(histogram(0, 50))), after: loads(load(histogram(50, 100)), load(), load()) },
     '',
     0,
   ],
-  ['a far network', { after: loads(load(undefined, 0.4), load(), load()) }, 'network failed', 3],
+  ['a high-latency network', { after: loads(load(undefined, 0.4), load(), load()) }, 'network failed', 3],
   [
     'a silent agent',
     { after: loads(load(), load(), silent) },

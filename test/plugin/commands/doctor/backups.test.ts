@@ -63,16 +63,16 @@ test.each<
     as?: ScheduleRecord,
   ]
 >([
-  ['none for a day', [run(-2)], { ...main, cron: '0 3 * * 0' }, ['no-recent-snapshot', again], [run(0)]],
+  ['no backup for a day', [run(-2)], { ...main, cron: '0 3 * * 0' }, ['no-recent-snapshot', again], [run(0)]],
   [
-    'the last one is missing',
+    'the last backup is missing',
     [run(-7 * hour, failed('store-full', 'make room')), run(-0.9)],
     main,
     ['backup-overdue', status, 'make room', again],
     [run(0)],
   ],
   [
-    'one that somebody asked for has failed',
+    'a manual backup failed',
     [run(-1 * hour, failed('store-full', 'make room')), thisMorning],
     main,
     ['backup-failed', 'make room', again],
@@ -94,7 +94,7 @@ test.each<
     main,
   ],
   [
-    'it holds far less',
+    'the backup holds far less data',
     [run(-7 * hour, { holdsLess })],
     main,
     [
@@ -106,7 +106,7 @@ test.each<
     [run(0)],
   ],
   [
-    'it did not restore',
+    'the backup failed its drill',
     [thisMorning, run(-6 * hour, { kind: 'drill', ...failed('drill-differs', 'look at the disk') })],
     main,
     ['drill-failed', 'look at the disk', 'kubectl etcd drill latest --store nas'],

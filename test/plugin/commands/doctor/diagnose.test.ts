@@ -35,7 +35,7 @@ describe('advice', () => {
   const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
   const cases: [string, (Change | undefined)[], string, string[], number][] = [
     [
-      'quorum there, one node off: no recover and no restore, replace only if it is gone for good',
+      'quorum kept, one node off: replace it only if it is gone for good',
       [undefined, undefined, agentSilent],
       'critical member-down cp3',
       [
@@ -53,7 +53,7 @@ describe('advice', () => {
       1,
     ],
     [
-      'quorum there, the directory is empty',
+      'quorum kept, one data directory is empty',
       [
         undefined,
         undefined,
@@ -64,7 +64,7 @@ describe('advice', () => {
       1,
     ],
     [
-      'quorum lost, a survivor answers: a snapshot first, then recover, naming the dead',
+      'quorum lost, a survivor answers: save a snapshot, then recover with --dead',
       [leaderless(0), agentSilent, exits(crc)],
       'critical quorum-lost cp2,cp3',
       [
@@ -75,7 +75,7 @@ describe('advice', () => {
       4,
     ],
     [
-      'quorum lost by expired certificates: the data is well everywhere, so neither',
+      'quorum lost to expired certificates: renew them instead of recovering or restoring',
       [0, 1, 2].map(() => exits('tls: bad certificate', expired)),
       'critical quorum-lost cp1,cp2,cp3',
       ['kubectl etcd certs renew', 'if that does not help: kubectl etcd recover'],
@@ -162,7 +162,7 @@ describe('advice', () => {
       1,
     ],
     [
-      'nobody answers: nobody knows',
+      'no node answers: the state is unknown',
       [agentSilent, agentSilent, agentSilent],
       'critical quorum-unknown cp1,cp2,cp3',
       ['kubectl etcd status'],

@@ -39,19 +39,23 @@ const withPki = { withPki: true };
 
 test.each<[what: string, nodes: readonly Partial<InspectedNode>[], commands: readonly string[] | undefined]>([
   ['without the PKI', [node([schedule('main')])], ['kubectl etcd schedule set main --with-pki']],
-  ['with it, encrypted as the store says', [node([schedule('main', withPki)])], undefined],
-  ['with it, encrypted by itself', [node([schedule('main', { ...withPki, encryptTo: [key] })], [open])], undefined],
-  ['with it, and the store no longer encrypts', [node([schedule('main', withPki)], [open])], withKey('main')],
+  ['with the PKI, encrypted by the store', [node([schedule('main', withPki)])], undefined],
+  [
+    'with the PKI, encrypted by the schedule',
+    [node([schedule('main', { ...withPki, encryptTo: [key] })], [open])],
+    undefined,
+  ],
+  ['with the PKI, but the store no longer encrypts', [node([schedule('main', withPki)], [open])], withKey('main')],
   ['nothing is encrypted', [node([schedule('main')], [open])], withKey('main')],
   ['not encrypted, though the store would', [node([schedule('main', { encryptTo: [] })])], withKey('main')],
-  ['one of two has it', [node([schedule('a'), schedule('b', withPki)])], undefined],
+  ['one of two schedules includes the PKI', [node([schedule('a'), schedule('b', withPki)])], undefined],
   [
     'prefers the schedule that encrypts',
     [node([schedule('a', { encryptTo: [] }), schedule('b')])],
     ['kubectl etcd schedule set b --with-pki'],
   ],
   [
-    'the one that has it is paused',
+    'the schedule that includes the PKI is paused',
     [node([schedule('a'), schedule('b', { ...withPki, paused: true })])],
     ['kubectl etcd schedule set a --with-pki'],
   ],
@@ -88,7 +92,7 @@ test('lists what the newest bundle lacks', () => {
 });
 
 test.each<[what: string, change: Change]>([
-  ['an installer has it elsewhere', { etcd: { ...details(0).etcd, managedBy: 'k3s' } as never }],
+  ['a distribution keeps the PKI elsewhere', { etcd: { ...details(0).etcd, managedBy: 'k3s' } as never }],
   ['there is no API server', { apiServer: undefined }],
 ])('reports nothing if the PKI cannot be saved: %s', (_what, change) => {
   const inspection = inspected([change, change, change], { ofNodes: [node([schedule('main')])] });

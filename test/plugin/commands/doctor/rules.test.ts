@@ -97,15 +97,19 @@ describe('each rule', () => {
       inspected([{ member: member(0, names, { dbSizeBytes: 1.7 * gib, dbInUseBytes: 1.65 * gib }) }]),
       ['warning quota-nearly-full cp1'],
     ],
-    ['came back empty, and has it all again', inspected([setBack('nothing')]), ['info member-set-back cp1']],
-    ['came back empty, and nobody knows', inspected([setBack('unknown')]), ['warning member-set-back cp1']],
-    ['came back empty, and writes are gone', inspected([setBack('something')]), ['critical member-set-back cp1']],
+    ['a member restarted empty and has caught up', inspected([setBack('nothing')]), ['info member-set-back cp1']],
+    ['a member restarted empty, with unknown losses', inspected([setBack('unknown')]), ['warning member-set-back cp1']],
+    [
+      'a member restarted empty, and writes were lost',
+      inspected([setBack('something')]),
+      ['critical member-set-back cp1'],
+    ],
     ['equal hashes', inspected([], hashed([1, 5], [1, 5], [1, 5])), []],
     ['one hash differs', inspected([], hashed([1, 5], [2, 5], [1, 5])), ['critical hashes-differ cp2']],
-    ['hashes of other compactions say nothing', inspected([], hashed([1, 5], [2, 6], [1, 5])), []],
-    ['hashes of other revisions say nothing', inspected([], hashed([1, 5, 899], [2, 5], [2, 5])), []],
+    ['ignores hashes at different compaction revisions', inspected([], hashed([1, 5], [2, 6], [1, 5])), []],
+    ['ignores hashes at different revisions', inspected([], hashed([1, 5, 899], [2, 5], [2, 5])), []],
     [
-      'one against one: nobody can say which',
+      'two members differ, so neither can be blamed',
       inspected([], hashed([1, 5], [2, 5])),
       ['critical hashes-differ cp1,cp2'],
     ],
@@ -159,15 +163,11 @@ describe('each rule', () => {
       ['warning certificate-names cp1'],
     ],
     [
-      'a peer that may not be a client',
+      'a peer certificate without client usage',
       inspected([ofRole('etcd-peer', { usages: ['server'] })]),
       ['warning certificate-usage cp1'],
     ],
-    [
-      'a server that may not be a client: kubeadm makes both, etcd needs one',
-      inspected([ofRole('etcd-server', { usages: ['server'] })]),
-      [],
-    ],
+    ['a server certificate without client usage', inspected([ofRole('etcd-server', { usages: ['server'] })]), []],
     [
       'a file that is missing',
       inspected([
@@ -181,7 +181,7 @@ describe('each rule', () => {
       ['critical authorities-differ cp3'],
     ],
     [
-      'an authority that is being rotated is one with two certificates',
+      'a CA in rotation counts as one CA',
       inspected([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other', 'etcd-ca'] })]),
       [],
     ],
@@ -191,7 +191,7 @@ describe('each rule', () => {
       ['warning manifest-copy cp1'],
     ],
     [
-      'a copy of the API server’s',
+      'a copy of the API server’s manifest',
       inspected([withPods(['kube-apiserver.yaml', 'kube-apiserver'], ['old', 'kube-apiserver'])]),
       ['warning manifest-copy cp1'],
     ],
@@ -224,7 +224,7 @@ describe('each rule', () => {
       inspected([initial('cp1=https://10.0.0.11:2380')]),
       ['info initial-cluster-alone cp1'],
     ],
-    ['state existing fails closed', inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]), []],
+    ['initial-cluster-state=existing is safe', inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]), []],
     [
       'kubeadm’s own manifest, and no data',
       inspected([{ ...initial('cp1=x'), ...exits('x', { disk: { ...disk(60 * gib).disk, hasMember: false } }) }]),
@@ -301,7 +301,7 @@ describe('each rule', () => {
       [],
     ],
     [
-      'etcd of all nodes is elsewhere: no quorum is said to be lost',
+      'etcd runs on other machines: quorum is not reported as lost',
       inspected(
         [0, 1, 2].map(() => ({
           member: gone,
@@ -327,7 +327,7 @@ describe('each rule', () => {
       inspected([{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }]),
       ['warning operation-open cp1'],
     ],
-    ['no snapshot known of', inspected([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
+    ['no known snapshot', inspected([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
     [
       'reads are not confirmed',
       inspected([{ member: member(0, names, { readMs: gone }) }]),
@@ -339,7 +339,7 @@ describe('each rule', () => {
       ['warning agent-version cp1'],
     ],
     [
-      'no agent, and etcd is well',
+      'no agent, but etcd is healthy',
       inspected([new Failure({ reason: 'no-agent', what: 'none' })], seenFromOthers()),
       ['warning agent-silent cp1'],
     ],

@@ -39,7 +39,7 @@ const lastWords: [string, string][] = [
   ['cannot open database at /var/lib/etcd/member/snap/db (file size too small 0)', 'data-damaged'],
   ['cluster cannot be downgraded (current version: 3.4.23 is lower than determined cluster version: 3.5).', 'version'],
   ['stopped by a signal', 'stopped'],
-  ['something that nobody has seen before', 'stopped'],
+  ['an unknown message', 'stopped'],
 ];
 
 test.each(lastWords)('%s', (words, ailment) => {
@@ -63,7 +63,7 @@ test('never treats an unknown error as data loss', () => {
 
 test.each([
   ['it answers', details(0), undefined],
-  ['it runs and says nothing', details(0, { ...exits('x'), process: { state: 'running' } }), 'silent'],
+  ['it runs and logs nothing', details(0, { ...exits('x'), process: { state: 'running' } }), 'silent'],
   [
     'an empty directory, whatever the log says',
     details(0, exits('x', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 5e9, hasMember: false } })),
@@ -78,7 +78,7 @@ test.each([
     'disk-full',
   ],
   [
-    'an expired certificate, and a process that runs: the agent is refused as everybody is',
+    'etcd runs with an expired certificate, so every client is refused',
     details(0, {
       ...exits('x'),
       process: { state: 'running' },

@@ -39,9 +39,14 @@ test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: str
     undefined,
     api('v1'),
   ],
-  ['the same again, as long as all have it', [kubeadm('v1.36.2'), kubeadm('v1.36.2')], api('v1.36.2'), api('v1.36.2')],
   [
-    'another when a node lacks it',
+    'keeps the current image while all nodes have it',
+    [kubeadm('v1.36.2'), kubeadm('v1.36.2')],
+    api('v1.36.2'),
+    api('v1.36.2'),
+  ],
+  [
+    'picks another image if a node lacks the current one',
     [kubeadm('v1.36.2'), kubeadm('v1.35.1')],
     api('v1.35.1'),
     'registry.k8s.io/pause:3.10',

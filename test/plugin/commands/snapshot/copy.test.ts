@@ -115,7 +115,7 @@ describe('copy', () => {
   });
 
   test.each<[what: string, as: SnapshotManifest]>([
-    ['its manifest belongs to another', { ...manifest, stored: { ...stored, name: 'other.db' } }],
+    ['its manifest belongs to another snapshot', { ...manifest, stored: { ...stored, name: 'other.db' } }],
     ['its bundle is something else', { ...manifest, bundle: { ...besides, name: '../key' } }],
   ])('%s', async (_what, as) => {
     const store = spoilt({});

@@ -35,7 +35,7 @@ describe('what is lost', () => {
     ['few without a namespace', ['minions/w1', 'minions/w2'], '2 nodes (w1, w2)'],
     ['many without a namespace', several(9, 'minions/w'), '9 nodes'],
     [
-      'what matters first, noise last',
+      'important resources first, noisy ones last',
       [
         ...several(412, 'events/shop/e'),
         ...several(14, 'pods/shop/p'),
@@ -47,7 +47,7 @@ describe('what is lost', () => {
       '1 deployment (shop/cart), 3 configmaps (shop), 1 widget.example.com (shop/w), 14 pods (shop), 412 events, 2 leases',
     ],
     [
-      'a namespace with all that is in it, but for its events',
+      'a whole namespace, without counting its events',
       ['namespaces/legacy', ...several(60, 'pods/legacy/p'), 'secrets/legacy/s', ...several(5, 'events/legacy/e')],
       'namespace legacy with 61 objects, 5 events',
     ],
@@ -62,11 +62,11 @@ describe('what is lost', () => {
       'namespace n8 with 8 objects, namespace n7 with 7 objects, namespace n6 with 6 objects, 6 more namespaces with 15 objects',
     ],
     [
-      'more than a line has room for',
+      'more than fits on a line',
       ['secrets', 'services/specs', 'daemonsets', 'a', 'b', 'c', 'd', 'e'].map((path) => `${path}/shop/x`),
       '1 daemonset (shop/x), 1 service (shop/x), 1 secret (shop/x), 1 a (shop/x), 1 b (shop/x), 1 c (shop/x), 2 other objects',
     ],
-    ['keys that are no objects', ['.one', '.two', 'pods/shop/a'], '1 pod (shop/a), 2 keys outside Kubernetes'],
+    ['keys that are not objects', ['.one', '.two', 'pods/shop/a'], '1 pod (shop/a), 2 keys outside Kubernetes'],
     ['a name that would move the cursor', ['pods/shop/\u001b[2Jx'], '1 pod (shop/x)'],
   ])('%s', (_what, paths, text) => {
     expect(lost(...paths)).toBe(text);

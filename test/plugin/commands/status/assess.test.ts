@@ -108,12 +108,12 @@ const cases: readonly Case[] = [
     then: 'healthy 0: 5/5 needs 3, may lose 2',
   },
   {
-    is: 'five, two down',
+    is: 'two of five down',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 down', 'cp5 down'],
     then: 'degraded 3: 3/5 needs 3, may lose 0',
   },
   {
-    is: 'five, three down',
+    is: 'three of five down',
     members: ['cp1 no-leader', 'cp2 no-leader', 'cp3 down', 'cp4 down', 'cp5 down'],
     then: 'quorum-lost 4: 0/5 needs 3, may lose 0',
   },

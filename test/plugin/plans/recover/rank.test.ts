@@ -14,7 +14,7 @@ test.each([
   ["ranks a log last if it ends before another's commit index", '120/7.120 110/9.119 100/7.125', 'cp3 cp1 cp2'],
   ['breaks ties by commit index', '119/7.120 120/7.120', 'cp2 cp1'],
   ['breaks remaining ties by name', '120/7.120 120/7.120 120/7.120', 'cp1 cp2 cp3'],
-  ['a fresh member last', '0/0.0 1/1.1', 'cp2 cp1'],
+  ['ranks a freshly initialized member last', '0/0.0 1/1.1', 'cp2 cp1'],
 ])('%s', (_, held, wanted) => {
   const survivors = held.split(' ').map((text, at) => ({ node: `cp${at + 1}`, raft: raftOf(`cp${at + 1}`, text) }));
   expect(

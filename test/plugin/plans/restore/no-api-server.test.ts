@@ -10,9 +10,9 @@ const process: Workload = { by: 'process', component: 'etcd' };
 test.each([
   ['as kubeadm sets them up', nodeStateOf('cp2').workloads, prod.uid, undefined],
   ['its manifest was moved away', [etcd], prod.uid, 'cp2'],
-  ['a unit of systemd', [etcd, unit], prod.uid, undefined],
+  ['a systemd unit', [etcd, unit], prod.uid, undefined],
   ['plain processes', [process], prod.uid, undefined],
-  ['a snapshot of no Kubernetes', [etcd], undefined, undefined],
+  ['a snapshot without Kubernetes data', [etcd], undefined, undefined],
 ])('%s', (_, workloads, clusterUid, named) => {
   const { nodes } = factsOf([nodeStateOf('cp1'), nodeStateOf('cp2', { workloads: [...workloads] })]);
   const found = withoutApiServer(nodes, { clusterUid });

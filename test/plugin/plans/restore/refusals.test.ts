@@ -258,7 +258,7 @@ describe("the snapshot's cluster", () => {
       undefined,
     ],
     [
-      'its UID is another’s, whatever the manifest says',
+      'its UID is another cluster’s, whatever the manifest says',
       prod,
       test7.uid,
       named('prod-eu1', prod.uid),
@@ -266,7 +266,7 @@ describe("the snapshot's cluster", () => {
       'different-cluster',
     ],
     [
-      'its UID cannot be read, the manifest’s is this one’s',
+      'its UID is unreadable, and the manifest has this cluster’s UID',
       prod,
       undefined,
       named('x', prod.uid),
@@ -274,15 +274,15 @@ describe("the snapshot's cluster", () => {
       undefined,
     ],
     [
-      'its UID cannot be read, the manifest’s is another’s',
+      'its UID is unreadable, and the manifest has another cluster’s UID',
       prod,
       undefined,
       named('prod-eu1', test7.uid),
       undefined,
       'different-cluster',
     ],
-    ['no UID anywhere, the name is this one’s', prod, undefined, named('prod-eu1'), undefined, undefined],
-    ['no UID anywhere, the name is another’s', prod, undefined, named('test7'), undefined, 'different-cluster'],
+    ['there is no UID, and the name matches', prod, undefined, named('prod-eu1'), undefined, undefined],
+    ['there is no UID, and the name differs', prod, undefined, named('test7'), undefined, 'different-cluster'],
     ['nothing shows which cluster it is from', prod, undefined, undefined, undefined, undefined],
     ['a cluster without a UID, by its name', anonymous, prod.uid, named('prod-eu1', prod.uid), undefined, undefined],
     [
