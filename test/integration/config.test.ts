@@ -34,7 +34,7 @@ test.each([
   [`heartbeat-interval=500 ${agreed}`, 5, /config set heartbeat-interval=500 election-timeout=5000/],
   ['data-dir=/tmp', 2, /not a setting/],
   [`log-level=default ${agreed}`, 0, /Nothing to do/],
-])('set %s changes nothing', async (words, code, says) => {
+])('config set %s changes nothing', async (words, code, says) => {
   const ran = await plugin(`config set ${words}`);
   expect(ran.stdout + ran.stderr).toMatch(says);
   expect(ran.code).toBe(code);

@@ -205,11 +205,14 @@ describe('recover', () => {
   const lostAddress = (name: string) =>
     reconfigured(name, { 'listen-peer-urls': `http://${foreignAddress}:${peerPortOf(name)}` });
 
-  test.each(['force-new-cluster', 'restore'])('by %s is refused if the survivor could not start', async (method) => {
-    using _ = lostAddress('n1');
-    await expectRefused(['recover', '--from', 'n1', '--method', method, '--dry-run'], /listens on 192.0.2.77[^]*n1/);
-    expect(existsSync(join(cluster.member('n1').directory, 'data-kubectl-etcd'))).toBe(false);
-  });
+  test.each(['force-new-cluster', 'restore'])(
+    'with --method %s, refuses a survivor that could not start',
+    async (method) => {
+      using _ = lostAddress('n1');
+      await expectRefused(['recover', '--from', 'n1', '--method', method, '--dry-run'], /listens on 192.0.2.77[^]*n1/);
+      expect(existsSync(join(cluster.member('n1').directory, 'data-kubectl-etcd'))).toBe(false);
+    },
+  );
 
   test('goes ahead without another node that could not start', async () => {
     using _ = lostAddress('n3');

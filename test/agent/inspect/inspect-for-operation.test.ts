@@ -93,7 +93,7 @@ describe('the directory for old and new data', () => {
     ['inside a host mount', '/wal/log', ['/wal'], undefined],
     ['mounted into etcd’s container', '/ssd/log', [], true],
     ['inside a container mount', '/ssd/log/wal', [], undefined],
-  ])('sets walIsMounted correctly for a WAL directory that is %s', async (_what, walDir, points, isMounted) => {
+  ])('detects whether the WAL directory is a mount when it is %s', async (_what, walDir, points, isMounted) => {
     put('/proc/1/mountinfo', mounted('/', ...points));
     put(`${walDir}/0.wal`, '');
     const container = { name: 'etcd', command: ['etcd'], volumeMounts: [{ name: 'log', mountPath: '/log' }] };
@@ -107,7 +107,7 @@ describe('the directory for old and new data', () => {
     ['at the default path', '/var/lib/etcd/member/wal', undefined],
     ['named by way of a symbolic link', '/link/member/wal', undefined],
     ['beside the member', '/var/lib/etcd/wal', '/var/lib/etcd/wal'],
-  ])('decides whether a WAL directory %s is moved separately', async (_what, walDir, own) => {
+  ])('decides whether to move the WAL directory separately when it is %s', async (_what, walDir, own) => {
     put('/proc/1/mountinfo', mounted('/'));
     put('/var/lib/etcd/member/wal/0.wal', '');
     put(walDir === '/var/lib/etcd/wal' ? '/var/lib/etcd/wal/0.wal' : '/other', '');

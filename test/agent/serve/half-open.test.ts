@@ -30,7 +30,7 @@ describe('eviction', () => {
     ['a@0 a@1 a@2 b@1500', ['a@0'], 'a new connection evicts one past its grace period'],
     ['b@0 a@1 a@2 a@3 b@1500', ['a@1'], 'the busiest address loses a connection first'],
     ['b@0 a@1 a@2 a@900 a@901 a@902 a@903', ['a@1', 'a@2'], 'a flooding address evicts only its own connections'],
-  ])('%s: %j (%s)', (line, expected) => {
+  ])('given the connections %s, evicts %j (%s)', (line, expected) => {
     expect(gone(line)).toEqual(expected);
   });
 });

@@ -9,7 +9,7 @@ test.each<[what: string, file: { uid: number; mode: number }, me: number, isSo: 
   ['rejects a group-writable file', { uid: 0, mode: 0o100460 }, 65532, false],
   ["a colleague's", { uid: 1000, mode: 0o100440 }, 65532, false],
   ["root's own", { uid: 0, mode: 0o100440 }, 0, false],
-])('%s', (_, file, me, isSo) => {
+])('checks the owner and mode of a secret file: %s', (_, file, me, isSo) => {
   jest.spyOn(process, 'getuid').mockReturnValue(me);
   expect(isRootsForOurGroup(file)).toBe(isSo);
 });

@@ -14,6 +14,6 @@ test.each<[string, Room, RoomNeeded, string | undefined]>([
   ],
   ['no inodes', { freeBytes: mib, freeInodes: 3 }, { bytes: 1, inodes: 20 }, 'it is out of inodes: 3 free, 20 needed'],
   ['unknown sizes are not refused', { freeBytes: undefined }, { bytes: 2 ** 60, inodes: 20 }, undefined],
-])('%s', (_, room, needed, why) => {
+])('checks for free disk space: %s', (_, room, needed, why) => {
   expect(whyNoRoom(room, needed)).toBe(why);
 });

@@ -29,7 +29,7 @@ test.each<[what: string, n1: string, n2: string, times: string[]]>([
     '',
     ['stage 0-3'],
   ],
-])('%s', (_what, n1, n2, times) => {
+])('computes phase start and end times: %s', (_what, n1, n2, times) => {
   expect(secondsOf(n1, n2)).toEqual(times);
 });
 

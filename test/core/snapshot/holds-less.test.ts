@@ -30,6 +30,6 @@ test.each<[what: string, one: Partial<Holding>, before: Partial<Holding>, expect
   ['no key count: the bytes in use decide', small, uncounted, '9.0 MiB instead of 100.0'],
   ['no key count, and only defragmented', { sizeBytes: 99 * mebibyte }, uncounted, undefined],
   ['only the file size is known', small, { ...uncounted, inUseBytes: undefined }, '10.0 MiB instead of 400.0'],
-])('%s', (_what, one, more, expected) => {
+])('decides whether a snapshot holds far less than the previous one: %s', (_what, one, more, expected) => {
   expect(farLess({ ...before, ...one }, { ...before, ...more })).toBe(expected);
 });

@@ -12,7 +12,7 @@ describe('names in a store', () => {
     ['../../etc', '', 'etc-20261121T101502Z.db'],
     ['-rf', '', 'rf-20261121T101502Z.db'],
     ['日本', '', 'cluster-20261121T101502Z.db'],
-  ])('%s%s', (cluster, suffix, expected) => {
+  ])('builds a file name from the cluster name %s and the suffix %s', (cluster, suffix, expected) => {
     expect(storedName({ cluster, time, suffix })).toBe(expected);
   });
 

@@ -54,7 +54,7 @@ test.each([
   ['four levels of branches', keys(12_000, 3), 512],
   ['values of many pages, one of them alone', { ...keys(5, 200_000), a: 'small' }, 4096],
   ['a single key', keys(1, 1), 4096],
-])('%s', async (_, key, pageBytes) => {
+])('writes a valid database with %s', async (_, key, pageBytes) => {
   const original = writeSnapshot({ auth: {}, key, meta: { term: '1' } });
   await expectSame(await rewritten(original, pageBytes), original);
 });

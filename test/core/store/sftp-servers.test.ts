@@ -7,7 +7,7 @@ test.each<[what: string, lines: string, port: number, keys: number]>([
   ['the bare host, as a fallback for any port', 'nas ssh-ed25519 AAAA', 2222, 1],
   ['both, and the port entry wins', 'nas ssh-ed25519 AAAA\nnas ssh-rsa BBBB\n[nas]:2222 ssh-ed25519 CCCC', 2222, 1],
   ['another port', '[nas]:2222 ssh-ed25519 AAAA', 22, 0],
-])('known_hosts names %s', (_what, lines, port, keys) => {
+])('matches known_hosts entries: %s', (_what, lines, port, keys) => {
   expect(parseKnownHosts(lines, 'nas', port)).toHaveLength(keys);
 });
 

@@ -42,7 +42,7 @@ test('every command has a step', () => {
 });
 
 test.each(steps)(
-  'kubectl etcd %s',
+  '`kubectl etcd %s` gives the expected output and exit code',
   async (line, code, output) => {
     const { values, work, accessFile } = stage;
     const words = line.split(' ').filter((word) => word !== '');

@@ -14,7 +14,7 @@ test.each([
   ],
   ['something else fails', 500, '[+]etcd ok\n[-]poststarthook/rbac/bootstrap-roles failed: reason withheld\n', false],
   ['all is well', 200, 'ok', false],
-])('%s', async (_, status, said, isFailing) => {
+])("detects from the API server's health checks whether etcd is down: %s", async (_, status, said, isFailing) => {
   const server = createServer(({ url }, response) => {
     const isLivez = url === '/livez';
     response.writeHead(isLivez ? status : 200).end(isLivez ? said : 'ok');

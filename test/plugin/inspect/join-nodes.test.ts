@@ -95,7 +95,7 @@ const cases: readonly Case[] = [
   },
 ];
 
-test.each(cases)('$is', ({ name, urls, nodes, found = {}, then }) => {
+test.each(cases)('matches members to nodes: $is', ({ name, urls, nodes, found = {}, then }) => {
   const [member] = membersOf([`${name} follower`]).members;
   if (member === undefined) throw new Error('one member was asked for');
   const reply = {

@@ -22,7 +22,7 @@ test.each<[what: string, n1: string, n2: string | undefined, stands: string]>([
   ['being rolled back', `${built}, stop done, stop undoing`, 'build done, stop undone', 'being rolled back on n1, n2'],
   ['rolled back', 'stage undone, closed rolled-back', 'build undone, closed rolled-back', 'rolled-back'],
   ['closed with different outcomes on two nodes', 'closed abandoned', 'closed withdrawn', 'abandoned, withdrawn'],
-])('%s', (_what, n1, n2, stands) => {
+])("describes an operation's progress: %s", (_what, n1, n2, stands) => {
   const journals = journalsOf(n2 === undefined ? { n1 } : { n1, n2 });
   const away = new Failure({ reason: 'agent-unreachable', what: 'the agent does not answer', node: 'n2' });
   const open = [...journals.values()].some((journal) => !journal.some(({ event }) => event === 'closed'));

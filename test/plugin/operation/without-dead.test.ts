@@ -115,11 +115,14 @@ describe('rollback', () => {
     ['exchange', ['cp1'], false],
     ['check', ['cp3'], false],
     ['start-api-server', ['cp3'], true],
-  ])('after %s, %s dead: whether an API server may have served the new data', (last, dead, expected) => {
-    const states = doneUpTo(three, last, dead);
-    const served = [...states.keys()].some((id) => id.startsWith('start-api-server'));
-    expect(mayHaveServed(three, dead, { ...stateOf(three, new Map()), steps: states, served })).toBe(expected);
-  });
+  ])(
+    'after the phase %s with %s dead, knows whether an API server may have served the new data',
+    (last, dead, expected) => {
+      const states = doneUpTo(three, last, dead);
+      const served = [...states.keys()].some((id) => id.startsWith('start-api-server'));
+      expect(mayHaveServed(three, dead, { ...stateOf(three, new Map()), steps: states, served })).toBe(expected);
+    },
+  );
 
   test('covers only the surviving nodes', () => {
     const part = restrictedTo(three, ['cp1', 'cp2']);

@@ -67,7 +67,9 @@ test('repeats a shared value instead of using a YAML anchor', () => {
 test('prints names as kubectl does', () =>
   expect(formatNames('member', ['cp1', 'cp2'])).toBe('member/cp1\nmember/cp2\n'));
 
-test.each(['wide', 'json', 'yaml', 'name'])('-o %s', (format) => expect(parseOutputFormat(format)).toBe(format));
+test.each(['wide', 'json', 'yaml', 'name'])('accepts the output format %s', (format) =>
+  expect(parseOutputFormat(format)).toBe(format),
+);
 test('defaults to a table', () => expect(parseOutputFormat(undefined)).toBe('table'));
 test('rejects an unknown format', () => {
   expect(() => parseOutputFormat('xml')).toThrow(

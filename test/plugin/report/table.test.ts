@@ -45,7 +45,7 @@ test.each([
   [33, 'cp1    a very long sto…   1.1 GiB'],
   [28, 'cp1    a very long sto…   1…'],
   [5, 'cp1'],
-])('at %d columns', (widthColumns, text) => {
+])('fits a table into %d columns', (widthColumns, text) => {
   expect(renderTable(columns, [['cp1', 'a very long story of what went wrong', '1.1 GiB']], { widthColumns })[1]).toBe(
     text,
   );

@@ -94,7 +94,7 @@ test.each<[what: string, stored: Backup[], more: Partial<Found>, expected: Expec
     { newest: noon, before: noon },
   ],
   ['increments bypass an extra backup', [night, one, extra], {}, { newest: extra, before: one }],
-])('%s', (_what, stored, more, expected) => {
+])('judges the state of the backup chain: %s', (_what, stored, more, expected) => {
   const judged = judgeChain({ stored: stored.toReversed(), unusable: [], drills: [], recipients: [], ...more });
   expect({
     newest: judged.links.at(-1)?.name,

@@ -72,7 +72,7 @@ test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord
 test.each<[what: string, saved: string, event: string]>([
   ['changes are saved', '12:25', 'working'],
   ['for half an hour no changes were saved', '12:00', 'overdue'],
-])('reports on a schedule with increments: %s', (_what, saved, event) => {
+])('reports the right event for a schedule with increments: %s', (_what, saved, event) => {
   const [own] = states({ cp1: [run('cp1', '12:00', 'done')] });
   const tick = `2026-11-20T${saved}:00.000Z`;
   const increments: RunRecord[] = [{ ...run('cp1', saved, 'done'), kind: 'increment', tick }];

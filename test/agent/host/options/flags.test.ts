@@ -21,7 +21,7 @@ describe('flags', () => {
     ['--name=a --pre-vote', { name: 'a', 'pre-vote': 'true' }],
     ['-pre-vote -name a', { name: 'a', 'pre-vote': 'true' }],
     ['', {}],
-  ])('%s', (line, options) => {
+  ])('parses the flags %s', (line, options) => {
     expect(Object.fromEntries(readFlags(line.split(' ').filter((word) => word !== '')))).toEqual(options);
   });
 
@@ -63,7 +63,7 @@ describe('command line', () => {
     [['etcdctl', 'watch'], { kind: 'other' }],
     [['kube-apiserver', '--etcd-servers=https://127.0.0.1:2379'], { kind: 'other' }],
     [[], { kind: 'other' }],
-  ])('%j', (argv, invocation) => {
+  ])('recognizes what the command line %j runs', (argv, invocation) => {
     expect(recogniseEtcd(argv)).toMatchObject(invocation);
   });
 });

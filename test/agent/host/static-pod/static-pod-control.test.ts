@@ -14,7 +14,7 @@ test.each<[what: string, placed: string, reason: RegExp]>([
   ['accepts the manifest that the operation wrote', 'state=existing', /^runtime-/],
   ['refuses a manifest that kubeadm rewrote', 'state=new', /^manifest-came-back$/],
   ['refuses any other manifest', 'flags of somebody', /^manifest-came-back$/],
-])('start %s', async (_, placed, reason) => {
+])('starting a static pod %s', async (_, placed, reason) => {
   const root = mkdtempSync('/tmp/kespc-');
   try {
     for (const [path, text] of [

@@ -25,7 +25,7 @@ describe('expands words like bash', () => {
     'show a >/dev/null 2>&1 b',
     '{ show in-braces; }',
     'case $NAME in x) false ;; esac; show after',
-  ])('%s', (script) => {
+  ])('splits and expands %s', (script) => {
     const parameters = ['one', 'two words'];
     const told = commandsOf(script, { environment, parameters }).filter(({ words }) => words[0] === 'show');
     const shown = execFileSync(

@@ -36,7 +36,7 @@ test.each([
   ['a lease that had keys', 'a=x@0 revoke a@103', 105, 'a=x:103 a:105'],
   ['a lease that had none', 'a=x@0 revoke a@103', 104, 'a=x:103 a:104'],
   ['two leases of which one had keys', 'a=x@0 revoke revoke a@103', 105, 'a=x:103 a:~104'],
-])('%s', (_title, log, revision, expected) => {
+])("derives revisions from the log's writes: %s", (_title, log, revision, expected) => {
   const writes = new LogWrites<string>();
   for (const text of `l=1@90 l=2@100 l=3@101 ${log}`.split(' ')) writes.add(request(text), String);
   const found = writes.finish(revision).writes.filter(({ key }) => key === 'a');

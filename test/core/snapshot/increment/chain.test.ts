@@ -84,7 +84,7 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
     next,
     'there is no full snapshot to begin with: it is the first',
   ],
-])('%s', (_, all, wanted, expected) => {
+])('finds the chain of backups to restore: %s', (_, all, wanted, expected) => {
   expect(names(new Chains(all).of(wanted))).toEqual(expected);
 });
 

@@ -78,7 +78,7 @@ describe('which values an API server can decrypt', () => {
     ],
     ['an unknown resource that no rule matches', ['secrets = aescbc:a'], 'things aescbc/v1:a', false],
     ['the allocations of the core group', ['*. = aescbc:a'], 'ranges aescbc/v1:a', true],
-  ])('%s: %j, %s', (_, rules, text, readable) => {
+  ])('decides by the providers (%s): given %j, can it read %s', (_, rules, text, readable) => {
     const found = stored(text);
     expect(unreadableBy([found], configuration(...rules))).toEqual(readable ? [] : [found]);
   });

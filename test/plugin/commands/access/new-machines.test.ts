@@ -37,7 +37,7 @@ test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
     [says('cp3', 'c1 b3: b1 b2 b3'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
-])('%s', (_what, answers, fenced) => {
+])('lifts the fence only for a new machine: %s', (_what, answers, fenced) => {
   const after = withoutFencesOfNewMachines(register, {
     added: ['cp2'],
     members: new Map(answers),

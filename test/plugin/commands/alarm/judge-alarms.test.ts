@@ -19,7 +19,7 @@ test.each<[string, Change, Partial<ReturnType<typeof judgeAlarms>[number]>]>([
   ['of a member that has left', raised('memberID:9 alarm:NOSPACE', quotaBytes), { node: null, isOver: true }],
   ['data that was not compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
   ['an unknown alarm', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
-])('%s', (_, change, expected) => {
+])('judges whether an alarm can be cleared: %s', (_, change, expected) => {
   expect(judgeAlarms(inspected([change]))).toEqual([expect.objectContaining(expected)]);
 });
 
@@ -28,7 +28,7 @@ test.each([
   ['one differs', [hash(8), hash(7), hash(7)], false],
   ['one is unknown', [hash(7), hash(7), undefined], false],
   ['equal, at different revisions', [hash(7), hash(7), hash(7, 901)], false],
-])('CORRUPT, and the hashes are %s', (_, hashes, isOver) => {
+])("judges a CORRUPT alarm when the members' hashes are %s", (_, hashes, isOver) => {
   const inspection = inspected([raised(corrupt)]);
   const nodes = inspection.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
   expect(judgeAlarms({ ...inspection, nodes })).toEqual([expect.objectContaining({ isOver })]);

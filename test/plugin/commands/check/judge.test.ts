@@ -68,7 +68,7 @@ test.each<[what: string, change: Partial<Measured>, expected: string, exit: numb
   ],
   ['few writes', { writes: { writes: 900, perSecond: 90, slowestMs: 80, deviationMs: 9 } }, 'writes failed', 3],
   ['refused writes', { writes: silent }, 'writes unknown', 3],
-])('%s', (_, change, expected, exit) => {
+])('reports the check results and exit code: %s', (_, change, expected, exit) => {
   const checks = judge({ ...well, ...change });
   const wrong = checks.filter(({ result }) => result !== 'passed');
   expect(wrong.map(({ check, result }) => `${check} ${result}`).join(', ')).toBe(expected);

@@ -29,7 +29,7 @@ test.each([
   ['completion f', ['fish']],
   ['status --no-such-thing x', []],
   ['status anything', []],
-])('%j: %j', (line, values) => {
+])('completes %j with %j', (line, values) => {
   expect(valuesFor(line)).toEqual(values);
 });
 

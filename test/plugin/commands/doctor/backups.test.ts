@@ -112,7 +112,7 @@ test.each<
     ['drill-failed', 'look at the disk', 'kubectl etcd drill latest --store nas'],
     [run(0, { kind: 'drill' })],
   ],
-])('%s', (_what, before, schedule, expected, done, as = schedule) => {
+])('reports backup problems: %s', (_what, before, schedule, expected, done, as = schedule) => {
   expect(findings(before, [schedule])).toEqual(expected.length === 0 ? [] : [expected]);
   expect(findings([...before, ...done], [as])).toEqual([]);
 });

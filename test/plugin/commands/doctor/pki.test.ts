@@ -72,7 +72,7 @@ test.each<[what: string, nodes: readonly Partial<InspectedNode>[], commands: rea
     undefined,
   ],
   ['stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
-])('%s', (_what, ofNodes, commands) => {
+])('warns if no backup includes the PKI: %s', (_what, ofNodes, commands) => {
   const { findings } = diagnose(inspected([], { ofNodes })).diagnosis;
   expect(findings.map(({ severity, rule, commands: all }) => [severity, rule, all])).toEqual(
     commands === undefined ? [] : [['info', 'pki-not-saved', commands]],

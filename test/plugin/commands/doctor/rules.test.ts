@@ -350,7 +350,7 @@ describe('each rule', () => {
     ],
     ['a member reachable only from its own node', inspected([], cutOff()), ['warning member-cut-off cp3']],
   ];
-  test.each(cases)('%s', (_, inspection, rules) => {
+  test.each(cases)('reports the expected findings: %s', (_, inspection, rules) => {
     expect(rulesIn(inspection)).toEqual(rules);
   });
 

@@ -63,7 +63,7 @@ test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: str
     undefined,
     'r.example:5000/pause',
   ],
-])('%s', (_setup, nodes, present, image) => {
+])('picks an image that all nodes have: %s', (_setup, nodes, present, image) => {
   expect(sharedImage(nodes, present)).toBe(image);
 });
 

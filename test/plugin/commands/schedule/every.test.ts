@@ -12,7 +12,7 @@ test.each([
   ['12h', 2],
   ['24h', 1],
   ['1d', 1],
-])('every %s: %d times a day, at the same times each day', (text, times) => {
+])('with an interval of %s, runs %d times a day, at the same times each day', (text, times) => {
   const dayMs = 86_400_000;
   const midnightMs = Date.parse('2026-11-20T00:00:00Z');
   const ticks = new Ticks({ cron: cronEvery(text) });
@@ -27,6 +27,6 @@ test.each([
   expect(new Set(found.map((atMs, index) => atMs - midnightMs - (index * dayMs) / times)).size).toBe(1);
 });
 
-test.each(['', '0h', '5h', '50m', '2', 'h', '1.5h', '-2h', '2d', '1w'])('every "%s" is refused', (text) => {
+test.each(['', '0h', '5h', '50m', '2', 'h', '1.5h', '-2h', '2d', '1w'])('refuses the interval "%s"', (text) => {
   expect(() => cronEvery(text)).toThrow(expect.objectContaining({ reason: 'bad-time', exit: 2 }));
 });

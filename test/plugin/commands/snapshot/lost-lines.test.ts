@@ -133,6 +133,6 @@ test.each([
   [1, 'apiservices.apiregistration.k8s.io', '1 apiservice.apiregistration.k8s.io'],
   [0, 'boxes.example.com', '0 boxes.example.com'],
   [1, 'boxes.example.com', '1 box.example.com'],
-])('%i %s: %s', (count, plural, text) => {
+])('counts %i of the resource %s as "%s"', (count, plural, text) => {
   expect(counted(count, plural)).toBe(text);
 });

@@ -48,7 +48,7 @@ describe('kubectl etcd snapshot', () => {
     [['keys', etcd35, '/registry/key1', '--revision', '50'], 0, /^\/registry\/key1\n\/registry\/key10\n/],
     [['keys', etcd35, '/registry/a', '--values'], 0, /^\/registry\/a\tone\n$/],
     [['usage', kubernetes], 0, /^48\.0 KiB: .* live .* history .* free .* overhead/],
-  ])('%j', (words, exit, out) => {
+  ])('succeeds with the arguments %j', (words, exit, out) => {
     const ran = run(...words);
     expect(ran).toMatchObject({ exit, said: '' });
     expect(ran.out).toMatch(out);

@@ -278,7 +278,7 @@ describe('deletion protects the newest verified snapshot', () => {
     [['09:00'], 'newest-verified'],
     [['08:00', '09:00'], 'newest-verified'],
     [['11:00'], 'snapshot-missing'],
-  ])('%j %s', async (names, expected) => {
+  ])('deleting %j gives %s', async (names, expected) => {
     const said = await told(async () => {
       refuseNewestVerified(catalog, namedIn(catalog, names, 'b'));
       return Promise.resolve({ name: 'goes' });
@@ -380,7 +380,7 @@ test.each<[operands: string[], place: unknown, names: string[]]>([
   [['nas', 'prod-1.db'], { kind: 'name', name: 'nas' }, ['prod-1.db']],
   [['.', 'prod-1.db'], { kind: 'url', url: '.' }, ['prod-1.db']],
   [['s3://b.example/p', 'unfinished'], { kind: 'url', url: 's3://b.example/p' }, ['unfinished']],
-])('snapshot delete %j', (operands, place, names) => {
+])('parses the arguments of snapshot delete %j', (operands, place, names) => {
   expect(storeAndNames(operands)).toEqual({ place, names });
 });
 

@@ -119,7 +119,7 @@ const cases: readonly Case[] = [
   },
 ];
 
-test.each(cases)('$is', ({ members, then }) => {
+test.each(cases)("assesses the cluster's health: $is", ({ members, then }) => {
   expect(inShort(inspected(membersOf(members), nodesNamed(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'])))).toBe(then);
 });
 
@@ -157,7 +157,7 @@ test.each([
   { is: 'no agent is reached', reports: [], off: ['cp1', 'cp2', 'cp3'], then: 'unknown 1' },
   { is: 'one is down, two unseen', reports: [reportOf('cp1', 'x')], then: 'unknown 1' },
   { is: 'nothing is seen', reports: [], then: 'unknown 1' },
-])('without a member list, when $is', ({ reports, off = [], then }) => {
+])('assesses health without a member list when $is', ({ reports, off = [], then }) => {
   const silent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
   const asked: [string, AgentReport | Failure][] = [
     ...reports.map((report): [string, AgentReport] => [report.node, report]),

@@ -72,7 +72,7 @@ test.each([
   ['echo secret', {}, 'sh printed no ExecCredential'],
   [printing({}), {}, 'sh returned neither a token nor a certificate'],
   [printing({ clientCertificateData: 'x' }), {}, 'sh returned only half of a certificate and its key'],
-])('%s %j: %s', async (prints, more, message) => {
+])('reports a failing credential plugin (%s, %j) as: %s', async (prints, more, message) => {
   await expect(logIn(plugin(prints, more), cluster, { environment })).rejects.toThrow(message);
   // Failures are not cached.
   await expect(logIn(plugin(prints, more), cluster, { environment })).rejects.toThrow(message);

@@ -108,7 +108,7 @@ test.each([
   [{}, 'the id-token has expired, and renewing it requires refresh-token, client-id and idp-issuer-url'],
   [{ 'refresh-token': 'old', 'client-secret': 's:' }, /localhost:\d+\/token answers 400: invalid_grant$/],
   [{ 'id-token': 'x.y.z' }, 'the id-token is not a JSON Web Token'],
-])('%j: %s', async (config, message) => {
+])('refuses the OIDC settings %j with: %s', async (config, message) => {
   kubeconfig(config);
   await expect(token()).rejects.toThrow(message);
 });

@@ -23,7 +23,7 @@ describe('the extra entries on cp2 when it returns', () => {
     ['it applied entries that its log no longer has', raftOf('cp2', '5120/8.5110'), 120],
     ['it belongs to another cluster', raftOf('cp2', '9000/9.9000', { clusterId: 'dead' }), undefined],
     ['its data is gone', undefined, undefined],
-  ])('%s', (_, raft, entries) => {
+  ])('are reported correctly when %s', (_, raft, entries) => {
     const apart = writesWithoutOthers(raft === undefined ? {} : { raft }, recovery);
     expect(apart?.entries).toBe(entries);
     if (apart !== undefined)

@@ -32,6 +32,6 @@ test.each([
   [['10.0.0.1'], ['10.1.0.1', '10.2.0.1'], undefined],
   [['10.0.0.1', '10.9.0.1'], ['10.1.0.1'], undefined],
   [['10.0.0.1'], [], undefined],
-])('for a node that lacks %j and has %j, proposes %s', (missing, unused, to) => {
+])('for a node that lost the addresses %j and now has %j, proposes %s', (missing, unused, to) => {
   expect(proposedMove({ node: 'cp1', lostAddresses: { missing, unused } })?.to).toBe(to);
 });

@@ -374,7 +374,7 @@ describe('a snapshot newer than the survivor', () => {
     ["the survivor's log has it, although its database lags", { term: 3, index: 50 }, false],
     ["the survivor's log ends before it", { term: 3, index: 51 }, true],
     ["a later leader has replaced the survivor's entries", { term: 4, index: 50 }, true],
-  ])('a backup with a higher revision: %s', (_, entry, isNewer) => {
+  ])('decides whether a backup with a higher revision blocks the recovery when %s', (_, entry, isNewer) => {
     const [survivor] = held({ lastEntry: { term: 3, index: 50 }, commitIndex: 40, appliedIndex: 40 });
     if (survivor?.raft === undefined) throw new Error('no survivor');
     const { node, raft } = survivor;

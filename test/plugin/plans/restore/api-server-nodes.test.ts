@@ -128,7 +128,7 @@ test('a recovery points every API server at the survivor, and fences only the lo
 test.each([
   { list: balancer, restarts: 0, next: 'in that load balancer or DNS name: add 10.0.0.4:2379, remove 10.0.0.3:2379' },
   { list: direct, restarts: 1, next: 'kubeadm-config' },
-])('replacing a member behind $list', ({ list, restarts, next }) => {
+])('replacing a member updates API servers whose --etcd-servers is $list', ({ list, restarts, next }) => {
   const served = (...numbers: number[]) =>
     numbers.map((at) => ({ node: `cp${at}`, clientUrls: [`https://10.0.0.${at}:2379`] }));
   const change = { before: served(1, 2, 3), after: served(1, 2, 4) };

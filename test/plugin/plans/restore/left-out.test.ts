@@ -67,7 +67,7 @@ describe('nodes left out', () => {
     [4, 'cp1 cp2', '', 'cp1 cp2', ''],
     [4, 'cp1', '', 'cp1', 'left-out-quorum'],
   ])(
-    'with %i members, restoring %s, declared dead: %s, reachable: %s, refuses with: %s',
+    'with %i members, restoring on [%s] with [%s] declared dead and [%s] reachable gives the refusal [%s]',
     (members, nodes, dead, up, refused) => {
       const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
       const part = choosePart(asked, inspection(members, words(up)));

@@ -13,7 +13,7 @@ test.each([
   ['a systemd unit', [etcd, unit], prod.uid, undefined],
   ['plain processes', [process], prod.uid, undefined],
   ['a snapshot without Kubernetes data', [etcd], undefined, undefined],
-])('%s', (_, workloads, clusterUid, named) => {
+])('warns about a node without an API server: %s', (_, workloads, clusterUid, named) => {
   const { nodes } = factsOf([nodeStateOf('cp1'), nodeStateOf('cp2', { workloads: [...workloads] })]);
   const found = withoutApiServer(nodes, { clusterUid });
   expect(found.map(({ what }) => /API server found on (\S+) \(/.exec(what)?.[1])).toEqual(

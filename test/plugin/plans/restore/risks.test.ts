@@ -23,7 +23,7 @@ test.each<[what: string, freeGib: number, more: object, warns: boolean]>([
   ['the restore takes free space below the threshold', 20, {}, true],
   ['the restore writes to other disks', 20, { hasData: false, hasState: false }, false],
   ['free space is already low', 16, { hasData: false, hasState: false }, true],
-])('image eviction warning: %s', (_what, freeGib, more, warns) => {
+])('warns about image eviction only if needed: %s', (_what, freeGib, more, warns) => {
   const imageDisk = { totalBytes: 100 * gib, freeBytes: freeGib * gib, hasData: true, hasState: true, ...more };
   const risks = risksOf([readyOf(nodeStateOf('cp1', { imageDisk }))], snapshot);
   expect(risks).toEqual(
