@@ -1,4 +1,4 @@
-import type { ConsentFlags } from '../../report/ask.ts';
+import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { defineCommand, type Given } from '../command.ts';
 import { consentFlags, deadFlag, outputFlag } from '../flags.ts';
 import { operationArgument } from './shared-flags.ts';
@@ -12,6 +12,7 @@ export const resume = defineCommand({
   connect: 'direct',
   overSsh: true,
   flags: {
+    '--dry-run': 'Only check that this is possible',
     ...consentFlags,
     ...deadFlag('Continue without these nodes, which are powered off for good; they are fenced'),
     ...outputFlag('json or yaml'),
@@ -25,8 +26,6 @@ export const resume = defineCommand({
     refused: 'refused, because the operation is closed or a node does not answer',
     resumable: 'interrupted half-way again',
   },
-  run: async (
-    given: Given<ConsentFlags & { readonly dead?: readonly string[]; readonly output?: string }>,
-    id: string,
-  ) => (await import('./run-resume.ts')).runResume({ ...given, id }),
+  run: async (given: Given<PlanFlags & { readonly dead?: readonly string[]; readonly output?: string }>, id: string) =>
+    (await import('./run-resume.ts')).runResume({ ...given, id }),
 });

@@ -1,4 +1,4 @@
-import type { ConsentFlags } from '../../report/ask.ts';
+import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { defineCommand, type Given } from '../command.ts';
 import { consentFlags, deadFlag } from '../flags.ts';
 import { operationArgument } from './shared-flags.ts';
@@ -12,6 +12,7 @@ export const rollback = defineCommand({
   connect: 'direct',
   overSsh: true,
   flags: {
+    '--dry-run': 'Only check that this is possible',
     ...consentFlags,
     ...deadFlag('Roll back without these nodes, which are powered off for good'),
     '--force': 'Roll back although an API server has served the new data; its writes are lost',
@@ -22,8 +23,6 @@ export const rollback = defineCommand({
     refused: 'refused, because it is closed, a node does not answer, or the new data was served',
     resumable: 'interrupted half-way; run it again to continue',
   },
-  run: async (
-    given: Given<ConsentFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>,
-    id: string,
-  ) => (await import('./run-rollback.ts')).runRollback({ ...given, id }),
+  run: async (given: Given<PlanFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>, id: string) =>
+    (await import('./run-rollback.ts')).runRollback({ ...given, id }),
 });

@@ -1,6 +1,7 @@
-import { refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { exitCode, refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { runOperation } from '../../operation/run-operation.ts';
+import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from '../../operation/find-operation.ts';
 import type { Gathered } from '../../operation/gather.ts';
 import { unneededSilentNodes, neededToResume } from '../../operation/needed-nodes.ts';
@@ -9,13 +10,13 @@ import { putPlan } from '../../operation/session.ts';
 import { assertSilent } from '../../operation/silent.ts';
 import { isUnchangedSinceSaved } from '../../operation/unchanged-since-saved.ts';
 import { withoutDead, nextWithoutNodes } from '../../operation/without-dead.ts';
-import { consent, type ConsentFlags } from '../../report/ask.ts';
-import { parseOutputFormat } from '../../report/output.ts';
+import { consent } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { formatAge } from '../../report/units.ts';
 
 /** `operation resume`: continues an interrupted operation. `--dead` leaves out nodes that are gone for good. */
 export async function runResume(
-  options: OfOne<ConsentFlags & { readonly output?: string; readonly dead?: readonly string[] }>,
+  options: OfOne<PlanFlags & { readonly output?: string; readonly dead?: readonly string[] }>,
 ): Promise<ExitCode> {
   const { id, context, flags } = options;
   const { terminal, signal } = context;
@@ -44,10 +45,12 @@ export async function runResume(
     );
   }
   const mind = isPrepared ? undefined : writesWarning(found, plan);
-  if (mind !== undefined) {
-    terminal.note(mind);
-    await consent(flags, { terminal, cluster: plan.cluster.name, signal });
+  if (mind !== undefined) terminal.note(mind);
+  if (flags.dryRun === true) {
+    terminal.print(format === 'json' || format === 'yaml' ? formatValue(plan, format) : `${id} can be resumed.\n`);
+    return exitCode.done;
   }
+  if (mind !== undefined) await consent(flags, { terminal, cluster: plan.cluster.name, signal });
   const silent = unneededSilentNodes(found, needed, dead);
   for (const node of silent)
     terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);

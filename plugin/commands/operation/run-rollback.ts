@@ -2,6 +2,7 @@ import { exitCode, refusal, type ExitCode, type Failure } from '../../../core/fa
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { undoAndClose } from '../../operation/run-operation.ts';
+import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from '../../operation/find-operation.ts';
 import type { Gathered } from '../../operation/gather.ts';
 import { wordsOf } from '../../operation/kinds.ts';
@@ -10,11 +11,11 @@ import { unneededSilentNodes, neededToRollBack } from '../../operation/needed-no
 import { takeUp, startRollback } from '../../operation/session.ts';
 import { assertSilent } from '../../operation/silent.ts';
 import { mayHaveServed, restrictedTo } from '../../operation/without-dead.ts';
-import { consent, type ConsentFlags } from '../../report/ask.ts';
+import { consent } from '../../report/ask.ts';
 
 /** `operation rollback`: restores the previous state, unless an API server may have served the new data. Nodes in `--dead` can be rolled back later. */
 export async function runRollback(
-  options: OfOne<ConsentFlags & { readonly force?: boolean; readonly dead?: readonly string[] }>,
+  options: OfOne<PlanFlags & { readonly force?: boolean; readonly dead?: readonly string[] }>,
 ): Promise<ExitCode> {
   const { id, context, flags } = options;
   const { terminal, signal } = context;
@@ -23,6 +24,10 @@ export async function runRollback(
   const { reach } = before;
   const { plan } = before.found;
   const silent = assertCanRollBack(before.found, flags, dead);
+  if (flags.dryRun === true) {
+    terminal.print(`${id} can be rolled back.\n`);
+    return exitCode.done;
+  }
   // Undoing mere preparation loses nothing, so it needs no confirmation.
   if (hasBegun(before.found)) await consent(flags, { terminal, cluster: plan.cluster.name, signal });
   if (dead.length > 0) await assertSilent(reach, plan, dead, signal);
