@@ -19,6 +19,10 @@ export interface Disaster {
    * Set if there is no automatic fix. `--fix` may then only try to start etcd, and its output must match this pattern.
    */
   readonly person?: RegExp;
+  /** The machines that the user declares dead. */
+  readonly dead?: readonly string[];
+  /** A remedy that must have run, where a healthy cluster alone proves too little. */
+  readonly runs?: RegExp;
   readonly etcdTls?: true;
   readonly quotaBytes?: number;
   readonly needsRoot?: true;

@@ -1,30 +1,17 @@
-/** Wrong member lists, alarms, and interrupted operations. */
-import { runPlugin } from '../local/run-plugin.ts';
+/** Wrong member lists, and interrupted operations. */
+import { cp } from 'node:fs/promises';
+import { until } from '../lab/command.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
-async function addNobody(scene: Scene): Promise<void> {
-  await scene.etcdctl('n1', ['member', 'add', 'n4', '--peer-urls=http://127.0.0.1:1', '--learner']);
-}
-
-/** Runs a command, and kills it once its output matches. */
-async function killed({ cluster }: Scene, words: readonly string[], when: RegExp): Promise<void> {
-  await runPlugin([...words, '--yes', '--cluster-name', 'local'], {
-    environment: cluster.environment,
-    meanwhile: (child, output) =>
-      child.stderr?.on('data', () => {
-        if (when.test(output.stderr)) child.kill('SIGKILL');
-      }),
-  });
-}
-
-async function fillWithHistory(scene: Scene): Promise<void> {
-  const value = 'x'.repeat(500_000);
-  try {
-    for (;;) await scene.etcdctl('n1', ['put', '/history'], value);
-  } catch (thrown) {
-    if (!String(thrown).includes('database space exceeded')) throw thrown;
-  }
+/** A join that got no further than `member add`. Nothing listens on port 1. */
+async function addNobody(scene: Scene, ...flags: string[]): Promise<void> {
+  // For five seconds after a start, etcd refuses new members.
+  const isAdded = () =>
+    scene
+      .etcdctl('n1', ['member', 'add', 'n4', '--peer-urls=http://127.0.0.1:1', ...flags])
+      .then(() => true as const, String);
+  await until('etcd to add the member', isAdded, { timeoutMs: 60_000 });
 }
 
 export const membership: readonly Disaster[] = [
@@ -33,7 +20,62 @@ export const membership: readonly Disaster[] = [
     error: 'etcdserver: too many learner members in cluster',
     members: 1,
     cure: 'Removes it (`member remove`).',
+    runs: /member remove/,
+    injure: (scene) => addNobody(scene, '--learner'),
+  },
+  {
+    symptom: 'A failed join has added a second voter, and so cost the quorum',
+    error: 'etcdserver: no leader',
+    members: 1,
+    cure: 'Makes the first member a cluster of one again (`recover`).',
     injure: addNobody,
+  },
+  {
+    symptom: 'A failed join has left a learner behind, and a member has lost its data',
+    members: 3,
+    cure: 'Removes the learner, then rejoins the member.',
+    injure: async (scene) => {
+      await addNobody(scene, '--learner');
+      await scene.cluster.loseData('n3');
+      await scene.cluster.untilHealthy('n1', 'n2');
+    },
+  },
+  {
+    symptom: 'A member was removed by mistake',
+    error: 'the member has been permanently removed from the cluster',
+    members: 3,
+    cure: 'Rejoins it (`member rejoin`).',
+    injure: async (scene) => {
+      const id = await scene.memberId('n3');
+      const isRemoved = () => scene.etcdctl('n1', ['member', 'remove', id]).then(() => true as const, String);
+      await until('etcd to remove the member', isRemoved, { timeoutMs: 60_000 });
+      await scene.powerCut('n3');
+      await scene.cluster.untilHealthy('n1', 'n2');
+    },
+  },
+  {
+    symptom: "A member was given a copy of another's data directory",
+    members: 3,
+    cure: 'Rejoins it, and never starts it under the ID of the other.',
+    runs: /^Ran: kubectl etcd member rejoin n3\n$/,
+    injure: async (scene) => {
+      await scene.cluster.loseData('n3');
+      const filter = (path: string) => !path.endsWith('.tmp');
+      await cp(scene.path('n2', 'data'), scene.path('n3', 'data'), { recursive: true, filter });
+      await scene.cluster.untilHealthy('n1', 'n2');
+    },
+  },
+  {
+    symptom: 'One member was started with --force-new-cluster beside the others',
+    members: 3,
+    cure: 'Rejoins it (`member rejoin`).',
+    lost: 'What was written to that member since.',
+    injure: async (scene) => {
+      await scene.powerCut('n3');
+      await scene.configure('n3', (command) => [...command, '--force-new-cluster=true']);
+      await scene.start('n3');
+      await scene.cluster.untilHealthy('n1', 'n2', 'n3');
+    },
   },
   {
     symptom: 'A wiped member has started an empty cluster of its own',
@@ -57,15 +99,26 @@ export const membership: readonly Disaster[] = [
     cure: 'Finishes it (`operation resume`).',
     injure: async (scene) => {
       await scene.cluster.loseData('n3');
-      await killed(scene, ['member', 'rejoin', 'n3'], /^\d{4}-.*set-aside/m);
+      await scene.killIn('set-aside', 'member', 'rejoin', 'n3');
     },
   },
-  ...([1, 3] as const).map((members): Disaster => ({
-    symptom: 'History has filled the quota',
-    error: 'etcdserver: mvcc: database space exceeded',
-    members,
-    quotaBytes: 8 * 1024 ** 2,
-    cure: 'Compacts, defragments and clears the alarm (`defrag`).',
-    injure: fillWithHistory,
-  })),
+  {
+    symptom: 'The power failed during a change of settings',
+    members: 3,
+    cure: 'Finishes the operation, and starts the other members.',
+    injure: async (scene) => {
+      await scene.killIn('restart-', 'config', 'set', 'snapshot-count=30');
+      await scene.powerCut();
+    },
+  },
+  {
+    symptom: 'A member would start an empty cluster if it lost its data',
+    members: 3,
+    cure: 'Prevents that, unless something else needed repair (`config set initial-cluster-state=existing`).',
+    runs: /config set initial-cluster-state=existing/,
+    injure: (scene) =>
+      scene.configure('n3', (command) =>
+        command.map((word) => word.replace(/^--initial-cluster=.*n3=/, '--initial-cluster=n3=')),
+      ),
+  },
 ];

@@ -1,7 +1,7 @@
 /** Members that are down although their data is sound. */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { chmod, symlink, writeFile } from 'node:fs/promises';
+import { chmod, readFile, symlink, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import type { Disaster } from './disaster.ts';
@@ -109,6 +109,31 @@ export const stoppedMembers: readonly Disaster[] = [
       scene.cleanUp.defer(() => void holder.kill());
       await once(holder.stdout, 'data');
       await scene.start('n1');
+    },
+  },
+  {
+    symptom: 'A setting is misspelled',
+    error: 'flag provided but not defined',
+    members: 1,
+    cure: 'Names the setting and its file, for you to correct.',
+    person: /not defined: -quota-backend-byte\b.*correct that setting in \S+etcd\.json/s,
+    injure: async (scene) => {
+      await scene.powerCut();
+      await scene.configure('n1', (command) => [...command, '--quota-backend-byte=1']);
+      await scene.crash();
+    },
+  },
+  {
+    symptom: 'The files were repaired, but the log still tells of damage',
+    members: 1,
+    cure: starts,
+    runs: /^Ran: kubectl etcd member start n1\n$/,
+    injure: async (scene) => {
+      await scene.powerCut();
+      const sound = await readFile(scene.database('n1'));
+      await scene.overwrite(scene.database('n1'), 0, Buffer.alloc(8192));
+      await scene.crash();
+      await writeFile(scene.database('n1'), sound);
     },
   },
   {

@@ -1,10 +1,11 @@
 /** A real cluster on loopback with known contents, and ways to break it. */
 import { execFile } from 'node:child_process';
-import { open, readdir, readFile, writeFile } from 'node:fs/promises';
+import { mkdir, open, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import type { ProcessDescription } from '../../agent/host/process.ts';
+import { done } from '../local/expect-code.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin, type Ran } from '../local/run-plugin.ts';
 
@@ -62,28 +63,63 @@ export class Scene {
 
   /** Writes more objects, one log entry each. @returns their keys. */
   async write(count: number, node = 'n1'): Promise<string[]> {
-    const { clientUrl } = this.cluster.member(node);
     const keys = Array.from({ length: count }, () => keyOf((this.#count += 1)));
-    const coded = (text: string) => Buffer.from(text).toString('base64');
     for (const key of keys) {
       const metadata = { name: key.slice(prefix.length), namespace: 'default' };
       const value = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { v: 'x'.repeat(300) } });
-      if (clientUrl.startsWith('https')) await this.etcdctl(node, ['put', key, value]);
-      else {
-        const body = JSON.stringify({ key: coded(key), value: coded(value) });
-        const reply = await fetch(`${clientUrl}/v3/kv/put`, { method: 'POST', body });
-        const text = await reply.text();
-        if (!reply.ok) throw new Error(text);
-      }
+      await this.#put(node, key, value);
       this.written.add(key);
     }
     return keys;
+  }
+
+  /** Without TLS, this spares a process for each write. */
+  async #put(node: string, key: string, value: string): Promise<void> {
+    const { clientUrl } = this.cluster.member(node);
+    if (clientUrl.startsWith('https')) return void (await this.etcdctl(node, ['put', key], value));
+    const coded = (text: string) => Buffer.from(text).toString('base64');
+    const body = JSON.stringify({ key: coded(key), value: coded(value) });
+    const reply = await fetch(`${clientUrl}/v3/kv/put`, { method: 'POST', body });
+    const text = await reply.text();
+    if (!reply.ok) throw new Error(text);
   }
 
   /** Waits until the node's database file holds the newest write; etcd commits every 100 ms. */
   async flushed(node: string): Promise<void> {
     while (!(await readFile(this.database(node))).includes(keyOf(this.#count))) await sleep(50);
     await sleep(300);
+  }
+
+  /** Writes large values until etcd is at its quota. @param keyAt the same key every time leaves only history. */
+  async fill(keyAt: (count: number) => string): Promise<void> {
+    const value = 'x'.repeat(20_000);
+    try {
+      for (let count = 0; ; count += 1) {
+        await this.#put('n1', keyAt(count), value);
+        if (keyAt(count).startsWith(prefix)) this.written.add(keyAt(count));
+      }
+    } catch (thrown) {
+      if (!String(thrown).includes('database space exceeded')) throw thrown;
+    }
+  }
+
+  /** Runs a command, and kills it once it reports progress in this phase. */
+  async killIn(phase: string, ...words: string[]): Promise<void> {
+    // Loaded late because it needs Jest, and write-page.ts runs without.
+    const { killInPhase } = await import('../local/kill-in-phase.ts');
+    await killInPhase(phase, [...words, '--yes', '--cluster-name', 'local'], this.cluster.environment);
+  }
+
+  /** Saves a backup to a store that the agents know. */
+  async backUp(): Promise<void> {
+    const folder = join(this.cluster.directory, 'disk/backups');
+    await mkdir(folder, { recursive: true });
+    done(await this.plugin('store', 'add', 'disk', `node://${folder}`));
+    done(await this.plugin('snapshot', 'save', '--store', 'disk'));
+  }
+
+  async memberId(node: string): Promise<string> {
+    return new RegExp(`^(\\w+), started, ${node},`, 'm').exec(await this.etcdctl('n1', ['member', 'list']))?.[1] ?? '';
   }
 
   mayLose(keys: Iterable<string>): void {

@@ -34,9 +34,11 @@ async function play(disaster: Disaster): Promise<void> {
   await cure(scene, disaster);
 }
 
-async function cure(scene: Scene, { lost, person }: Disaster): Promise<void> {
+async function cure(scene: Scene, { lost, person, runs, dead = [] }: Disaster): Promise<void> {
+  const declared = dead.flatMap((node) => ['--dead', node]);
+  const alive = scene.nodes.filter((node) => !dead.includes(node));
   const run = async (...more: string[]) => {
-    const { code, stdout, stderr } = await scene.plugin(...fix, ...more);
+    const { code, stdout, stderr } = await scene.plugin(...fix, ...declared, ...more);
     return { code, said: stdout + stderr };
   };
   let ran = await run();
@@ -55,12 +57,11 @@ async function cure(scene: Scene, { lost, person }: Disaster): Promise<void> {
   }
   // Warnings may remain, such as for a slow disk.
   if (ran.code !== 0 && ran.code !== 3) throw new Error(`exit code ${ran.code}:\n${ran.said}`);
-  for (const node of scene.nodes) {
+  if (runs !== undefined) expect(ran.said.match(/^Ran: .*\n(?!  failed)/gm)?.join('')).toMatch(runs);
+  for (const node of alive) {
     await scene.etcdctl(node, ['put', '/after', node]);
     const keys = new Set((await scene.etcdctl(node, ['get', prefix, '--prefix', '--keys-only'])).split('\n'));
     expect([...scene.written].filter((key) => !keys.has(key))).toEqual([]);
-    expect((await scene.etcdctl(node, ['member', 'list'])).match(/, started, .*, false$/gm)).toHaveLength(
-      scene.nodes.length,
-    );
+    expect((await scene.etcdctl(node, ['member', 'list'])).match(/, started, .*, false$/gm)).toHaveLength(alive.length);
   }
 }

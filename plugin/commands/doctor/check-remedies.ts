@@ -66,19 +66,37 @@ export function terminalInto(take: (text: string) => void): Terminal {
 
 /** Tries the remedy with `--dry-run`. @returns why its planner refuses, if it does. */
 export async function refusalOf(remedy: Remedy, caller: Caller): Promise<Failure | undefined> {
-  if (!isPlanned(remedy)) return undefined;
+  if (remedy.unconfirmed === true) return undefined;
   const quiet = terminalInto(() => undefined);
   const outcome = await orFailure(runCommand([...remedy.args, '--dry-run'], caller, quiet));
   caller.context.signal.throwIfAborted();
   return outcome instanceof Failure ? outcome : undefined;
 }
 
+/** The remedies that `--fix` may run. It leaves notes alone, unless their remedy prevents a disaster. */
+export function runnable(findings: readonly Finding[]): Remedy[] {
+  return findings.flatMap(({ severity, remedies = [] }) =>
+    remedies.filter(({ prevents }) => severity !== 'info' || prevents === true),
+  );
+}
+
+/** Advice that has a planner, is meant for now, and has nothing to fill in. */
+const plannedAdvice =
+  /^(?:make sure that .* off, then: |or undo it: )?kubectl etcd ((?:member (?:add|rejoin|remove|start)|operation (?:resume|rollback)|recover|defrag|restore latest)(?: [a-z0-9.,-]+)*)$/;
+
+function remedyIn(advice: string): Remedy[] {
+  const [, words] = plannedAdvice.exec(advice) ?? [];
+  return words === undefined ? [] : [{ args: words.split(' ') }];
+}
+
 /** These say nothing about the cluster: whoever repairs it may have more rights, or an access file. */
 const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
-/** Keeps the remedies that their planners accept, best first. A refused one leaves the advice, and the reason is shown. */
+/** Keeps the remedies and the advice that their planners accept, best first. For the rest it shows why, and their own advice. */
 export async function checkRemedies(findings: readonly Finding[], caller: Caller): Promise<Finding[]> {
-  const proposed = findings.flatMap(({ severity, remedies = [] }) => (severity === 'info' ? [] : remedies));
+  const advised = findings.flatMap(({ severity, commands }) => (severity === 'info' ? [] : commands.flatMap(remedyIn)));
+  // The remedy of a note restarts members, so only `--fix` takes the time to plan it.
+  const proposed = [...advised, ...runnable(findings).filter(({ prevents }) => prevents !== true)];
   const distinct = new Map(proposed.map((remedy) => [commandLine(remedy), remedy]));
   const refusals = new Map<string, Failure>();
   // sshd allows only ten sessions on a connection.
@@ -92,12 +110,12 @@ export async function checkRemedies(findings: readonly Finding[], caller: Caller
   );
   return findings.map((finding) => {
     const { remedies = [], evidence, commands } = finding;
-    const refused = [...refusals].filter(([line]) => remedies.some((remedy) => commandLine(remedy) === line));
-    const instead = (command: string) =>
-      refused
-        .find(([line]) => line === command)?.[1]
-        .next?.replace('nothing was touched; ', '')
-        .split('\n') ?? [command];
+    const own = new Set([...remedies, ...commands.flatMap(remedyIn)].map(commandLine));
+    const refused = [...refusals].filter(([line]) => own.has(line));
+    const instead = (command: string) => {
+      const refusal = refusals.get(remedyIn(command).map(commandLine)[0] ?? command);
+      return refusal === undefined ? [command] : adviceOf(refusal);
+    };
     return {
       ...finding,
       evidence: [...evidence, ...refused.map(([line, { message }]) => `not possible now: ${line}: ${message}`)],
@@ -105,4 +123,12 @@ export async function checkRemedies(findings: readonly Finding[], caller: Caller
       remedies: byLoss(remedies.filter((remedy) => !refusals.has(commandLine(remedy)))),
     };
   });
+}
+
+/** Leaves out the advice to run doctor, which would lead in a circle. */
+function adviceOf({ next = '' }: Failure): string[] {
+  return next
+    .replaceAll('nothing was touched; ', '')
+    .split('\n')
+    .filter((line) => line !== '' && !/kubectl etcd doctor(?! --)/.test(line));
 }

@@ -7,7 +7,7 @@ import type { Inspection } from '../../inspect/inspection.ts';
 import { checkCanConsent, consent, type ConsentFlags } from '../../report/ask.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { formatStamp } from '../../report/units.ts';
-import { isPlanned, refusalOf, runCommand, type Caller } from './check-remedies.ts';
+import { isPlanned, refusalOf, runCommand, runnable, type Caller } from './check-remedies.ts';
 import type { Finding } from './finding.ts';
 import { byLoss, commandLine, type Remedy } from './remedy.ts';
 
@@ -82,7 +82,9 @@ async function nextRemedy(findings: readonly Finding[], ran: readonly Ran[], cal
   // A remedy that failed gets another chance once a different one has changed something.
   const lastCure = ran.findLastIndex(({ args, failure }) => failure === undefined && args[0] !== 'operation');
   const tried = new Set(ran.filter(({ failure }, at) => failure === undefined || at > lastCure).map(commandLine));
-  const proposed = findings.flatMap(({ severity, remedies = [] }) => (severity === 'info' ? [] : remedies));
+  // Prevention restarts healthy members, which can wait if the night has been bad enough.
+  const isQuiet = ran.length === 0 && findings.every(({ severity }) => severity !== 'critical');
+  const proposed = runnable(findings).filter(({ prevents }) => isQuiet || prevents !== true);
   // Nothing else can run while an operation is open.
   const ofOperation = proposed.filter(({ args }) => args[0] === 'operation');
   for (const remedy of byLoss(ofOperation.length > 0 ? ofOperation : proposed)) {

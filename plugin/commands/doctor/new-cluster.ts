@@ -15,7 +15,11 @@ export function newCluster(inspection: Inspection, dead: readonly string[]): Rem
   const remedies: Remedy[] = [];
   if (survivor !== undefined) {
     const loses = lostBy(survivor, inspection);
-    remedies.push({ args: ['recover', ...without], keepsRevision: survivor.raft.revision, ...defined({ loses }) });
+    const kept = { keepsRevision: survivor.raft.revision, ...defined({ loses }) };
+    remedies.push({ args: ['recover', ...without], ...kept });
+    // A database above its quota cannot go on as it is. A restore compacts it.
+    if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true)
+      remedies.push({ args: ['recover', '--method', 'restore', ...without], ...kept });
   }
   if (backup !== undefined)
     remedies.push({

@@ -32,6 +32,12 @@ const rejoinOutvoted: Proposer = (finding, inspection, dead) => {
   });
 };
 
+/** A dead member still counts towards quorum, and blocks every repair that pauses another. */
+const removeDead: Proposer = ({ where }, { nodes }, dead) =>
+  nodes
+    .filter(({ name, details }) => where.includes(name) && dead.includes(name) && details instanceof Failure)
+    .map(({ name }) => ({ args: ['member', 'remove', name] }));
+
 const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-lost': forQuorum,
   'quorum-unseen': forQuorum,
@@ -39,6 +45,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
   'member-down': (finding, inspection, dead) => [
     ...start(nodesAt(finding.where, inspection)),
     ...rejoinAsAdvised(finding, inspection, dead),
+    ...removeDead(finding, inspection, dead),
   ],
   'member-damaged': rejoinAsAdvised,
   'member-stays-behind': rejoinAsAdvised,
@@ -63,7 +70,11 @@ const proposers: Readonly<Record<string, Proposer>> = {
     nodesAt(where, inspection)
       .filter(({ details }) => details.disk?.hasMember === true)
       .map(({ name }) => rejoin(name)),
-  'operation-open': forOperation,
+  // The commands accept --dead only for nodes that take part, so their planners choose between the two forms.
+  'operation-open': (finding, inspection, dead) =>
+    forOperation(finding, inspection).flatMap((remedy) =>
+      dead.length === 0 ? [remedy] : [remedy, { ...remedy, args: [...remedy.args, '--dead', dead.join(',')] }],
+    ),
 };
 
 /** Adds remedies to a finding whose rule has named none. */
@@ -96,7 +107,9 @@ function forQuorum({ where }: Finding, inspection: Inspection, dead: readonly st
   const withData = down.filter((node) => returnsWithData(whyDown(node)?.ailment ?? 'not-a-member'));
   if (alive + withData.length >= needed) return start(down);
   const isUndeclared = inspection.nodes.some(({ name, details }) => details instanceof Failure && !dead.includes(name));
-  return isUndeclared ? [] : newCluster(inspection, dead);
+  // A log that tells of damage may be out of date, so members whose files look sound get one more start.
+  const starts = start(down);
+  return [...(alive + starts.length >= needed ? starts : []), ...(isUndeclared ? [] : newCluster(inspection, dead))];
 }
 
 function forOperation({ where }: Finding, inspection: Inspection): readonly Remedy[] {

@@ -59,7 +59,7 @@ function linesOf({ severity, what, evidence, commands, remedies = [] }: Finding,
     ...toDo.map((line) => `${indent}${oneLine(line)}`),
     ...remedies.map(
       (remedy, at) =>
-        `${indent}${at === 0 && severity !== 'info' ? 'doctor --fix can run' : 'or'}: ${oneLine(commandLine(remedy))} (loses ${oneLine(remedy.loses ?? 'nothing')})`,
+        `${indent}${at === 0 && (severity !== 'info' || remedy.prevents === true) ? 'doctor --fix can run' : 'or'}: ${oneLine(commandLine(remedy))} (loses ${oneLine(remedy.loses ?? 'nothing')})`,
     ),
   ];
 }

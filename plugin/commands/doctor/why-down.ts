@@ -2,7 +2,7 @@
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import type { ReachedNode } from '../../inspect/facts.ts';
-import { repairsFor, whyStopped, type Stopped } from './why-stopped.ts';
+import { repairsFor, whyStopped, type Ailment, type Stopped } from './why-stopped.ts';
 
 export interface Down extends Stopped {
   /** The fix for this node, assuming that the cluster has quorum. */
@@ -21,12 +21,23 @@ const damage = new Set([
   'log-behind-database',
 ]);
 
+/** These come from the log or from silence, so the cause may be another, or fixed by now. */
+const doubtful = new Set<Ailment>([
+  'stopped',
+  'silent',
+  'data-damaged',
+  'port',
+  'memory',
+  'disk-full',
+  'configuration',
+]);
+
 /** Returns undefined if the member responds. */
 export function whyDown({ name, details, state }: ReachedNode): Down | undefined {
   const logged = whyStopped(details);
   if (logged === undefined) return undefined;
   const { ailment, text } = logged;
-  const isOpenToDoubt = ['stopped', 'silent', 'data-damaged', 'port', 'memory', 'disk-full'].includes(ailment);
+  const isOpenToDoubt = doubtful.has(ailment);
   if (isOpenToDoubt && state?.places?.hasMember === false) {
     const found = { ailment: 'data-missing', text: `${text}; no data in ${state.places.dataDir}` } as const;
     return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
@@ -36,10 +47,17 @@ export function whyDown({ name, details, state }: ReachedNode): Down | undefined
     const found = { ailment: 'data-damaged', text: `${text}; ${noRaft.what}` } as const;
     return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
   }
+  const listed = state?.members?.find(({ id }) => id === state.raft?.memberId);
+  // A renamed member keeps its data, so it is a copy only if this node's own member is in the list too.
+  const own = state?.members?.find((member) => member.name === details.etcd?.name);
+  if (isOpenToDoubt && listed !== undefined && own !== undefined && own.name !== listed.name) {
+    const found = { ailment: 'not-a-member', text: `${text}; its data is that of member ${listed.name}` } as const;
+    return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
+  }
   // Modes alone prove nothing, because etcd may run as root.
   if (isOpenToDoubt && /permission denied|operation not permitted/i.test(text))
     return notAllowed(name, text, details.etcd?.dataDir ?? '', state);
-  const mayStart = isOpenToDoubt && ailment !== 'data-damaged' && state?.raft !== undefined;
+  const mayStart = isOpenToDoubt && state?.raft !== undefined;
   return { ...logged, repairs: repairsFor(name, logged, details), mayStart };
 }
 

@@ -6,8 +6,8 @@ import { shell } from '../../../core/shell.ts';
 import { otherVersion } from './other-version.ts';
 
 /**
- * `certificates`, `disk-full`, `operation`, `no-manifest`, `unread`, `port`, `locked`, `memory`, `version`: the data is
- * fine, and the member returns once the cause is fixed.
+ * `certificates`, `disk-full`, `operation`, `no-manifest`, `unread`, `port`, `locked`, `memory`, `version`,
+ * `configuration`: the data is fine, and the member returns once the cause is fixed.
  * `data-damaged`, `data-missing`, `not-a-member`, `fenced`: the member's data is no longer usable.
  * `wants-user`: etcd runs but rejects the agent. `silent`: it runs but doesn't respond. `stopped`: the cause is
  * unknown.
@@ -23,6 +23,7 @@ export type Ailment =
   | 'locked'
   | 'memory'
   | 'version'
+  | 'configuration'
   | 'data-damaged'
   | 'data-missing'
   | 'not-a-member'
@@ -46,11 +47,15 @@ const words: readonly (readonly [RegExp, Ailment])[] = [
   [/address already in use|already locked|flocked by another process|resource temporarily unavailable/i, 'port'],
   [/out of memory|cannot allocate memory/i, 'memory'],
   [
+    /flag provided but not defined|(?:error verifying|failed to verify) flags|invalid value .* for (?:flag|ETCD_)|conflicting environment variable/i,
+    'configuration',
+  ],
+  [
     /permanently removed|not part of the cluster|member .* has already been bootstrapped|member count is unequal|error validating peerURLs|couldn't find local name|cluster ID mismatch|mismatch(?:ed)? (?:member|cluster)|cannot fetch cluster info from peer urls/i,
     'not-a-member',
   ],
   [
-    /crc mismatch|walpb|wal: |(?:open|read) wal error|cannot (?:be repaired|open database)|file not found \(wal\)|snap(?:shot)? (?:file )?(?:doesn't exist|not found)|invalid (?:database|freelist|checksum)|checksum (?:mismatch|error)|failed to (?:open|recover|read|find) (?:database|WAL|v3 backend|snapshot)|database (?:snapshot )?file|(?:freepages|page \d+)\b.*(?:invalid|already freed|type|references|unreachable|reachable)|unexpected page|corrupt|data inconsistency|unexpected fault address|index out of range|assertion failed|slice bounds out of range/i,
+    /crc mismatch|walpb|wal: |(?:open|read) wal error|cannot (?:be repaired|open database)|file not found \(wal\)|snap(?:shot)? (?:file )?(?:doesn't exist|not found)|invalid (?:database|freelist|checksum)|checksum (?:mismatch|error)|failed to (?:open|recover|read|find) (?:database|WAL|v3 backend|snapshot)|database (?:snapshot )?file|(?:freepages|page \d+)\b.*(?:invalid|already freed|type|references|unreachable|reachable)|unexpected page|corrupt|data inconsistency|unexpected fault address|index out of range|assertion failed|slice bounds out of range|failed to unmarshal|unexpected smaller revision|failed to find revision pair/i,
     'data-damaged',
   ],
 ];
@@ -159,6 +164,10 @@ export function repairsFor(
       return [`on ${node}: free -m; journalctl -k | grep -i oom shows what uses the memory`];
     case 'version':
       return [`on ${node}: ${otherVersion(text) ?? ''}; its data is intact`];
+    case 'configuration':
+      return [
+        `on ${node}: correct that setting in ${etcd?.configFile ?? etcd?.environmentFile ?? etcd?.source ?? "etcd's configuration"}; the data is intact`,
+      ];
     case 'data-missing':
       return [keptStopped?.next ?? rejoin];
     case 'data-damaged':

@@ -4,6 +4,7 @@ import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
+import { shell } from '../../../core/shell.ts';
 import { addAssumptions, ownAssumptions } from '../../operation/assumptions.ts';
 import { graceSeconds, isEtcd, phaseOf, touchesNode, withOwnAside } from '../../operation/plan-parts.ts';
 import { combineRefusals, foundInTheWay, openOperation } from '../../operation/refusals.ts';
@@ -25,6 +26,7 @@ export function planStart({ id, now, by, cluster, own, nodeStates }: StartFacts)
     ...nodeStates.flatMap(openOperation),
     ...foundInTheWay(node, [own.noEtcd, ...own.obstacles]),
     ...unfit(own),
+    ...ofAnotherMember(own, nodeStates),
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
   const workloads = own.workloads.filter(isEtcd).map((each) => withOwnAside(id, each));
@@ -65,4 +67,15 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
   if (etcd?.initial?.forcesNewCluster === true && etcdFlagsFixed !== undefined)
     return refuse('it has --force-new-cluster, which must be removed by hand', etcdFlagsFixed);
   return [];
+}
+
+/** A cloned machine has the ID of its original, and two voters with one ID can elect two leaders. */
+function ofAnotherMember(own: NodeState, nodeStates: readonly NodeState[]): Failure[] {
+  const listed = own.members?.find(({ id }) => id === own.raft?.memberId)?.name;
+  if (listed === undefined || listed === own.etcd?.name) return [];
+  const owner = nodeStates.find(({ etcd }) => etcd?.name === listed)?.node;
+  if (owner === undefined) return [];
+  const { node } = own;
+  const next = `nothing was touched; ${shell`kubectl etcd member rejoin ${node}`}`;
+  return [refusal({ reason: 'member-not-startable', node, what: `its data is a copy of that on ${owner}`, next })];
 }

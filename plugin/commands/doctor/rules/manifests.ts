@@ -6,7 +6,7 @@ import type { Rule, Findings } from '../finding.ts';
 import { commandLine, type Remedy } from '../remedy.ts';
 import { whyStopped } from '../why-stopped.ts';
 
-const setExisting: Remedy = { args: ['config', 'set', 'initial-cluster-state=existing'] };
+const setExisting: Remedy = { args: ['config', 'set', 'initial-cluster-state=existing'], prevents: true };
 
 /** The kubelet runs a backup copy left in its manifest folder, whatever the extension (k8s#129364). */
 export const copyLeft: Rule = (inspection) =>

@@ -163,7 +163,7 @@ function inspectAgain(nodes: readonly Lost[]): string[] {
       ? []
       : [
           comeBack(silent),
-          `if they are off for good, which cannot be seen from here, see docs/recover.md for how the cluster continues without them`,
+          `only if they are off for good, which cannot be seen from here: ${shell`kubectl etcd doctor --fix --dead ${silent.join(',')}`}`,
         ]),
   ];
 }

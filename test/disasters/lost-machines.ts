@@ -1,0 +1,50 @@
+/** Losses that need a backup, or the word that a machine is dead. */
+import type { Disaster } from './disaster.ts';
+
+const restores = 'Restores the newest verified backup (`restore latest`).';
+const sinceBackup = 'Everything written since that backup.';
+
+export const lostMachines: readonly Disaster[] = [
+  {
+    symptom: 'Two machines are gone for good',
+    members: 3,
+    dead: ['n2', 'n3'],
+    cure: 'With `--dead`, builds a new cluster from the third (`recover`), and fences the two.',
+    lost: 'Writes that only the two had.',
+    injure: async (scene) => {
+      for (const node of ['n2', 'n3']) await scene.cluster.powerOff(node);
+    },
+  },
+  ...([1, 3] as const).map((members): Disaster => ({
+    symptom: 'All data is gone, and there is a backup',
+    members,
+    cure: restores,
+    lost: sinceBackup,
+    injure: async (scene) => {
+      await scene.backUp();
+      scene.mayLose(await scene.write(2));
+      for (const node of scene.nodes) await scene.cluster.loseData(node);
+    },
+  })),
+  {
+    symptom: 'The only member that is left has less than the newest backup',
+    members: 3,
+    cure: restores,
+    lost: sinceBackup,
+    runs: /restore latest/,
+    injure: async (scene) => {
+      await scene.powerCut('n3');
+      await scene.cluster.untilHealthy('n1', 'n2');
+      await scene.write(5);
+      await scene.backUp();
+      for (const node of ['n1', 'n2']) await scene.cluster.loseData(node);
+    },
+  },
+  {
+    symptom: 'All data is gone, and no store has a backup',
+    members: 1,
+    cure: 'Asks you for a snapshot, and never starts an empty etcd.',
+    person: /kubectl etcd restore SNAPSHOT/,
+    injure: (scene) => scene.cluster.loseData('n1'),
+  },
+];
