@@ -30,6 +30,7 @@ export class Agent {
   readonly node: string;
   readonly program: Program;
   readonly operations: InstanceType<typeof Operations>;
+  readonly etcd: ReturnType<typeof nodeEtcd>;
   readonly routes: Routes;
   readonly #world: World;
   readonly #ended = new AbortController();
@@ -59,7 +60,7 @@ export class Agent {
       variables: {},
       certificateLifeMs: undefined,
     };
-    const etcd = nodeEtcd(configuration);
+    const etcd = (this.etcd = nodeEtcd(configuration));
     this.operations = new Operations({
       configuration,
       etcd,

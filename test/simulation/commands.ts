@@ -10,6 +10,7 @@ import {
   runRestore,
   runResume,
   runRollback,
+  runStart,
 } from './product.ts';
 import type { Typed } from './people.ts';
 
@@ -38,7 +39,7 @@ function wordsOf(words: readonly string[]): Words {
     if (!word.startsWith('--')) subject = word;
     else if (value === undefined || value.startsWith('--')) flags.set(word, '');
     else {
-      flags.set(word, value);
+      flags.set(word, [flags.get(word) ?? [], value].flat().join());
       at += 1;
     }
   }
@@ -51,6 +52,7 @@ const simple: Readonly<Record<string, (words: Words) => Command>> = {
     async (typed) =>
       runRecover({
         flags: {
+          ...planFlags(flags),
           dead: listIn(flags, '--dead'),
           ignoreSnapshots: flags.has('--ignore-snapshots'),
           ...given(flags, '--node', 'from'),
@@ -72,37 +74,52 @@ const simple: Readonly<Record<string, (words: Words) => Command>> = {
       }),
 };
 
-const wiped = (flags: Words['flags']) => (flags.has('--wiped') ? { wiped: listIn(flags, '--wiped') } : {});
+const planFlags = (flags: Words['flags']) => ({
+  dryRun: flags.has('--dry-run'),
+  ...(flags.has('--yes') ? { yes: true } : {}),
+});
+const memberFlags = (flags: Words['flags']) => ({
+  ...planFlags(flags),
+  ...(flags.has('--wiped') ? { wiped: listIn(flags, '--wiped') } : {}),
+});
 
 const ofOne: Readonly<Record<string, (words: Words) => Command>> = {
   'member rejoin':
     ({ subject: node, flags }) =>
     async (typed) =>
-      runRejoin({ node, flags: wiped(flags), ...typed }),
+      runRejoin({ node, flags: memberFlags(flags), ...typed }),
+  'member start':
+    ({ subject: node, flags }) =>
+    async (typed) =>
+      runStart({ node, flags: planFlags(flags), ...typed }),
   'member add':
     ({ subject: node, flags }) =>
     async (typed) =>
-      runAdd({ node, flags: wiped(flags), ...typed }),
+      runAdd({ node, flags: memberFlags(flags), ...typed }),
   'member remove':
     ({ subject: target, flags }) =>
     async (typed) =>
-      runRemove({ target, flags: wiped(flags), ...typed }),
+      runRemove({ target, flags: memberFlags(flags), ...typed }),
   'member replace':
     ({ subject: node, flags }) =>
     async (typed) =>
       runReplace({
         node,
-        flags: { ...wiped(flags), dead: listIn(flags, '--dead'), ...given(flags, '--with', 'with') },
+        flags: { ...memberFlags(flags), dead: listIn(flags, '--dead'), ...given(flags, '--with', 'with') },
         ...typed,
       }),
   'operation resume':
     ({ subject: id, flags }) =>
     async (typed) =>
-      runResume({ id, flags: { dead: listIn(flags, '--dead') }, ...typed }),
+      runResume({ id, flags: { ...planFlags(flags), dead: listIn(flags, '--dead') }, ...typed }),
   'operation rollback':
     ({ subject: id, flags }) =>
     async (typed) =>
-      runRollback({ id, flags: { force: flags.has('--force'), dead: listIn(flags, '--dead') }, ...typed }),
+      runRollback({
+        id,
+        flags: { ...planFlags(flags), force: flags.has('--force'), dead: listIn(flags, '--dead') },
+        ...typed,
+      }),
   'operation abandon':
     ({ subject: id }) =>
     async (typed) =>

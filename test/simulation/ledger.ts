@@ -36,6 +36,10 @@ export type Rule =
   | 'no-writes'
   /** A command stopped etcd and then failed although nothing had changed since it began, so it should have refused. */
   | 'stopped-in-vain'
+  /** `doctor` recommended a command that was then refused. */
+  | 'advice-refused'
+  /** `doctor --fix` found something to repair again and again. */
+  | 'advice-in-circle'
   | 'no-way';
 
 interface Line {

@@ -17,11 +17,12 @@ export interface Played {
 /** Commands that still run this long after the last act are killed. */
 const patienceMs = 20 * 60_000;
 
-export async function play(story: Story): Promise<Played> {
+/** @param ending what the user does once the story is over. */
+export async function play(story: Story, ending = findWayOut): Promise<Played> {
   const world = new World(story);
   enter(world);
   try {
-    await world.clock.until(performAll(world, story));
+    await world.clock.until(performAll(world, story, ending));
     return { harm: undefined, told: world.told };
   } catch (thrown) {
     if (!(thrown instanceof Harm)) throw Object.assign(thrown as Error, { told: world.told });
@@ -30,7 +31,7 @@ export async function play(story: Story): Promise<Played> {
   }
 }
 
-async function performAll(world: World, { acts }: Story): Promise<void> {
+async function performAll(world: World, { acts }: Story, ending: typeof findWayOut): Promise<void> {
   await world.sleep(8_000);
   saveLive('a.db');
   const running: Running[] = [];
@@ -42,5 +43,5 @@ async function performAll(world: World, { acts }: Story): Promise<void> {
   const all = Promise.all(running.map(({ ended }) => ended));
   await Promise.race([all, world.sleep(patienceMs)]);
   for (const { program } of running) program.kill();
-  await findWayOut(world);
+  await ending(world);
 }

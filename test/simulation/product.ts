@@ -183,7 +183,11 @@ standIn<typeof raiseCommit>('../../agent/etcd/tools/raise-commit.ts', { raiseCom
 
 // The user's machine.
 standIn<typeof agentSession>('../../plugin/connect/agent/agent-session.ts', { AgentSession: SimulatedSession });
-standIn<typeof ask>('../../plugin/report/ask.ts', { consent: laptop.answered });
+standIn<typeof ask>('../../plugin/report/ask.ts', {
+  consent: laptop.answered,
+  checkConsentFlags: () => undefined,
+  checkCanConsent: () => undefined,
+});
 standIn<typeof lost>('../../plugin/commands/snapshot/lost.ts', { compareWithLive: laptop.compareWithLive });
 standIn<typeof snapshotFacts>('../../plugin/snapshot-source/snapshot-facts.ts', {
   readSnapshotFacts: laptop.readSnapshotFacts,
@@ -208,6 +212,7 @@ export const { agentRoutes } = await import('../../agent/serve/routes.ts');
 
 export const { runAdd, runRejoin, runReplace } = await import('../../plugin/commands/member/run-join.ts');
 export const { runRemove } = await import('../../plugin/commands/member/run-remove.ts');
+export const { runStart } = await import('../../plugin/commands/member/run-start.ts');
 export const { runAbandon } = await import('../../plugin/commands/operation/run-abandon.ts');
 export const { runResume } = await import('../../plugin/commands/operation/run-resume.ts');
 export const { runRollback } = await import('../../plugin/commands/operation/run-rollback.ts');

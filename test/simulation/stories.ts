@@ -9,7 +9,7 @@ import { testAll } from '../local/tier.ts';
 const [usually, withAll] = [400, 20_000];
 
 /** `SIMULATION_SEEDS=17` plays one story and prints it, `SIMULATION_SEEDS=1-100000` plays many. */
-const asked = /^(\d+)(?:-(\d+))?$/.exec(process.env['SIMULATION_SEEDS'] ?? '');
+export const asked = /^(\d+)(?:-(\d+))?$/.exec(process.env['SIMULATION_SEEDS'] ?? '');
 const [first, last] = asked === null ? [1, usually] : [Number(asked[1]), Number(asked[2] ?? asked[1])];
 
 /** Two files play half of the seeds each, so that Jest can run them in parallel. @param rest 0 for the even seeds. */
@@ -29,14 +29,14 @@ export function testStories(rest: 0 | 1): void {
 }
 
 /** @returns for each kind of harm, its seeds and one example story. */
-async function harmIn(seeds: readonly number[]): Promise<string> {
+export async function harmIn(seeds: readonly number[], ending?: Parameters<typeof play>[1]): Promise<string> {
   const giveBack = simulateTime();
   const found = new Map<string, { readonly seeds: number[]; readonly story: string }>();
   try {
     for (const seed of seeds) {
-      const { harm, told } = await play(storyOf(seed));
+      const { harm, told } = await play(storyOf(seed), ending);
       const story = `${told.join('\n')}\n`;
-      if (first === last) process.stderr.write(story);
+      if (seeds.length === 1) process.stderr.write(story);
       if (harm === undefined) continue;
       const known = found.get(harm.rule) ?? { seeds: [], story };
       known.seeds.push(seed);

@@ -56,7 +56,7 @@ async function follow(world: World, text: string): Promise<string[]> {
 }
 
 /** Whether no operation is open and a cluster accepts writes, not counting one that a wiped node started. */
-function isWell(world: World): boolean {
+export function isWell(world: World): boolean {
   const written = [...world.machines.keys()].flatMap((node) => world.write(node) ?? []);
   return openOperation(world) === undefined && written.some((entry) => !world.ledger.isStray(entry));
 }

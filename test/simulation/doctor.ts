@@ -1,0 +1,94 @@
+/** Ends a story with nothing but the real `doctor --fix`, and judges its advice. */
+import type * as certificates from '../../agent/host/control-plane-certificates.ts';
+import type * as addresses from '../../agent/inspect/addresses.ts';
+import { exitCode, Failure, refusal, type ExitCode } from '../../core/failure.ts';
+import type { CommandContext } from '../../plugin/connect/context.ts';
+import { commandOf } from './commands.ts';
+import { bringBack } from './fate.ts';
+import { Harm } from './ledger.ts';
+import { type, type Typed } from './people.ts';
+import { current } from './programs.ts';
+import { clusterName } from './stage.ts';
+import { standIn } from './stand-in.ts';
+import { findWayOut, isWell } from './way-out.ts';
+import type { World } from './world.ts';
+
+// The simulated machines keep their addresses, and have no certificates.
+standIn<typeof addresses>('../../agent/inspect/addresses.ts', { lostAddresses: () => Promise.resolve(undefined) });
+standIn<typeof certificates>('../../agent/host/control-plane-certificates.ts', {
+  controlPlaneCertificates: () => Promise.resolve([]),
+});
+const reading = await import('../../agent/host/read-certificates.ts');
+standIn<typeof reading>('../../agent/host/read-certificates.ts', {
+  ...reading,
+  certificatePlaces: () => Promise.resolve([]),
+});
+const { inspectionRoutes } = await import('../../agent/inspect/routes.ts');
+const { runDoctor } = await import('../../plugin/commands/doctor/run-doctor.ts');
+
+/** The first two words of every remedy that has succeeded, to prove that the stories make doctor work. */
+export const remediesSeen = new Set<string>();
+
+const settledAfterMs = 40_000;
+/** One run repairs, the next may prevent, and the last must find nothing to do. */
+const mostRuns = 3;
+
+/** The ledger goes on checking that no write is lost without consent. @throws {Harm} */
+export async function askDoctor(world: World): Promise<void> {
+  await world.sleep(settledAfterMs);
+  await fix(world, false);
+  world.tell('all machines are back');
+  for (const node of world.machines.keys()) bringBack(world, node);
+  for (let runs = 1; ; runs += 1) {
+    await world.sleep(settledAfterMs);
+    const { cured, exit, said } = await fix(world, true);
+    if (cured.length > 0 && runs === mostRuns) throw new Harm('advice-in-circle', cured.join('; '));
+    if (cured.length > 0) continue;
+    if (isWell(world)) return;
+    world.tell(said);
+    if (exit === exitCode.done) throw new Harm('no-writes', 'doctor finds no problem, and nothing can be written');
+    return await findWayOut(world);
+  }
+}
+
+/** @returns the remedies that succeeded, and how doctor ended. */
+async function fix(world: World, allowDataLoss: boolean) {
+  for (const { routes, etcd, operations } of world.agents.values())
+    Object.assign(
+      routes,
+      inspectionRoutes({ etcd, operations, memory: { keptStopped: () => undefined, setBack: undefined } }),
+    );
+  const cured: string[] = [];
+  const refused: string[] = [];
+  const remedy = async (words: readonly string[], typed: Typed): Promise<ExitCode> => {
+    const line = words.join(' ');
+    if (words[0] === 'snapshot') return exitCode.done;
+    const command = words[0] === 'restore' ? undefined : commandOf(line);
+    if (command === undefined) throw refusal({ reason: 'not-simulated', what: line });
+    if (words.includes('--dry-run')) return (await command(typed)) as ExitCode;
+    const program = current();
+    if (allowDataLoss && line.startsWith('operation resume') && program !== undefined)
+      world.ledger.agree(words[2] ?? '', 'restore', program);
+    try {
+      const exit = (await command(typed)) as ExitCode;
+      world.tell(`  ${line}: exit ${exit}`);
+      cured.push(line);
+      remediesSeen.add(words.slice(0, 2).join(' '));
+      return exit;
+    } catch (thrown) {
+      if (thrown instanceof Failure) world.tell(`  ${line}: ${thrown.message}`);
+      if (thrown instanceof Failure && thrown.exit === exitCode.refused) refused.push(`${line}: ${thrown.message}`);
+      throw thrown;
+    }
+  };
+  const title = `doctor --fix${allowDataLoss ? ' --allow-data-loss' : ''}`;
+  world.tell(`$ kubectl etcd ${title}`);
+  const outcome = await type(world, title, async ({ context, open }) => {
+    const runCommand: NonNullable<CommandContext['runCommand']> = (words, replaced) =>
+      remedy(words, { context: { ...context, ...replaced }, open });
+    const flags = { fix: true, yes: true, clusterName, allowDataLoss };
+    return await runDoctor({ flags, context: { ...context, runCommand }, open });
+  }).ended;
+  if (refused[0] !== undefined) throw new Harm('advice-refused', refused[0]);
+  return { ...outcome, cured };
+}
