@@ -1,0 +1,155 @@
+/** `doctor --fix` and `config set` on one kubeadm node: first as a static pod, then as a systemd unit. */
+import { afterAll, beforeAll, expect } from '@jest/globals';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { until } from '../lab/command.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { everything } from '../local/tier.ts';
+import { becomesUnit, variables } from './as-unit.ts';
+import { expiredCertificate } from './expired-certificate.ts';
+import { labOf, makeLabAnew, replaced } from './injuries.ts';
+import { clusterName, openStage, testAll, type Stage } from './stage.ts';
+
+const caseMs = 480_000;
+const consent = ['--yes', '--cluster-name', clusterName];
+const manifest = '/etc/kubernetes/manifests/etcd.yaml';
+const mib = 1024 ** 2;
+let stage: Stage;
+let countBefore: number;
+
+beforeAll(async () => {
+  if (!everything) return;
+  countBefore = await labOf(1);
+  stage = await openStage();
+}, caseMs);
+afterAll(async () => {
+  if (!everything) return;
+  await stage.close();
+  await (countBefore === 1 ? makeLabAnew(stage) : labOf(countBefore));
+}, caseMs);
+
+const onNode = (line: string) => stage.shell('cp1', line);
+const set = (...words: string[]) => stage.plugin(['config', 'set', ...words, ...consent]);
+const kubeadmConfig = () => stage.kubectl('get', 'configmap', 'kubeadm-config', '-n', 'kube-system', '-o', 'yaml');
+
+/** Runs `doctor --fix`, and checks that Kubernetes accepts a write afterwards. @returns the remedies that succeeded. */
+async function fix(): Promise<string[]> {
+  const ran = await stage.plugin(['doctor', '--fix', '-o', 'json', ...consent]);
+  // The lab's slow disk is a warning.
+  if (ran.code !== 3) done(ran);
+  await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+  await stage.kubectl('annotate', '--overwrite', 'namespace', 'default', `fixed=${Date.now()}`);
+  const remedies = (JSON.parse(ran.stdout) as { ran: { args: string[]; failure?: string }[] }).ran;
+  return remedies.flatMap(({ args, failure }) => (failure === undefined ? args.join(' ') : []));
+}
+
+/** Kills etcd whenever it starts with this text in its flags or variables, as if it rejected the setting. */
+async function rejecting(text: string): Promise<AsyncDisposable> {
+  const kill = `for pid in $(pidof etcd); do grep -qai ${text} /proc/$pid/cmdline /proc/$pid/environ && kill -9 $pid; done`;
+  await onNode(`echo 'while sleep 0.1; do ${kill}; done' > /root/reject.sh`);
+  await onNode('systemd-run --quiet --collect --unit=reject sh /root/reject.sh');
+  return { [Symbol.asyncDispose]: async () => void (await onNode('systemctl stop reject')) };
+}
+
+async function expectRollback(file: string): Promise<void> {
+  const before = await onNode(`cat ${file}`);
+  await using _ = await rejecting('log.level=debug');
+  expect(expectCode(await set('log-level=debug'), 1).stderr).toContain('was rolled back');
+  expect(await onNode(`cat ${file}`)).toBe(before);
+  await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+  expect(await kubeadmConfig()).not.toContain('debug');
+}
+
+testAll(
+  'doctor finds a secret that cannot be decrypted, and its advice makes secrets listable again',
+  async () => {
+    const key = '/registry/secrets/default/orphan';
+    done(await stage.lab.etcdctl('cp1', ['put', key, `k8s:enc:aescbc:v1:lost:${'x'.repeat(48)}`]));
+    const list = () => stage.lab.kubectl(['get', 'secrets', '-A', '--request-timeout=10s']);
+    await until('listing to fail', async () => (await list()).code !== 0 || 'it works', { timeoutMs: 60_000 });
+    const { stdout } = await stage.plugin(['doctor']);
+    expect(stdout).toMatch(new RegExp(`cannot list secrets.*key lost.*kubectl etcd del ${key}`, 's'));
+    done(await stage.plugin(['del', key, ...consent]));
+    await until('listing to work', async () => (await list()).code === 0 || 'it fails', { timeoutMs: 90_000 });
+  },
+  caseMs,
+);
+
+testAll(
+  "doctor works while the API server's certificate has expired",
+  async () => {
+    const file = { node: 'cp1', path: '/etc/kubernetes/pki/apiserver.crt' };
+    await using expired = await replaced(stage, { ...file, content: await expiredCertificate(stage, file) });
+    const isRejected = async () => (await stage.lab.kubectl(['version'])).stderr.includes('expired') || 'it works';
+    await until('kubectl to reject it', isRejected, { timeoutMs: 90_000 });
+    const { stdout, stderr } = await stage.plugin(['doctor']);
+    expect(stderr).toContain('has an expired certificate or CA; reaching the agents directly');
+    expect(stdout).toMatch(/apiserver\.crt.*kubectl etcd certs renew --all/s);
+    await expired.undo();
+    await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+  },
+  caseMs,
+);
+
+testAll(
+  'config set edits the manifest and kubeadm-config',
+  async () => {
+    done(await set('quota=16MiB', 'initial-cluster-state=existing'));
+    expect(await onNode(`cat ${manifest}`)).toContain(`--quota-backend-bytes=${16 * mib}`);
+    expect(await kubeadmConfig()).toMatch(/name: initial-cluster-state\s+value: "?existing/);
+    await onNode(`kubectl --kubeconfig /etc/kubernetes/admin.conf get configmap kubeadm-config -n kube-system \\
+      -o jsonpath='{.data.ClusterConfiguration}' > /root/kubeadm.yaml && kubeadm config validate --config /root/kubeadm.yaml`);
+    expect(done(await stage.plugin(['config', 'get', 'quota'])).stdout).toContain('16.0 MiB');
+  },
+  caseMs,
+);
+
+testAll(
+  'doctor --fix raises a quota that is full of live data',
+  async () => {
+    const stdinFile = join(stage.work, 'ballast');
+    await writeFile(stdinFile, 'x'.repeat(1_000_000));
+    for (let at = 0; (await stage.lab.etcdctl('cp1', ['put', `/ballast/${at}`], { stdinFile })).code === 0; at += 1);
+    expect(await fix()).toContainEqual(expect.stringMatching(/^config set quota-backend-bytes=3\dMiB$/));
+    expect(await kubeadmConfig()).not.toContain(String(16 * mib));
+  },
+  caseMs,
+);
+
+testAll('config set rolls back if the pod does not come back', () => expectRollback(manifest), caseMs);
+
+testAll(
+  'doctor --fix restarts an etcd that hangs',
+  async () => {
+    await onNode('kill -STOP $(pidof etcd)');
+    expect(await fix()).toEqual(['member start cp1']);
+  },
+  caseMs,
+);
+
+testAll(
+  'doctor --fix starts a stopped systemd unit',
+  async () => {
+    await onNode(`${becomesUnit} && systemctl start etcd && systemctl stop etcd`);
+    expect(await fix()).toEqual(['member start cp1']);
+  },
+  caseMs,
+);
+
+testAll(
+  "config set edits a unit's variables, and doctor --fix finishes it after Ctrl-C",
+  async () => {
+    const interrupted = await stage.plugin(['config', 'set', 'snapshot-count=5000', ...consent], {
+      meanwhile: (child, output) =>
+        child.stderr?.on('data', () => {
+          if (!child.killed && /^\d{4}-.*restart-cp1/m.test(output.stderr)) child.kill('SIGINT');
+        }),
+    });
+    expect(interrupted.stderr).toContain('kubectl etcd operation resume');
+    expect(await fix()).toEqual([expect.stringContaining('operation resume')]);
+    expect(await onNode(`cat ${variables}`)).toMatch(/^ETCD_SNAPSHOT_COUNT="?5000/m);
+  },
+  caseMs,
+);
+
+testAll('config set rolls back if the unit does not come back', () => expectRollback(variables), caseMs);
