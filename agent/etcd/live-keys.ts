@@ -1,5 +1,6 @@
 import { defined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
+import { onlyCreated } from '../../core/kubernetes/created-seconds.ts';
 import { KeyRecordWriter } from '../../core/protocol/key-records.ts';
 import type { KeysSource } from '../../core/protocol/messages.ts';
 import type { KeysQuery } from '../../core/protocol/paths.ts';
@@ -157,11 +158,15 @@ class Listing {
     const [signal, revision, writer] = [this.#signal, this.#revision, this.#writer];
     await using held = await HeldDatabase.of(this.#own, signal);
     if (held === undefined) return false;
+    const { values, timesOnly } = this.#wanted;
     const source = held.source();
     const database = await openDatabase(source);
     for await (const record of readKeys({ database, prefixes: [prefix], revision, signal })) {
-      if (this.#wanted.values === true) this.#add(await readKeyValue(database, record));
-      else writer.add(record);
+      const { createdSeconds } = record;
+      if (values !== true) writer.add(record);
+      else if (timesOnly === true && createdSeconds !== undefined)
+        writer.addWithValue(record, onlyCreated(createdSeconds));
+      else this.#add(await readKeyValue(database, record));
       if (writer.filledBytes >= pieceBytes) yield writer.take();
     }
     await source.assertUnchanged();

@@ -8,6 +8,9 @@ interface Range {
   readonly range_end: Buffer;
 }
 
+/** etcd allows 128 operations in a transaction by default. */
+const rangesAtOnce = 100;
+
 const after = (key: Buffer) => Buffer.concat([key, Buffer.from([0])]);
 
 /**
@@ -22,17 +25,27 @@ export async function deleteRanges(own: MemberEndpoint, node: string, { ranges, 
     range_end: after(Buffer.from(last, 'latin1')),
   }));
   try {
-    const atOnce = await deleteIfUnchanged(etcd, wanted, revision);
-    if (typeof atOnce === 'number') return atOnce;
-    let deleted = 0;
-    for (const range of wanted) deleted += await deleteAroundNewer(etcd, range, revision);
-    return deleted;
+    // Sent together, the transactions share etcd's writes to its log.
+    const counts = await Promise.all(
+      Array.from({ length: Math.ceil(wanted.length / rangesAtOnce) }, async (_, at) =>
+        deleteSome(etcd, wanted.slice(at * rangesAtOnce, (at + 1) * rangesAtOnce), revision),
+      ),
+    );
+    return counts.reduce((sum, count) => sum + count, 0);
   } catch (thrown) {
     const what = 'etcd did not confirm the deletion';
     throw new Failure({ reason: 'key-not-written', what, node, why: messageOf(thrown), cause: thrown });
   } finally {
     etcd.close();
   }
+}
+
+async function deleteSome(etcd: Etcd3, ranges: readonly Range[], revision: number): Promise<number> {
+  const atOnce = await deleteIfUnchanged(etcd, ranges, revision);
+  if (typeof atOnce === 'number') return atOnce;
+  let deleted = 0;
+  for (const range of ranges) deleted += await deleteAroundNewer(etcd, range, revision);
+  return deleted;
 }
 
 /** @returns `full` if etcd rejects the transaction, as older versions do when the quota is reached. */

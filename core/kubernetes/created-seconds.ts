@@ -3,14 +3,19 @@ const magic = [0x6b, 0x38, 0x73, 0x00];
 /** The tag of ObjectMeta's creationTimestamp, a length-delimited field. */
 const creationTimestamp = (8 << 3) | 2;
 
+const [openBrace, closeBrace, quote, backslash, newline] = Buffer.from('{}"\\\n');
+const metadataKey = Buffer.from('"metadata":{');
+const timestampKey = Buffer.from('"creationTimestamp":"');
+
 /** The read position of `varint`. */
 let at = 0;
 
 /**
- * The creation time of the protobuf object between `start` and `end`; undefined if it needs a full decode. Doesn't
- * allocate, because a snapshot scan calls it for every object: looking up each value later is far slower.
+ * The creation time of the object between `start` and `end`; undefined if it needs a full decode. Hardly allocates,
+ * because a snapshot scan calls it for every object: looking up each value later is far slower.
  */
-export function createdSecondsOf(bytes: Uint8Array, start: number, end: number): number | undefined {
+export function createdSecondsOf(bytes: Buffer, start: number, end: number): number | undefined {
+  if (bytes[start] === openBrace) return createdInJson(bytes, start, end);
   for (const [index, byte] of magic.entries()) if (bytes[start + index] !== byte) return undefined;
   // runtime.Unknown holds the type, then the object, which starts with its metadata.
   const object = fieldIn(bytes, start + magic.length, end, (2 << 3) | 2);
@@ -24,6 +29,39 @@ export function createdSecondsOf(bytes: Uint8Array, start: number, end: number):
   at = time + 1;
   const seconds = varint(bytes, end);
   return seconds > 0 && seconds < 2 ** 40 ? seconds : undefined;
+}
+
+/** Custom resources are stored as JSON. Only the top-level metadata counts, since templates have their own. */
+function createdInJson(bytes: Buffer, start: number, end: number): number | undefined {
+  if (bytes[bytes[end - 1] === newline ? end - 2 : end - 1] !== closeBrace) return undefined;
+  let depth = 0;
+  let isInMetadata = false;
+  for (let index = start; index < end; index += 1) {
+    const byte = bytes[index];
+    if (byte === openBrace) depth += 1;
+    else if (byte === closeBrace && --depth < 2 && isInMetadata) return undefined;
+    else if (byte === quote) {
+      if (depth === 1) isInMetadata = standsAt(bytes, index, metadataKey);
+      if (depth === 2 && isInMetadata && standsAt(bytes, index, timestampKey)) {
+        const from = index + timestampKey.length;
+        const text = bytes.toString('latin1', from, Math.min(end, from + 21));
+        const seconds = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"$/.test(text) ? Date.parse(text.slice(0, -1)) / 1000 : NaN;
+        return seconds > 0 ? seconds : undefined;
+      }
+      for (index += 1; index < end && bytes[index] !== quote; index += 1) if (bytes[index] === backslash) index += 1;
+    }
+  }
+  return undefined;
+}
+
+function standsAt(bytes: Buffer, index: number, text: Buffer): boolean {
+  for (let offset = 0; offset < text.length; offset += 1) if (bytes[index + offset] !== text[offset]) return false;
+  return true;
+}
+
+/** The smallest value in which `createdSecondsOf` finds this time. */
+export function onlyCreated(seconds: number): string {
+  return `{"metadata":{"creationTimestamp":"${new Date(seconds * 1000).toISOString().slice(0, -5)}Z"}}`;
 }
 
 /**

@@ -25,8 +25,7 @@ export const keyChanged = v.object({ revision: count });
 
 /** POST rangeDeletion, returns rangesDeleted. */
 export const rangesPath = '/v1/key-ranges';
-/** etcd allows 128 operations in a transaction by default. */
-export const mostRanges = 100;
+export const mostRanges = 1_000;
 
 export const rangeDeletion = v.object({
   /** Both ends are included. */

@@ -44,6 +44,24 @@ export class KeyRecordWriter {
     this.#filledBytes += keyValue.length;
   }
 
+  /** Adds a KeyValue message with another value. @param value latin1. */
+  addWithValue(
+    { key, createRevision, modRevision, version }: LiveKey & { readonly version: number },
+    value: string,
+  ): void {
+    const numbers = [key.length, createRevision, modRevision, version, value.length];
+    const lengthBytes = numbers.reduce((sum, each) => sum + 1 + numberBytes(each), key.length + value.length);
+    this.#makeRoom(lengthBytes + longestNumberBytes);
+    this.#number(lengthBytes);
+    // These are its fields 1 to 5.
+    for (const [at, number] of numbers.entries()) {
+      const text = at === 0 ? key : at === 4 ? value : undefined;
+      this.#number(((at + 1) << 3) | (text === undefined ? 0 : 2));
+      this.#number(number);
+      if (text !== undefined) this.#filledBytes += this.#bytes.write(text, this.#filledBytes, 'latin1');
+    }
+  }
+
   /** The bytes added since the last call. Valid until the next add. */
   take(): Buffer {
     const taken = this.#bytes.subarray(0, this.#filledBytes);
@@ -64,6 +82,10 @@ export class KeyRecordWriter {
     for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) this.#bytes[this.#filledBytes++] = (rest % 0x80) | 0x80;
     this.#bytes[this.#filledBytes++] = rest;
   }
+}
+
+function numberBytes(value: number): number {
+  return value < 0x80 ? 1 : 1 + numberBytes(Math.floor(value / 0x80));
 }
 
 /** The keys in an agent's reply. They are complete only if the generator ends without throwing. @throws {Failure} `stream-damaged`. */

@@ -54,13 +54,16 @@ export interface KeysQuery {
   /** Read as of this revision; defaults to the latest. */
   readonly revision?: number | undefined;
   readonly values?: boolean;
+  /** With `values`: the agent may cut an object down to its creation time, which is far faster for many keys. */
+  readonly timesOnly?: boolean;
 }
 
-export function rangePath({ prefixes = [], keys = [], revision, values = false }: KeysQuery): string {
+export function rangePath({ prefixes = [], keys = [], revision, values = false, timesOnly }: KeysQuery): string {
   const query = new URLSearchParams({ values: String(values) });
   for (const prefix of prefixes) query.append('prefix', prefix);
   for (const key of keys) query.append('key', key);
   if (revision !== undefined) query.set('revision', String(revision));
+  if (timesOnly === true) query.set('times-only', 'true');
   return `${path.range}?${query.toString()}`;
 }
 
@@ -72,6 +75,7 @@ export function readKeysQuery(query: URLSearchParams): KeysQuery {
     keys: query.getAll('key'),
     revision: Number.isSafeInteger(revision) && revision > 0 ? revision : undefined,
     values: query.get('values') === 'true',
+    ...(query.get('times-only') === 'true' ? { timesOnly: true } : {}),
   };
 }
 

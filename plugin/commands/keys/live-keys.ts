@@ -69,7 +69,12 @@ export class LiveKeys implements KeyReader, Disposable {
   }
 
   async *keysWithTimes(prefixes: readonly string[]) {
-    for await (const key of this.keysWithValues(prefixes)) yield { ...key, created: createdText(key.value) };
+    const query = { prefixes, values: true, timesOnly: true };
+    for await (const { key, createRevision, modRevision, version, lease, value } of this.#read(
+      query,
+      readKeyValueStream,
+    ))
+      yield { key, createRevision, modRevision, version, lease, created: createdText(value) };
   }
 
   async *withValues(listed: readonly ListedKey[]): AsyncGenerator<KeyWithValue, void, undefined> {

@@ -2,9 +2,11 @@
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import { mostRanges, type RangeDeletion } from '../../../core/protocol/key-changes.ts';
 import { dangersOf } from './dangers.ts';
-import { createdText, keyText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
+import { keyText, type KeyReader, type ListedKey } from './reader.ts';
 
-type Reader = Pick<KeyReader, 'keys' | 'keysWithValues' | 'withValues' | 'find'>;
+type Reader = Pick<KeyReader, 'keys' | 'keysWithTimes' | 'withValues' | 'find'>;
+
+type Found = ListedKey & { readonly created?: string };
 
 export interface Selection {
   readonly prefixes: readonly string[];
@@ -35,14 +37,12 @@ const batchKeys = 5_000;
 const batchBytes = 16 * 1024 ** 2;
 
 /** NaN if it is unknown. Only a real timestamp counts, since `Date.parse` finds dates in all sorts of text. */
-function createdMs(found: ListedKey | KeyWithValue): number {
-  const text = 'value' in found ? createdText(found.value) : '';
-  return /^\d{4}-\d\d-\d\dT/.test(text) ? Date.parse(text) : NaN;
+function createdMs({ created = '' }: Found): number {
+  return /^\d{4}-\d\d-\d\dT/.test(created) ? Date.parse(created) : NaN;
 }
 
-/** Reading values takes many times longer than listing keys, so they are read only to tell the age. */
-function list({ prefixes, beforeMs }: Selection, reader: Reader): AsyncIterable<ListedKey | KeyWithValue> {
-  return beforeMs === undefined ? reader.keys(prefixes) : reader.keysWithValues(prefixes);
+function list({ prefixes, beforeMs }: Selection, reader: Reader): AsyncIterable<Found> {
+  return beforeMs === undefined ? reader.keys(prefixes) : reader.keysWithTimes(prefixes);
 }
 
 export async function measure(selection: Selection, reader: Reader): Promise<Measured> {
