@@ -108,9 +108,12 @@ testAll(
   'doctor --fix raises a quota that is full of live data',
   async () => {
     const stdinFile = join(stage.work, 'ballast');
-    await writeFile(stdinFile, 'x'.repeat(1_000_000));
-    for (let at = 0; (await stage.lab.etcdctl('cp1', ['put', `/ballast/${at}`], { stdinFile })).code === 0; at += 1);
-    expect(await fix()).toContainEqual(expect.stringMatching(/^config set quota-backend-bytes=3\dMiB$/));
+    await writeFile(stdinFile, 'x'.repeat(300_000));
+    const ran: string[] = [];
+    // At first a defragmentation may free enough.
+    for (let at = 0; ran.length < 3 && !ran.some((remedy) => remedy.startsWith('config')); ran.push(...(await fix())))
+      while ((await stage.lab.etcdctl('cp1', ['put', `/ballast/${at}`], { stdinFile })).code === 0) at += 1;
+    expect(ran.at(-1)).toMatch(/^config set quota-backend-bytes=3\dMiB$/);
     expect(await kubeadmConfig()).not.toContain(String(16 * mib));
   },
   caseMs,
