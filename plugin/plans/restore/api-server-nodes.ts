@@ -12,13 +12,13 @@ import { foundInTheWay, openOperation } from '../../operation/refusals.ts';
 import type { AskedPart } from './left-out.ts';
 import { workloadsOf, type ReadyNode } from './ready-node.ts';
 
-interface Surveyed {
+interface Inspected {
   readonly known: readonly NodeAddresses[];
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
-export interface NodesByRole extends Surveyed {
+export interface NodesByRole extends Inspected {
   /** The request, without the nodes that only run an API server. */
   readonly asked: AskedPart;
   readonly apiServerNodes: readonly NodeState[];
@@ -31,7 +31,7 @@ export interface NodesByRole extends Surveyed {
  * it can't be stopped.
  * @throws {Failure} `etcd-external` if the installation has no etcd machine.
  */
-export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: Surveyed): NodesByRole {
+export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: Inspected): NodesByRole {
   const members = nodeStates.flatMap((each) => each.members ?? []);
   const hasMember = (node: string) =>
     members.some((member) => member.name === node || nodeByAddress(member, known) === node);
@@ -111,7 +111,7 @@ export interface Shrinking {
 /** The left-out nodes, with every address that we know for them. */
 export function goneMachines(
   leftOut: readonly { readonly node: string }[],
-  { known, nodeStates }: Omit<Surveyed, 'unreached'>,
+  { known, nodeStates }: Omit<Inspected, 'unreached'>,
 ): NodeAddresses[] {
   const members = nodeStates.flatMap((each) => each.members ?? []);
   return leftOut.map(({ node: name }) => {

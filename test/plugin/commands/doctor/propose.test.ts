@@ -48,11 +48,21 @@ test.each<[string, Node[], string[], string[]]>([
   ['a member without a data directory rejoins', [well, well, wiped(2)], [], ['member rejoin cp3']],
   ['a machine that is off is left alone', [well, well, off], [], []],
   ['two sound members are started', [sound(0), sound(1), damaged(2)], [], ['member start cp1', 'member start cp2']],
-  ['logs that are no longer lose nothing', [damaged(0, 100), damaged(1, 99), sound(2)], [], ['recover']],
-  ['one longer log was never acknowledged', [damaged(0, 103), damaged(1, 100), sound(2)], [], ['recover']],
-  ['two longer logs are a loss', [damaged(0, 103), damaged(1, 103), sound(2)], [], ['recover, with loss']],
-  ['two unreadable logs may be a loss', [damaged(0), damaged(1), sound(2)], [], ['recover, with loss']],
-  ['no node is declared dead unasked', [damaged(0), off, sound(2)], [], []],
+  ['no data is lost if the other logs are not longer', [damaged(0, 100), damaged(1, 99), sound(2)], [], ['recover']],
+  [
+    'extra entries on one member were never acknowledged',
+    [damaged(0, 103), damaged(1, 100), sound(2)],
+    [],
+    ['recover'],
+  ],
+  [
+    'extra entries on two members would be lost',
+    [damaged(0, 103), damaged(1, 103), sound(2)],
+    [],
+    ['recover, with loss'],
+  ],
+  ['two unreadable logs may hold lost writes', [damaged(0), damaged(1), sound(2)], [], ['recover, with loss']],
+  ['never declares a node dead by itself', [damaged(0), off, sound(2)], [], []],
   ['--dead is passed on', [damaged(0), off, sound(2)], ['cp2'], ['recover --dead cp2, with loss']],
 ])('%s', (_, nodes, dead, expected) => {
   const remedies = findingsOf(nodes, dead).flatMap((finding) => finding.remedies ?? []);
