@@ -1,6 +1,6 @@
 import type { KeyRange } from './member-client.ts';
 
-/** As `from`, the first possible key. As `end`, no upper bound. */
+/** A single zero byte. As a range's start it means the first key, and as its end, no upper bound. */
 const zero = Buffer.from([0]);
 /** Up to this many remaining keys, recounting them for each page is cheaper than requesting more ranges. */
 const mostLeft = 8_000;

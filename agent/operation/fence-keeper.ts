@@ -20,7 +20,7 @@ const pollEveryMs = scaled(3_000);
  * etcd runs again.
  */
 const idlePollEveryMs = 60_000;
-/** As in the stop step: acknowledged writes are already in the write-ahead log. */
+/** A short wait is enough before killing etcd, because acknowledged writes are already in the write-ahead log. */
 const graceSeconds = 2;
 const file = 'fence.json';
 

@@ -49,9 +49,12 @@ export const backupPath = {
 /** Base64 of the manifest's JSON. */
 export const drillManifestHeader = 'x-drill-manifest';
 /**
- * Query of GET /v1/backup: how many recent runs to return. Frequent callers ask for none, which keeps the response
- * small and fast.
+ * A query parameter of GET /v1/backup: how many recent runs to return. Frequent callers ask for none, to keep the
+ * response small.
  */
 export const runsQuery = 'runs';
-/** Query of GET /v1/backup: check the stores first, waiting up to this many ms. Older versions ignore it. */
+/**
+ * A query parameter of GET /v1/backup: how many ms the agent may spend checking the stores before it replies. Older
+ * agents ignore it.
+ */
 export const checkQuery = 'check';

@@ -30,7 +30,10 @@ export class Page {
   readonly usedBytes: number;
   readonly #view: DataView;
 
-  /** @param wholeBytes the page's full size, if `bytes` is only its beginning: see `holds`. @throws {Damage} for the first problem. */
+  /**
+   * @param wholeBytes the page's full size, if `bytes` holds only its beginning.
+   * @throws {Damage} if the page is invalid.
+   */
   constructor(place: PagePlace, bytes: Buffer, wholeBytes = bytes.length) {
     this.place = place;
     this.bytes = bytes;

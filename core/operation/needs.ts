@@ -1,4 +1,7 @@
-/** What must be true of a node for steps to work there. Plans don't store needs: they follow from the steps (needs-of.ts), and the node's agent checks them. */
+/**
+ * Defines needs: the prerequisites of steps on a node, such as free space. They are derived from a plan's steps
+ * (needs-of.ts) and checked by the node's agent.
+ */
 import * as v from 'valibot';
 import { failureRecord } from '../protocol/messages.ts';
 import { count, path, shortText } from '../protocol/values.ts';
@@ -54,7 +57,10 @@ const listeners = v.object({ need: v.literal('listeners'), etcd: nextEtcd });
 /** etcd's user can use its data. `existing`: the files in `member`, or new ones with the same owner. `empty`: etcd creates `member` itself. */
 const ownership = v.object({ need: v.literal('ownership'), etcd: nextEtcd, data: v.picklist(['existing', 'empty']) });
 
-/** etcd's quota is above the database that it will hold: one of this size, the node's own, or a copy of the member at this URL. */
+/**
+ * etcd's quota must exceed the size of the database it will hold: the given size, the node's own database, or that of
+ * the member at this URL.
+ */
 const quota = v.object({
   need: v.literal('quota'),
   etcd: nextEtcd,
@@ -80,7 +86,7 @@ export type NeedOf<Name extends Need['need']> = Extract<Need, { need: Name }>;
 export const needsPath = '/v1/needs';
 
 export const needsRequest = v.object({
-  /** For messages: `the restore`. */
+  /** The operation's name in messages, such as `the restore`. */
   purpose: shortText,
   /** Same as the plan's field. */
   etcd: v.optional(shortText),

@@ -6,7 +6,7 @@ import { etcdContainer, parseManifest, type EtcdContainer, type Pod } from './st
 /** An etcd static manifest as text, as parsed values, and as YAML nodes with source positions. */
 export interface ManifestText {
   readonly text: string;
-  /** For messages. */
+  /** The manifest's path, for messages. */
   readonly file: string;
   readonly container: EtcdContainer;
   /** The container's path in `values`: `spec/containers/0`. */

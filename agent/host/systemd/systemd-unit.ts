@@ -192,7 +192,7 @@ export async function specifiersOf(unit: string, root: HostRoot, node: string): 
   return (text) => text.replace(/%(.)/gs, (written, letter: string) => known[letter] ?? written);
 }
 
-/** As systemd-escape --unescape: a dash is a slash, and `\x2d` a dash. */
+/** Unescapes like `systemd-escape --unescape`: a dash becomes a slash, and `\x2d` becomes a dash. */
 function plain(escaped: string): string {
   return escaped
     .replaceAll('-', '/')

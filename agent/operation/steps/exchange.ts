@@ -94,7 +94,10 @@ async function resolved(places: DataPlaces, { root }: StepContext) {
   };
 }
 
-/** Can be repeated at any point: until `built` is renamed to `entering`, the files in the directory are old; afterwards they are new. */
+/**
+ * Swaps the WAL files. Safe to repeat: the directory holds old files until `built` is renamed to `entering`, and new
+ * ones afterwards.
+ */
 async function exchangeFiles({ wal, built, entering, kept }: WalPlaces): Promise<void> {
   if (await isThere(built)) {
     await makeFolder(kept);

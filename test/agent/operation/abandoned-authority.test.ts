@@ -140,7 +140,7 @@ describe('a copied CA key', () => {
     expect(readFileSync(here(`${pki}/ca.key`), 'utf8')).toBe('another');
   });
 
-  test('stays on the node, unlisted, if the operation completed', async () => {
+  test("stays on the node if the operation completed, and isn't listed as kept data", async () => {
     await issued();
     await close('done');
     expect(await listed()).toEqual([]);

@@ -37,7 +37,7 @@ async function stopHalfWay(agents: Agents): Promise<Plan> {
   return plan;
 }
 
-test('undoes an `undoneInTurn` phase one node at a time, though it ran in parallel', async () => {
+test('undoes a parallel phase one node at a time if it is marked `undoneInTurn`', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');
   const plan = await stopHalfWay(agents);
   expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 0 });

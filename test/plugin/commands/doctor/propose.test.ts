@@ -90,7 +90,7 @@ test.each<[string, string, Node[], string[]]>([
   ['recovery', 'v-7kq2m', [well, well], ['rollback', 'resume, with loss']],
   ['readdress without quorum', 'n-7kq2m', [sound(1), sound(2)], ['rollback', 'resume, with loss']],
   ['readdress with quorum', 'n-7kq2m', [well, well], ['resume', 'rollback']],
-])('an interrupted %s is resumed first only if that loses nothing', (_, id, others, expected) => {
+])('proposes resuming an interrupted %s first only if resuming loses no data', (_, id, others, expected) => {
   const openOperation = { id, title: 'something', by: 'anna', undoing: false };
   const { remedies } = findingsOf([[{ openOperation }], ...others]).find(({ rule }) => rule === 'operation-open') ?? {};
   expect(remedies?.map(({ args, loses }) => `${args[1]}${loses === undefined ? '' : ', with loss'}`)).toEqual(expected);
