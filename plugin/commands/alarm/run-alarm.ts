@@ -14,7 +14,7 @@ import { judgeAlarms, type JudgedAlarm } from './judge-alarms.ts';
 /** `alarm list` */
 export async function runAlarmList({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { reach, alarms } = await look({ context, open });
+  const { reach, alarms } = await inspectAlarms({ context, open });
   show({ reach, alarms, context, format }, alarms.length === 0 ? 'no alarms' : `${count(alarms)} raised`);
   return alarms.length === 0 ? exitCode.done : exitCode.degraded;
 }
@@ -25,7 +25,7 @@ export async function runAlarmList({ flags, context, open }: CommandInput): Prom
  */
 export async function runAlarmDisarm({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { reach, alarms } = await look({ context, open });
+  const { reach, alarms } = await inspectAlarms({ context, open });
   const over = alarms.filter(({ isOver }) => isOver);
   const left = alarms.filter(({ isOver }) => !isOver);
   if (over.length === 0 && left[0] !== undefined)
@@ -50,7 +50,7 @@ export async function runAlarmDisarm({ flags, context, open }: CommandInput): Pr
 }
 
 /** Reads the alarms. Hashing takes a second per 200 MB, so data is compared only for a CORRUPT alarm. */
-async function look({ context, open }: Pick<CommandInput, 'context' | 'open'>) {
+async function inspectAlarms({ context, open }: Pick<CommandInput, 'context' | 'open'>) {
   using progress = new Progress(context.terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait('looking for alarms');

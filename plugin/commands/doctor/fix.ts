@@ -124,7 +124,7 @@ function wouldLose({ args, loses = '' }: Remedy): Failure {
   return refusal({
     reason: 'would-lose-writes',
     what: `stopped before ${commandLine({ args })}, which loses ${loses}`,
-    why: 'no remedy that keeps everything is left',
+    why: 'every remaining remedy loses data',
     next: `to accept that, run this again with --allow-data-loss; to see its plan: ${shell`kubectl etcd ${args} --dry-run`}`,
   });
 }

@@ -26,7 +26,7 @@ function ranLines({ args, loses, failure }: Ran, at: number): string[] {
     ...(failure === undefined ? [] : [`  failed: ${oneLine(failure)}`]),
     ...(loses === undefined
       ? []
-      : [`  ${failure === undefined ? 'lost' : 'lost, once it is finished'}: ${oneLine(loses)}`]),
+      : [`  ${failure === undefined ? 'lost' : 'lost once it is finished'}: ${oneLine(loses)}`]),
   ];
 }
 

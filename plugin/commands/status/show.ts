@@ -18,7 +18,7 @@ const watchEveryMs = 2_000;
 /** Prints the status once. The exit code reflects the cluster's health. */
 export async function showStatus({ flags, context, open }: ShowStatus): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output);
-  const { document, exit } = await look({ context, open, quiet: false });
+  const { document, exit } = await inspectOnce({ context, open, quiet: false });
   context.terminal.print(render(document, format, context));
   return exit;
 }
@@ -36,7 +36,7 @@ export async function watchStatus({ flags, context, open }: ShowStatus): Promise
   const ended = () => end.aborted;
   while (!ended()) {
     try {
-      const seen = await look({ context, open, quiet: shown !== undefined });
+      const seen = await inspectOnce({ context, open, quiet: shown !== undefined });
       const state = withoutTimes(seen);
       if (state !== shown)
         terminal.print(
@@ -57,7 +57,7 @@ export async function watchStatus({ flags, context, open }: ShowStatus): Promise
   return exit;
 }
 
-async function look(
+async function inspectOnce(
   options: Pick<CommandInput, 'context' | 'open'> & { readonly quiet: boolean },
 ): Promise<Assessment> {
   const { terminal, signal } = options.context;

@@ -28,7 +28,7 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
   using following = new Following(reach, { etcdPrefix: flags.etcdPrefix, signal: end });
   progress.wait('measuring');
   let before = await following.loads();
-  const look = async (waitMs: number): Promise<TopDocument> => {
+  const takeSample = async (waitMs: number): Promise<TopDocument> => {
     await sleep(waitMs, undefined, { signal: end });
     const after = await following.loads();
     const members = measure(before, after);
@@ -43,7 +43,7 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
     };
   };
   if (format !== 'table' || !terminal.canTakeScreen) {
-    const document = await look(sampleMs);
+    const document = await takeSample(sampleMs);
     progress.end();
     terminal.print(
       format === 'table'
@@ -60,7 +60,7 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
   screen.draw([`${reach.cluster.name}   measuring`]);
   try {
     for (let waitMs = refreshMs / 2; ; waitMs = refreshMs)
-      screen.draw([...topLines(await look(waitMs), terminal), '', terminal.paint('dim', 'q quits')]);
+      screen.draw([...topLines(await takeSample(waitMs), terminal), '', terminal.paint('dim', 'q quits')]);
   } catch (thrown) {
     if (!left.signal.aborted) throw thrown;
     return exitCode.done;

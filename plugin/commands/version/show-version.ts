@@ -53,18 +53,19 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
   progress.wait(`asking ${reach.nodes.length} nodes`);
-  const [reports, look] = await Promise.all([
+  const [reports, inspection] = await Promise.all([
     reportsFrom(reach, askable(reach), signal),
     inspectCluster(reach, signal).catch(() => undefined),
   ]);
   signal.throwIfAborted();
-  const memberList = look === undefined ? undefined : memberListOf(look);
+  const memberList = inspection === undefined ? undefined : memberListOf(inspection);
   const nodeOf =
     memberList === undefined ? new Map<string, string>() : joinMembersToNodes(memberList, reach.nodes, new Map());
   return reach.nodes.map(({ name, agent }) => {
     const report = reports.get(name);
     // Prefer the node's own member, so that one that has split off still shows its version.
-    const member = ownMember(look?.told.get(name)) ?? memberList?.members.find((each) => nodeOf.get(each.id) === name);
+    const member =
+      ownMember(inspection?.told.get(name)) ?? memberList?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;
     if (report === undefined) return { node: name, agent: null, etcd, problem: 'no agent' };
     if (report instanceof Failure)

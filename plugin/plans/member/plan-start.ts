@@ -61,7 +61,7 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
   if (noEtcd !== undefined) return [];
   if (fencedBy !== undefined) return refuse(`it is fenced by ${fencedBy}`);
   if (status !== undefined || silent?.reason === 'etcd-wants-user') return refuse('its etcd is running, and answers');
-  // Law 6: on an empty directory etcd would found a new cluster, or vote without its log.
+  // On an empty directory, etcd would create a new cluster, or vote without its log.
   if (raft === undefined)
     return refuse('its data is not usable', [noRaft?.what, noRaft?.why].filter(Boolean).join(': '));
   if (etcd?.initial?.forcesNewCluster === true && etcdFlagsFixed !== undefined)
