@@ -173,7 +173,7 @@ export class Agent {
   }
 }
 
-/** `/v1/operations/r-7kq2m/do/…` */
+/** Extracts the operation ID from a path such as `/v1/operations/r-7kq2m/do/…`. */
 function operationIn(pathname: string): string | undefined {
   return pathname.startsWith(operationsPrefix) ? pathname.slice(operationsPrefix.length).split('/')[0] : undefined;
 }

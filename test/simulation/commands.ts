@@ -16,7 +16,7 @@ import type { Typed } from './people.ts';
 
 type Command = (typed: Typed) => Promise<number>;
 
-/** `member rejoin cp1 --wiped cp2` */
+/** A parsed command line, such as `member rejoin cp1 --wiped cp2`. */
 interface Words {
   readonly subject: string;
   readonly flags: ReadonlyMap<string, string>;

@@ -1,6 +1,6 @@
 /**
- * Records acknowledged writes and checks that they are never harmed. A "line" is a history that accepts writes. If
- * there are several, it matters who created them, because a wiped node starts a cluster without the product's help.
+ * Records acknowledged writes and checks that none is lost. A "line" is a cluster history that accepts writes. If there
+ * are several, the ledger checks who created each, because a wiped node can start a cluster by itself.
  */
 import { posix } from 'node:path';
 import type { Plan } from '../../core/operation/plan.ts';
@@ -215,8 +215,8 @@ export class Ledger {
   }
 
   /**
-   * Finds a reachable copy that these operations displaced. Ignores data that earlier operations moved aside, and a
-   * member's live data unless these operations created a new cluster.
+   * Finds a copy of `entry` that these operations moved aside and the administrator can still reach. A member's live
+   * data counts only if the operations created a new cluster.
    */
   #seenCopyOf(entry: Entry, operations: readonly string[], isFounded: boolean): string | undefined {
     const isMeant = (name: string) =>

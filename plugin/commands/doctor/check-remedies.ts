@@ -1,4 +1,4 @@
-/** Runs remedies as commands of this program, and asks their planners first. */
+/** Runs remedies as commands of this program, after checking them with `--dry-run`. */
 import { PassThrough, Writable } from 'node:stream';
 import { Failure, orFailure, type ExitCode } from '../../../core/failure.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
@@ -9,12 +9,12 @@ import { byLoss, commandLine, type Remedy } from './remedy.ts';
 
 export type Caller = CommandInput<ReachFlags & { readonly ssh?: readonly string[] }>;
 
-/** Whether the command has a plan to show and confirm. An operation that is open has been planned already. */
+/** Whether the command has a plan to show and confirm. An open operation has already been planned. */
 export function isPlanned({ args, unconfirmed }: Remedy): boolean {
   return unconfirmed !== true && args[0] !== 'operation';
 }
 
-/** Runs a command that reaches the agents the way doctor does. @throws {Failure} the command's. */
+/** Runs another command over doctor's own connection to the agents. @throws {Failure} if that command fails. */
 export async function runCommand(
   args: readonly string[],
   { flags, context, open }: Caller,
@@ -27,7 +27,7 @@ export async function runCommand(
     const flag = `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
     return [value].flat().flatMap((each) => (each === true ? [flag] : typeof each === 'string' ? [flag, each] : []));
   });
-  // Few commands have --ssh, and for some it names other machines, so they get the connection instead of the flag.
+  // Pass the connection instead of `--ssh`, because most commands lack that flag and some use it for other machines.
   return await run([...args, ...passed], isOverSsh(flags) ? { terminal, open } : { terminal });
 }
 
@@ -53,7 +53,7 @@ const connectionFields: ReadonlySet<string> = new Set<keyof ReachFlags>([
   'user',
 ]);
 
-/** A terminal that hands everything to `take`, and cannot ask. */
+/** A non-interactive terminal that passes all output to `take`. */
 export function terminalInto(take: (text: string) => void): Terminal {
   const sink = new Writable({
     write: (chunk: Buffer, _, done) => {
@@ -89,7 +89,10 @@ function remedyIn(advice: string): Remedy[] {
   return words === undefined ? [] : [{ args: words.split(' ') }];
 }
 
-/** These say nothing about the cluster: whoever repairs it may have more rights, or an access file. */
+/**
+ * These failures are about the caller, not the cluster: someone with more permissions or an access file could run the
+ * remedy.
+ */
 const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
 /** Keeps the remedies and the advice that their planners accept, best first. For the rest it shows why, and their own advice. */

@@ -17,7 +17,7 @@ type Proposer = (finding: Finding, inspection: Inspection, dead: readonly string
 const rejoin = (node: string): Remedy => ({ args: ['member', 'rejoin', node] });
 const disarm: Remedy = { args: ['alarm', 'disarm'], unconfirmed: true };
 
-/** Rejoins only where the rule advises it: it doesn't if no other member is known to be right. */
+/** Proposes a rejoin only if the rule advises one, which requires another member that is known to be correct. */
 const rejoinAsAdvised: Proposer = ({ where, commands }) =>
   where.filter((node) => commands.includes(`kubectl etcd member rejoin ${node}`)).map(rejoin);
 
@@ -57,7 +57,8 @@ const proposers: Readonly<Record<string, Proposer>> = {
       const isEmpty = details.member?.status.revision === 1;
       return isEmpty ? rejoin(name) : { ...rejoin(name), loses: `what was written to the separate cluster on ${name}` };
     }),
-  // The member that raised the alarm need not be the wrong one. If the hashes differ, that finding has the remedy.
+  // The member that raised the alarm may not be the corrupt one. If the hashes differ, the finding about the hashes
+  // carries the remedy.
   'alarm-corrupt': (_, inspection) => (hashesDiffer(inspection).length > 0 ? [] : [disarm]),
   'alarm-nospace': () => [{ args: ['defrag'] }, disarm],
   learner: ({ where }) => where.map((node) => ({ args: ['member', 'promote', node], unconfirmed: true })),
@@ -77,9 +78,9 @@ const proposers: Readonly<Record<string, Proposer>> = {
     ),
 };
 
-/** Adds remedies to a finding whose rule has named none. */
+/** Adds remedies to a finding if its rule didn't provide any. */
 export function withRemedies(finding: Finding, inspection: Inspection, dead: readonly string[]): Finding {
-  // Our operations change neither an installer's etcd nor one that the API server doesn't use.
+  // We never modify an etcd that an installer manages, or one that the API server doesn't use.
   const installer = installerOf(reachedNodes(inspection).map(({ details }) => details.etcd));
   if (installer !== undefined || inspection.etcd !== undefined) return { ...finding, remedies: [] };
   return { ...finding, remedies: finding.remedies ?? proposers[finding.rule]?.(finding, inspection, dead) ?? [] };
@@ -120,9 +121,10 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   const rollback = { args: ['operation', 'rollback', first.id] };
   if (open.some(({ undoing }) => undoing)) return [rollback];
   if (open.some(({ served }) => served === true)) return [resume];
-  // Whoever began a restore may not be the one who runs this, and has perhaps changed their mind.
+  // The restore may have been started by someone else, who may no longer want it.
   if (isIdOf('restore', first.id)) return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
-  // Without a quorum, `readdress` is a recovery: either no member serves yet, or its survivor does, alone.
+  // Without a quorum, `readdress` has to recover the cluster, so either no member is serving yet or only its survivor
+  // is.
   const { quorum, voters } = factsOf(inspection);
   const isFromSurvivor = inspection.nodes.length > 1 && (quorum !== 'kept' || voters === 1);
   // The recovery may have begun from a member that is behind. After a rollback, doctor works out what it would lose.

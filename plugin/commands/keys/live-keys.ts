@@ -124,7 +124,7 @@ export class LiveKeys implements KeyReader, Disposable {
 }
 
 /**
- * Fast path: uses the first agent that responds, unless its member lists so few members that it may have split off.
+ * Fast path: uses the first agent that responds, unless its member list is so short that the member may have split off.
  * Returns undefined if a full check is needed.
  */
 async function beginAnywhere(reach: Reach, target: string, signal: AbortSignal): Promise<Begun | undefined> {

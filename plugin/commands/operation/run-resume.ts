@@ -69,12 +69,15 @@ export async function runResume(
   });
 }
 
-/** The user agreed to lose the writes until etcd stops, expecting that to take seconds. After this long, ask again. */
+/**
+ * The user accepted losing the writes made before etcd stops, expecting that to take seconds. After this long, ask
+ * again.
+ */
 const consentValidMs = 10 * 60_000;
 
 /**
- * @returns a warning if etcd may have accepted writes for longer than that. Only restores need it: a recovery requires
- * that no cluster is serving.
+ * @returns a warning if etcd may have accepted writes for longer than `consentValidMs`. Applies only to restores, since
+ * a recovery requires that no cluster is serving.
  */
 function writesWarning({ journals, state }: Gathered, plan: Plan): string | undefined {
   const stops = allSteps(plan).filter(({ does }) => does.kind === 'stop' && does.workloads.some(isEtcd));
@@ -107,7 +110,7 @@ function writtenMeanwhile(): Failure {
   });
 }
 
-/** Those nodes run no more steps, so resuming on the others would split the cluster. */
+/** The operation was abandoned on these nodes, so resuming on the others would split the cluster. */
 function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   return refusal({
     reason: 'operation-closed',

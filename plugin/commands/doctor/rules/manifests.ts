@@ -14,8 +14,8 @@ export const copyLeft: Rule = (inspection) =>
     // The manifest of a separate etcd instance isn't a copy.
     const others = etcd?.others?.map(({ source }) => source) ?? [];
     const pods = manifests?.pods.filter(({ file }) => !others.includes(file)) ?? [];
-    // A copy is the same pod twice, or the same member under two names. With two different members we can't tell which
-    // is needed.
+    // A copy is either the same pod twice or the same member under two names. If the members differ, we can't tell
+    // which is needed.
     const isOneMember = noEtcd === undefined;
     const keyOf = ({ namespace, name, runsEtcd }: (typeof pods)[number]) =>
       runsEtcd && isOneMember ? 'etcd' : `${namespace}/${name}`;
@@ -59,8 +59,8 @@ export const unreadableManifest: Rule = (inspection) =>
   );
 
 /**
- * kubeadm writes --initial-cluster with only this node and no state. That is ignored while there is data, but a wiped node would start its own, empty
- * cluster, and its API server would serve it.
+ * kubeadm writes --initial-cluster with only this node, and no cluster state. etcd ignores this while it has data, but
+ * a wiped node would start its own empty cluster, and its API server would serve that.
  */
 export const wouldBeAlone: Rule = (inspection) => {
   const facts = factsOf(inspection);

@@ -193,7 +193,7 @@ export const cutOff: Rule = (inspection) => {
       what: `etcd on ${own.name} answers on its own node, but not from ${blind.map(({ name }) => name).join(', ')}`,
       where: [own.name],
       evidence: blind.map(({ name, error }) => `from ${name} to ${member.clientUrls.join(', ')}: ${error}`),
-      // Not /health, which --listen-client-http-urls moves to another port.
+      // Don't use /health, which --listen-client-http-urls moves to another port.
       commands: [
         `on ${blind[0]?.name ?? ''}: curl -vk ${member.clientUrls[0] ?? ''}: a firewall, a route, a certificate?`,
       ],

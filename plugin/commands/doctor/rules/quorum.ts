@@ -18,8 +18,8 @@ interface Lost {
 }
 
 /**
- * Quorum is lost. Suggests, in this order: a safety snapshot; bringing members back with their data; a new cluster from the best member; a snapshot.
- * Neither of the last two while a member could not be read.
+ * Quorum is lost. Suggests, in this order: saving a snapshot, bringing members back with their data, starting a new
+ * cluster from the best member, and restoring a snapshot. The last two are omitted while any member's state is unknown.
  */
 export const quorumLost: Rule = (inspection) => {
   const facts = factsOf(inspection);
