@@ -95,6 +95,14 @@ export class Backups {
     return open === undefined ? undefined : `operation ${open} is open`;
   }
 
+  /** The files that any agent is reading, or the reason why nothing may be deleted now. */
+  async filesInUse(signal: AbortSignal): Promise<ReadonlySet<string> | string> {
+    const others = await askOthers(this.parts.installation, signal);
+    // A running restore reads from the store, and we can't tell which files it still needs.
+    const open = others.find(({ state }) => state.openOperation !== undefined)?.state.openOperation;
+    return (await this.held()) ?? open ?? heldAnywhere(this.stores, others);
+  }
+
   async openOperation(): Promise<string | undefined> {
     return (await this.parts.operations.store.open().catch(() => undefined))?.plan.id;
   }
@@ -231,11 +239,8 @@ export class Backups {
       const unfinished = this.#unfinished;
       await sweepLeavings({ store, clusterName: cluster.name, schedule: schedule.name, unfinished, limitMs, signal });
       if (!how.isThin) return;
-      const others = await askOthers(this.parts.installation, signal);
-      // A running restore reads from the store, and we can't tell which files it still needs.
-      const held =
-        (await this.held()) ?? others.find(({ state }) => state.openOperation !== undefined)?.state.openOperation;
-      if (held !== undefined) {
+      const held = await this.filesInUse(signal);
+      if (typeof held === 'string') {
         this.parts.say(`nothing can be deleted from ${opened.label} now: ${held}`);
         return;
       }
@@ -246,7 +251,7 @@ export class Backups {
         rules: schedule.keep,
         dryRun: false,
         signal,
-        held: heldAnywhere(this.stores, others),
+        held,
       });
       if (remove.length === 0 && refused === undefined) return;
       const removed = remove.map(({ snapshot }) => snapshot.name);

@@ -9,6 +9,8 @@ import { backupFolder } from '../install/places.ts';
 /** Half a year of an hourly schedule. At about 600 bytes each, that is a few megabytes. */
 const keptRecords = 4_000;
 const surplusRecords = 1_000;
+/** Thousands of increments a day would otherwise push out the records of the full backups. */
+const keptIncrements = 500;
 
 /**
  * This node's run history: an append-only file of JSON lines, each synced to disk before anything acts on it. A line
@@ -30,7 +32,7 @@ export class RunRecords {
       throw thrown;
     });
     this.#runs = text.split('\n').flatMap((line) => decoded(line));
-    this.#runs = newestOf(this.#runs, keptRecords);
+    this.#runs = trimmed(this.#runs);
   }
 
   /** Oldest first. */
@@ -53,7 +55,7 @@ export class RunRecords {
   async #write(record: RunRecord): Promise<void> {
     await mkdir(dirname(this.#path), { recursive: true, mode: 0o700 });
     if (this.#runs.length > keptRecords + surplusRecords) {
-      this.#runs = newestOf(this.#runs, keptRecords);
+      this.#runs = trimmed(this.#runs);
       const part = `${this.#path}.part`;
       {
         await using file = await open(part, 'w', 0o600);
@@ -68,6 +70,19 @@ export class RunRecords {
     await file.writeFile(`\n${lineOf(record)}`);
     await file.sync();
   }
+}
+
+function trimmed(runs: readonly RunRecord[]): RunRecord[] {
+  const increments = new Set(
+    newestOf(
+      runs.filter(({ kind }) => kind === 'increment'),
+      keptIncrements,
+    ),
+  );
+  return newestOf(
+    runs.filter((run) => run.kind !== 'increment' || increments.has(run)),
+    keptRecords,
+  );
 }
 
 /**

@@ -21,6 +21,8 @@ export interface Before {
  * database is. If the backup can't be continued, starts a new chain with an empty increment. Later increments continue
  * that one, and the next full snapshot makes them restorable.
  * @param before the backup to continue, or why there is none.
+ * @param merge marks the increment as merged. It continues `since` instead of `before`, if etcd still has all changes
+ * since then.
  * @throws {Failure} `etcd-silent`; `snapshot-behind` if the member can't confirm that it has every write;
  * `database-out-of-reach` if its file can't be read.
  */
@@ -29,6 +31,7 @@ export async function openIncrement(
   node: string,
   before: Before | string,
   signal: AbortSignal,
+  merge?: { readonly since: Before | undefined },
 ): Promise<OpenSnapshot> {
   const source = await describeSource(own, node);
   if (source.confirmedRevision === undefined) throw mayLackWrites(node, source.unconfirmed);
@@ -38,13 +41,15 @@ export async function openIncrement(
   undo.use(live);
   const database = await openDatabase(live.source());
   const summary = await summarize(database);
-  const anew =
-    typeof before === 'string'
-      ? before
-      : source.etcdClusterId === before.manifest.cluster.etcdClusterId
-        ? await whyNotAfter(database, summary, before.manifest)
-        : 'etcd was restored, and is now another cluster';
-  const after = anew === undefined && typeof before !== 'string' ? before : undefined;
+  const whyNot = async ({ manifest }: Before) =>
+    source.etcdClusterId === manifest.cluster.etcdClusterId
+      ? await whyNotAfter(database, summary, manifest)
+      : 'etcd was restored, and is now another cluster';
+  const anew = typeof before === 'string' ? before : await whyNot(before);
+  let after = anew === undefined && typeof before !== 'string' ? before : undefined;
+  // Both must be in etcd's history. Otherwise the increments in between hold writes that this one lacks.
+  if (after !== undefined && merge?.since !== undefined && (await whyNot(merge.since)) === undefined)
+    after = merge.since;
   const from = after?.manifest.revision ?? summary.revision;
   const { sizeBytes, bytes } = await readIncrement(database, from);
   const lastRecord = await lastRecordAt(database, summary.revision);
@@ -56,7 +61,11 @@ export async function openIncrement(
     end: () => counted.end(),
     increment: {
       facts: {
-        increment: { from, ...(after === undefined ? { anew } : { after: linkTo(after) }) },
+        increment: {
+          from,
+          ...(after === undefined ? { anew } : { after: linkTo(after) }),
+          ...(merge && { merged: true }),
+        },
         ...(lastRecord === undefined ? {} : { lastRecord }),
       },
       summary,

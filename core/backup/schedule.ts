@@ -32,6 +32,9 @@ export type SealChoice = v.InferOutput<typeof sealChoice>;
 
 const seconds = v.pipe(v.number(), v.safeInteger(), v.minValue(0), v.maxValue(7 * 86_400));
 
+/** The intervals below a minute. Each divides a minute. */
+export const incrementSeconds = [10, 15, 20, 30] as const;
+
 export const defaultJitterSeconds = 60;
 export const defaultLimitSeconds = 3_600;
 
@@ -54,6 +57,8 @@ const wanted = {
    * trace of deletions.
    */
   incrementMinutes: v.optional(v.pipe(v.number(), v.safeInteger(), v.minValue(1), v.maxValue(5))),
+  /** A shorter interval. `incrementMinutes` is then 1, which is what older agents use. */
+  incrementSeconds: v.optional(v.picklist(incrementSeconds)),
   /** Also save the recovery bundle, which a restore onto new machines needs. Always encrypted. */
   withPki: v.optional(v.boolean()),
   /** When to test the newest snapshot by restoring it into a throwaway etcd. */
@@ -86,6 +91,13 @@ export const scheduleRecord = v.object({
   since: v.optional(time),
 });
 export type ScheduleRecord = v.InferOutput<typeof scheduleRecord>;
+
+/** The interval between increments; undefined if the schedule takes none. */
+export function incrementsEverySeconds(schedule: ScheduleWish): number | undefined {
+  return schedule.incrementMinutes === undefined
+    ? undefined
+    : (schedule.incrementSeconds ?? schedule.incrementMinutes * 60);
+}
 
 /** Ticks before this time are never due. */
 export function sinceMsOf({ at, since = at }: Pick<ScheduleRecord, 'at' | 'since'>): number {

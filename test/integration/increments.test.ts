@@ -80,11 +80,14 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     await fillEtcd({ etcd: { url: live.clientUrl, credentials: {} }, filling: 'realistic', databaseBytes: 6e6 });
     const links: Taken[] = [];
     for (let count = 0; count < 3; count += 1) {
-      const revision = await write(live, `${count}`);
+      await write(live, `${count}`);
       const before = links.at(-1);
       // Compaction may reach the last backup's revision but not pass it. Try both below and exactly at that revision.
       if (before !== undefined) await compact(live, before.manifest.revision - (count === 2 ? 0 : 20));
-      const taken = await take(live, 'live', before);
+      // The last round merges: it continues `before` instead of the small increment that follows it.
+      const small = count === 2 ? await take(live, 'live', before) : undefined;
+      const revision = await write(live, `${count}b`);
+      const taken = await take(live, 'live', small ?? before, small && { since: before });
       expect(taken.manifest).toMatchObject({
         revision,
         ...(before && { increment: { after: { name: before.name } } }),
@@ -122,7 +125,9 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       expect(tooLate.manifest.increment?.anew).toMatch(/already compacted/);
       await write(live, 'here');
       await write(restored, 'there');
-      const { name, manifest } = await take(live, 'live', tooLate);
+      const { name, manifest } = await take(live, 'live', tooLate, { since: taken });
+      // A merge can't reach back past a compaction, so it continues its predecessor.
+      expect(manifest.increment).toMatchObject({ after: { name: tooLate.name }, merged: true });
       await write(restored, 'there as well');
       const elsewhere = await take(restored, `kubectl-etcd-${count}`, { name, manifest });
       expect(elsewhere.manifest.increment?.anew).toMatch(/another cluster/);
@@ -134,14 +139,19 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     }
 
     /** Takes a backup as an agent does, into a file, and returns its manifest. */
-    async function take(etcd: RunningEtcd, data: string, before: Taken | undefined): Promise<Taken> {
+    async function take(
+      etcd: RunningEtcd,
+      data: string,
+      before: Taken | undefined,
+      merge?: { since: Taken | undefined },
+    ): Promise<Taken> {
       const findDatabase = () => Promise.resolve(join(work, data, 'member/snap/db'));
       const endpoint = { url: etcd.clientUrl, credentials: {}, findDatabase };
       const time = new Date();
       const opened =
         before === undefined
           ? await openSnapshot(endpoint, 'n1', signal)
-          : await openIncrement(endpoint, 'n1', before, signal);
+          : await openIncrement(endpoint, 'n1', before, signal, merge);
       const name = join(work, `link-${time.getTime()}`);
       await writeFile(name, opened.bytes);
       const hash = new SnapshotHash();

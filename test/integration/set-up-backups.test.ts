@@ -191,7 +191,7 @@ test('increments allow restoring any minute, and retention keeps everything they
     await until('an increment has it', isThere, { timeoutMs: 150_000 });
     return found()?.time ?? '';
   };
-  await done('schedule', 'set', 'main', '--increments', '1m', '--jitter', '0', '--keep-all', '--keep-last', '1');
+  await done('schedule', 'set', 'main', '--increments', '10s', '--jitter', '0', '--keep-all', '--keep-last', '1');
   const first = (await done('schedule', 'run', 'main', '-o', 'name')).replace('snapshot/', '');
   const time = await saved('value-one');
   await done('schedule', 'run', 'main');

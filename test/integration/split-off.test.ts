@@ -31,8 +31,9 @@ function etcdctl(name: string, ...words: string[]) {
 /** Wipes a member and restarts it with only itself in the initial cluster, as kubeadm's manifest would. */
 async function foundOwnCluster(name: string) {
   const { directory } = cluster.member(name);
-  await cluster.killEtcd(name);
-  rmSync(join(directory, 'data'), { recursive: true });
+  // A running agent could notice the missing data first, and keep etcd from starting.
+  await cluster.killAgent(name);
+  await cluster.loseData(name);
   const file = join(directory, 'etcd.json');
   const alone = readFileSync(file, 'utf8').replace(/--initial-cluster=[^"]*/, (all) => {
     const [own = ''] = all
@@ -43,7 +44,8 @@ async function foundOwnCluster(name: string) {
   });
   writeFileSync(file, alone);
   await cluster.launchDescribed(name);
-  await cluster.untilHealthy(name);
+  await cluster.untilEtcdHealthy(name);
+  await cluster.restartAgent(name);
 }
 
 const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });

@@ -246,7 +246,14 @@ export class LocalCluster implements AsyncDisposable {
     return start([agentProgram, 'serve'], environment, join(directory, 'agent.log'));
   }
 
-  async #untilHealthy({ name, clientUrl, etcd, directory, socketPath }: LocalMember): Promise<void> {
+  async #untilHealthy({ name, socketPath }: LocalMember): Promise<void> {
+    await this.untilEtcdHealthy(name);
+    await untilSocket(socketPath);
+  }
+
+  /** Like `untilHealthy`, but the member's agent need not run. */
+  async untilEtcdHealthy(name: string): Promise<void> {
+    const { clientUrl, etcd, directory } = this.member(name);
     const endMs = Date.now() + 30_000;
     for (;;) {
       const answer =
@@ -263,7 +270,6 @@ export class LocalCluster implements AsyncDisposable {
         );
       await sleep(50);
     }
-    await untilSocket(socketPath);
   }
 
   #tlsFlags(directory: string): string[] {

@@ -14,15 +14,16 @@ interface BackupOptions {
   readonly lastRecord?: string;
   readonly encryptTo?: string[];
   readonly extra?: true;
+  readonly merged?: true;
 }
 
 /** Returns a 100-byte backup taken `minute` minutes after midnight. The revision grows by ten per minute. */
 export function backupAt(minute: number, options: BackupOptions = {}): Backup {
-  const { after, anew, revision = minute * 10, lastRecord, encryptTo = [], extra } = options;
+  const { after, anew, revision = minute * 10, lastRecord, encryptTo = [], extra, merged } = options;
   const modifiedAt = new Date(Date.UTC(2026, 10, 21) + minute * 60_000);
   const time = modifiedAt.toISOString();
   const link = after && { name: after.name, sha256: after.manifest.sha256, time: after.manifest.time };
-  const increment = (link ?? anew) && { from: after?.manifest.revision ?? revision, after: link, anew };
+  const increment = (link ?? anew) && { from: after?.manifest.revision ?? revision, after: link, anew, merged };
   const name = storedName({ cluster: 'prod-main', time: modifiedAt, kind: increment ? 'inc' : 'db', suffix: '' });
   const manifest = manifestOf(name, {
     time,

@@ -31,6 +31,10 @@ export interface JudgedChain {
   readonly suspects: ReadonlyMap<StoredSnapshot, RunRecord>;
   /** The backup that the next increment continues, or why it must start a new chain. */
   readonly before: StoredSnapshot | string;
+  /** The newest merged increment, if the next one can continue it. */
+  readonly lastMerged: StoredSnapshot | undefined;
+  /** The backups that no failed drill has put in doubt. */
+  readonly trusted: readonly StoredSnapshot[];
   /** Why a full backup is needed now. */
   readonly needsFull: string | undefined;
 }
@@ -74,20 +78,22 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
   ];
   const hasOtherKey = (some: readonly StoredSnapshot[]) =>
     some.some(({ manifest }) => !isEncryptedTo(manifest, recipients));
-  const before = (): StoredSnapshot | string => {
-    // Increments never build on an extra backup, so that deleting an extra backup breaks no chain.
-    const last = counted.find(({ manifest }) => manifest.schedule?.extra !== true);
+  const continuing = (last: StoredSnapshot | undefined): StoredSnapshot | string => {
     if (last === undefined) return 'it is the first';
     const followed = follow(last);
     if ('why' in followed && followed.file !== undefined) return followed.why;
     return hasOtherKey('why' in followed ? [last] : followed) ? otherRecipients : last;
   };
+  const lastMerged = continuing(counted.find(({ manifest }) => manifest.increment?.merged === true));
   return {
     links,
     newestFull: counted.find((entry) => entry.manifest.increment === undefined && !suspects.has(entry)),
     broken,
     suspects,
-    before: before(),
+    // Increments never build on an extra backup, so that deleting an extra backup breaks no chain.
+    before: continuing(counted.find(({ manifest }) => manifest.schedule?.extra !== true)),
+    lastMerged: typeof lastMerged === 'string' ? undefined : lastMerged,
+    trusted: stored.filter((entry) => !suspects.has(entry)),
     needsFull:
       broken?.why ??
       breaks[0]?.why ??

@@ -9,7 +9,7 @@ import { jitterOf, turnsOf } from '../../../core/backup/turn.ts';
 export interface Task {
   /** Identifies the task; the same on all of the cluster's agents. */
   readonly key: string;
-  readonly ticks: Ticks;
+  readonly ticks: Pick<Ticks, 'around'>;
   /** Earlier ticks are never due. */
   readonly sinceMs: number;
   readonly jitterMs: number;

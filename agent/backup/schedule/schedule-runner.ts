@@ -1,6 +1,5 @@
-import { Ticks } from '../../../core/backup/cron.ts';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
-import { defaultJitterSeconds, defaultLimitSeconds, readSchedules, sinceMsOf } from '../../../core/backup/schedule.ts';
+import { defaultLimitSeconds, readSchedules } from '../../../core/backup/schedule.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
@@ -14,14 +13,8 @@ import type { Attempt, Known, Task } from './decide.ts';
 import { inspectTick, inspectWithinMs } from './inspect-tick.ts';
 import type { TickInspection } from './inspect-tick.ts';
 import { pauseUntil } from './pause-until.ts';
+import { taskOf, type Kind } from './task.ts';
 import { timeLimit } from './time-limit.ts';
-
-/**
- * Each try fetches and restores a whole database. A second try, usually on another node, tells a bad backup from a
- * transient failure; a third adds nothing.
- */
-const mostDrillTries = 2;
-const leastDrillLimitMs = 3_600_000;
 
 /** Drills the newest snapshot in the schedule's store, and records the outcome. */
 export type Drill = (schedule: ScheduleRecord, tick: string, signal: AbortSignal) => Promise<void>;
@@ -32,8 +25,6 @@ export interface BesideBackups {
   /** Runs after a successful backup. Never fails. */
   readonly defragment?: (schedule: ScheduleRecord, signal: AbortSignal) => Promise<void>;
 }
-
-type Kind = 'backup' | 'drill' | 'increment';
 
 /** Runs all schedules concurrently, but at most one backup or drill at a time. */
 export class ScheduleRunner {
@@ -62,6 +53,8 @@ export class ScheduleRunner {
     const refresh = () => this.#refresh(signal);
     installation.onChange(refresh);
     this.#backups.records.onRun((run) => {
+      // A check lists the whole store, so increments that are seconds apart trigger only one a minute.
+      if (run.kind === 'increment' && new Date(run.tick ?? 0).getUTCSeconds() !== 0) return;
       if (run.result !== 'failed' || run.drilled !== undefined)
         this.#running.get(run.drilled?.schedule ?? run.schedule ?? '')?.keeper.wake();
     });
@@ -152,29 +145,9 @@ export class ScheduleRunner {
   }
 
   #taskOf(schedule: ScheduleRecord, kind: Kind): Task {
-    const { limitSeconds = defaultLimitSeconds, jitterSeconds = defaultJitterSeconds } = schedule;
     const { uid, name } = this.#backups.cluster();
-    const when =
-      kind === 'drill' && schedule.drill !== undefined
-        ? schedule.drill
-        : kind === 'increment'
-          ? { cron: `*/${schedule.incrementMinutes} * * * *` }
-          : schedule;
-    const limitMs = limitSeconds * 1000;
-    const url = this.#backups.stores.definitions().find((each) => each.name === schedule.store)?.url ?? '';
-    return {
-      key: `${uid ?? name} ${schedule.name} ${kind}`,
-      ticks: new Ticks(when),
-      // The drill may have been added in this version of the schedule.
-      sinceMs: kind === 'drill' ? Date.parse(schedule.at) : sinceMsOf(schedule),
-      jitterMs: jitterSeconds * 1000,
-      // The backup's limit says little about the time to fetch, restore and read it.
-      limitMs: kind === 'drill' ? Math.max(leastDrillLimitMs, 2 * limitMs) : limitMs,
-      ...(kind === 'drill' ? { mostTries: mostDrillTries } : {}),
-      // Increments are evenly spaced. A drill runs on one node only, since its result doesn't depend on the node.
-      isSteady: kind === 'increment',
-      onEach: kind !== 'drill' && url.startsWith('node:'),
-    };
+    const storeUrl = this.#backups.stores.definitions().find((each) => each.name === schedule.store)?.url ?? '';
+    return taskOf(schedule, kind, { cluster: uid ?? name, storeUrl });
   }
 
   async #known(schedule: ScheduleRecord, kind: Kind): Promise<Known> {

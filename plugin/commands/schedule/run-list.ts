@@ -1,13 +1,14 @@
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { shownSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { incrementsEverySeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
+import { timeText } from '../../report/time-flag.ts';
 import { rulesText } from '../store/rule-flags.ts';
 
 /** `schedule list`. Every agent has the same schedules, so any one is asked. */
@@ -42,7 +43,10 @@ const columns = [
   { header: 'cron', cell: ({ cron }: ScheduleRecord) => cron },
   {
     header: 'increments',
-    cell: ({ incrementMinutes: minutes }: ScheduleRecord) => (minutes === undefined ? '' : `${minutes}m`),
+    cell: (schedule: ScheduleRecord) => {
+      const seconds = incrementsEverySeconds(schedule);
+      return seconds === undefined ? '' : timeText(seconds);
+    },
     leaves: true,
   },
   { header: 'time zone', cell: ({ timeZone }: ScheduleRecord) => timeZone ?? 'UTC' },

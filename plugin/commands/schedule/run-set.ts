@@ -3,7 +3,12 @@ import { Ticks } from '../../../core/backup/cron.ts';
 import { scheduleReply, schedulesReply } from '../../../core/backup/messages.ts';
 import { shownSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { scheduleWish, type ScheduleWish } from '../../../core/backup/schedule.ts';
+import {
+  incrementSeconds,
+  incrementsEverySeconds,
+  scheduleWish,
+  type ScheduleWish,
+} from '../../../core/backup/schedule.ts';
 import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
@@ -12,7 +17,7 @@ import { noteUnreached } from '../../connect/agent/unreached.ts';
 import type { ReachFlags, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { timeFlag } from '../../report/time-flag.ts';
+import { timeFlag, timeText } from '../../report/time-flag.ts';
 import { formatTime } from '../../report/units.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { checkedStoreName, parsePlace, storeName } from '../../snapshot-source/store/place.ts';
@@ -61,8 +66,8 @@ export async function runScheduleSet(
   else {
     const next = new Ticks(schedule).around(Date.now()).next;
     const first = next === undefined || schedule.paused === true ? 'paused' : `next ${formatTime(new Date(next))}`;
-    const { incrementMinutes: minutes } = schedule;
-    const increments = minutes === undefined ? '' : `, increments every ${minutes}m`;
+    const seconds = incrementsEverySeconds(schedule);
+    const increments = seconds === undefined ? '' : `, increments every ${timeText(seconds)}`;
     terminal.print(
       `Schedule ${schedule.name} is ${reply.unchanged === true ? 'unchanged' : 'set'}: ${schedule.cron} (${schedule.timeZone ?? 'UTC'}) to ${schedule.store}${increments}, keeps ${rulesText(schedule.keep)}; ${first}\n`,
     );
@@ -82,6 +87,10 @@ export async function runScheduleSet(
         ? 'the agents are older than this plugin: kubectl etcd install'
         : reply.noIncrements;
     if (why !== undefined) terminal.note(`warning: there will be no increments, only full backups: ${why}`);
+    else if (reply.schedule.incrementSeconds !== schedule.incrementSeconds)
+      terminal.note(
+        'warning: increments will be a minute apart: the agents are older than this plugin: kubectl etcd install',
+      );
   }
   for (const warning of tooOften(schedule)) terminal.note(warning);
   noteUnreached(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
@@ -125,8 +134,7 @@ export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWis
     jitterSeconds:
       jitter === undefined ? before?.jitterSeconds : /^0[smh]?$/.test(jitter) ? 0 : timeFlag('--jitter', jitter),
     limitSeconds: timeout === undefined ? before?.limitSeconds : timeFlag('--timeout', timeout),
-    incrementMinutes:
-      flags.increments === false ? undefined : (incrementsOf(flags.increments) ?? before?.incrementMinutes),
+    ...incrementsOf(flags.increments, before),
     withPki: (flags.withPki ?? before?.withPki) === true ? true : undefined,
     drill: drill === undefined ? undefined : { cron: drill, ...zone },
     defrag: flags.defrag === false ? undefined : flags.defrag === undefined ? before?.defrag : freeOf(flags.defrag),
@@ -167,16 +175,25 @@ function cronOf({ cron, every }: SetFlags): string | undefined {
   });
 }
 
+type Increments = Pick<ScheduleWish, 'incrementMinutes' | 'incrementSeconds'>;
+
 /** @throws {Failure} `bad-time`, exit code 2. */
-function incrementsOf(text: string | undefined): number | undefined {
-  if (text === undefined) return undefined;
-  const minutes = timeFlag('--increments', text) / 60;
-  if (Number.isInteger(minutes) && minutes <= 5) return minutes;
+function incrementsOf(text: SetFlags['increments'], before: Increments | undefined): Increments {
+  if (text === false) return {};
+  if (text === undefined)
+    return { incrementMinutes: before?.incrementMinutes, incrementSeconds: before?.incrementSeconds };
+  const seconds = timeFlag('--increments', text);
+  if (seconds % 60 === 0 && seconds <= 300) return { incrementMinutes: seconds / 60 };
+  const short = incrementSeconds.find((each) => each === seconds);
+  if (short !== undefined) return { incrementMinutes: 1, incrementSeconds: short };
   throw new Failure({
     reason: 'bad-time',
-    what: `--increments takes whole minutes up to 5m, not "${text}"`,
-    why: 'the API server removes history older than five minutes from etcd, so a later increment would miss deletions',
-    next: '--increments 5m',
+    what: `--increments takes 10s, 15s, 20s, 30s or whole minutes up to 5m, not "${text}"`,
+    why:
+      seconds > 300
+        ? 'the API server removes history older than five minutes from etcd, so a later increment would miss deletions'
+        : undefined,
+    next: seconds < 60 ? '--increments 10s' : '--increments 5m',
     exit: exitCode.usage,
   });
 }

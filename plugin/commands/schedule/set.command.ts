@@ -15,7 +15,7 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
     ...retentionFlags,
     '--every <time>': 'How often to back up: 30m, 2h, 1d',
     '--cron <expression>': 'When to back up: minute, hour, day, month, weekday, as in crontab',
-    '--increments <time>': 'Also save the changes between full backups, this often: 1m to 5m',
+    '--increments <time>': 'Also save the changes between full backups, this often: 10s to 5m',
     '--no-increments': 'Take only full backups',
     '--store <name>': 'Store to back up to; default: the only one',
     '--time-zone <zone>': 'Time zone of the expressions, such as Europe/Berlin; default: UTC',

@@ -1,7 +1,7 @@
 /** The changes and warnings that `schedule set` prints. Pure. */
 import { Ticks } from '../../../core/backup/cron.ts';
 import { shownSchedule } from '../../../core/backup/notify-url.ts';
-import type { ScheduleWish } from '../../../core/backup/schedule.ts';
+import { incrementsEverySeconds, type ScheduleWish } from '../../../core/backup/schedule.ts';
 import { timeText } from '../../report/time-flag.ts';
 import { rulesText } from '../store/rule-flags.ts';
 
@@ -18,7 +18,8 @@ export function changesOf(before: ScheduleWish, after: ScheduleWish): string[] {
 
 function factsOf(schedule: ScheduleWish): Record<string, string> {
   const { cron, timeZone = 'UTC', store, encryptTo, compress, withPki, keep, drill, defrag, paused } = schedule;
-  const { jitterSeconds, limitSeconds, incrementMinutes } = schedule;
+  const { jitterSeconds, limitSeconds } = schedule;
+  const interval = incrementsEverySeconds(schedule);
   const seconds = (value: number | undefined) => (value === undefined ? 'default' : timeText(value));
   return {
     time: `${cron} (${timeZone})`,
@@ -27,7 +28,7 @@ function factsOf(schedule: ScheduleWish): Record<string, string> {
     'encrypted to': encryptTo === undefined ? 'same as the store' : encryptTo.join(', ') || 'nobody',
     compression: compress ?? 'same as the store',
     'with the PKI': withPki === true ? 'yes' : 'no',
-    increments: incrementMinutes === undefined ? 'none' : `every ${incrementMinutes}m`,
+    increments: interval === undefined ? 'none' : `every ${timeText(interval)}`,
     drill: drill?.cron ?? 'none',
     defragments: defrag === undefined ? 'never' : `when ${defrag.freePercent} % is free`,
     jitter: seconds(jitterSeconds),

@@ -35,6 +35,8 @@ export interface JudgedSchedule {
   readonly lastSuccess: RunRecord | null;
   readonly lastFailure: RunRecord | null;
   readonly incrementMinutes: number | null;
+  /** Set if increments are less than a minute apart. */
+  readonly incrementSeconds?: number | undefined;
   readonly lastIncrement: RunRecord | null;
   readonly lastDrill: RunRecord | null;
   /** Each node's last attempt, if it failed and no later backup has made up for it. */
@@ -84,6 +86,7 @@ function judged(
     restorable: restorable.newest ?? null,
     broken: restorable.broken,
     incrementMinutes: schedule.incrementMinutes ?? null,
+    incrementSeconds: schedule.incrementSeconds,
     lastIncrement: lastSuccessIn(increments),
     nextTick: earliest(mine.map(({ nextTick }) => nextTick)),
     nextDrill: earliest(mine.map(({ nextDrill }) => nextDrill)),

@@ -51,3 +51,14 @@ test("keeps a weekly schedule's run through thousands of hourly runs, in memory 
   expect(lines.length).toBeLessThan(5_002);
   expect(lines[0]).toBe(JSON.stringify(run('weekly')));
 }, 30_000);
+
+test('keeps the records of full backups through thousands of increments', async () => {
+  const increment = { ...run('main'), kind: 'increment' };
+  const lines = [run('main'), run('main'), ...Array.from({ length: 5_000 }, () => increment)];
+  mkdirSync(join(directory, 'backup'));
+  writeFileSync(join(directory, 'backup/runs.jsonl'), lines.map((line) => JSON.stringify(line)).join('\n'));
+  const records = new RunRecords(directory);
+  await records.read();
+  expect(records.all.filter(({ kind }) => kind === 'backup')).toHaveLength(2);
+  expect(records.all).toHaveLength(502);
+});

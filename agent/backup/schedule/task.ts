@@ -1,0 +1,68 @@
+/** Turns a schedule into the recurring tasks that `decide` works on. Pure. */
+import { Ticks } from '../../../core/backup/cron.ts';
+import {
+  defaultJitterSeconds,
+  defaultLimitSeconds,
+  incrementsEverySeconds,
+  sinceMsOf,
+} from '../../../core/backup/schedule.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import type { Task } from './decide.ts';
+
+export type Kind = 'backup' | 'drill' | 'increment';
+
+/**
+ * Each try fetches and restores a whole database. A second try, usually on another node, tells a bad backup from a
+ * transient failure; a third adds nothing.
+ */
+const mostDrillTries = 2;
+const leastDrillLimitMs = 3_600_000;
+
+/** @throws {Failure} `bad-cron`. */
+export function taskOf(
+  schedule: ScheduleRecord,
+  kind: Kind,
+  { cluster, storeUrl }: { readonly cluster: string; readonly storeUrl: string },
+): Task {
+  const { limitSeconds = defaultLimitSeconds, jitterSeconds = defaultJitterSeconds } = schedule;
+  const usual = {
+    key: `${cluster} ${schedule.name} ${kind}`,
+    sinceMs: sinceMsOf(schedule),
+    jitterMs: jitterSeconds * 1000,
+    limitMs: limitSeconds * 1000,
+    onEach: storeUrl.startsWith('node:'),
+  };
+  switch (kind) {
+    case 'backup':
+      return { ...usual, ticks: new Ticks(schedule) };
+    case 'increment':
+      return {
+        ...usual,
+        ticks: every((incrementsEverySeconds(schedule) ?? 60) * 1000),
+        isSteady: true,
+        // A period of seconds is just long enough to give every node its turn.
+        jitterMs: schedule.incrementSeconds === undefined ? usual.jitterMs : 0,
+      };
+    case 'drill':
+      return {
+        ...usual,
+        ticks: new Ticks(schedule.drill ?? schedule),
+        // The drill may have been added in this version of the schedule.
+        sinceMs: Date.parse(schedule.at),
+        // The backup's limit says little about the time to fetch, restore and read it.
+        limitMs: Math.max(leastDrillLimitMs, 2 * usual.limitMs),
+        mostTries: mostDrillTries,
+        // The result doesn't depend on the node.
+        onEach: false,
+      };
+  }
+}
+
+function every(periodMs: number): Task['ticks'] {
+  return {
+    around(timeMs) {
+      const last = Math.floor(timeMs / periodMs) * periodMs;
+      return { last, next: last + periodMs };
+    },
+  };
+}
