@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
-import { verifySnapshot } from '../../../core/snapshot/file/verify.ts';
+import { hashSource } from '../../../core/snapshot/file/hash-source.ts';
 import { isThere } from '../../host/fs/durable.ts';
 import { receiveFile } from '../../host/fs/receive-file.ts';
 import type { StepContext, StepDriver } from './step.ts';
@@ -12,7 +12,10 @@ import type { StepContext, StepDriver } from './step.ts';
 const awayForMs = 30_000;
 const againAfterMs = 500;
 
-/** Brings a snapshot onto the node and verifies every page there: a correct transfer can still be written badly. */
+/**
+ * Brings a snapshot onto the node. The plugin has checked its pages, so the planned sha256 proves that they are sound
+ * here too. A fetched file is hashed as it arrives; one that is already there may have changed since, and is read again.
+ */
 export const receiveStep: StepDriver<'receive'> = {
   apply: async (step, context) => {
     const { file, from } = step;
@@ -26,21 +29,22 @@ export const receiveStep: StepDriver<'receive'> = {
           next: 'run the command with the snapshot again',
         });
       await fetchFile(step, from, context);
+      return;
     }
     await using source = await openFile(path);
-    const verdict = await verifySnapshot({
+    const { sha256 } = await hashSource({
       source,
       signal: context.signal,
       onProgress: (done, total) => context.progress('verifying', done, total),
     });
-    if (verdict.sound && verdict.sha256 === step.sha256) return;
+    if (sha256 === step.sha256) return;
     // Delete the file so that a retry doesn't reuse it.
     await rm(path, { force: true });
     throw new Failure({
       reason: 'snapshot-damaged',
       what: 'the snapshot stored on this node is damaged',
       node: context.node,
-      why: verdict.problems[0]?.text ?? 'its sha256 differs',
+      why: 'its sha256 differs',
       next: "check this node's disk; you can run the command again",
     });
   },

@@ -123,6 +123,13 @@ describe('the receive step', () => {
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
   });
 
+  test('keeps nothing of a file that changes on its way from another node', async () => {
+    await expect(receiveStep.apply({ ...step, from: 'n2' }, context(flipped(snapshot)))).rejects.toMatchObject({
+      reason: 'stream-damaged',
+    });
+    expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
+  });
+
   test.each([
     ['a bit flipped on disk', flipped(snapshot)],
     ['a page is missing', snapshot.subarray(0, -4096)],
