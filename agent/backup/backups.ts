@@ -142,7 +142,7 @@ export class Backups {
     const startedMs = performance.now();
     const tookMs = () => Math.round(performance.now() - startedMs);
     const { schedule, by } = wish;
-    // Don't list increments as running: they are quick, and older versions don't know that kind.
+    // Don't list increments as running. They are quick, and older versions can't decode that kind of run.
     using run =
       wish.open === undefined
         ? this.underWay.begin({

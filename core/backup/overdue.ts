@@ -4,7 +4,10 @@ import type { Restorable } from './restorable.ts';
 import { defaultJitterSeconds, defaultLimitSeconds, sinceMsOf, type ScheduleRecord } from './schedule.ts';
 
 export interface Due {
-  /** The newest tick that must have its full backup by now, in ms since 1970; undefined if none has been due yet. */
+  /**
+   * The latest scheduled time whose full backup should exist by now, in ms since 1970; undefined if none has been due
+   * yet.
+   */
   readonly backupMs: number | undefined;
   /** The same for increments. */
   readonly incrementMs: number | undefined;
@@ -13,8 +16,8 @@ export interface Due {
 }
 
 /**
- * A schedule is overdue when its newest restorable backup is older than the last due tick. Nothing is due while it is
- * paused.
+ * A schedule is overdue if its newest restorable backup is older than the last time that one was due. Nothing is due
+ * while it is paused.
  * @throws {Failure} `bad-cron`.
  */
 export function dueOf(
@@ -30,7 +33,7 @@ export function dueOf(
   return { backupMs, incrementMs, missing: isLate ? 'increment' : undefined };
 }
 
-/** The newest tick whose jitter and time limit have both elapsed. */
+/** The latest scheduled time whose jitter and time limit have both elapsed. */
 function lastDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined {
   const { jitterSeconds = defaultJitterSeconds, limitSeconds = defaultLimitSeconds } = schedule;
   const dueMs = new Ticks(schedule).around(nowMs - (jitterSeconds + limitSeconds) * 1000).last;

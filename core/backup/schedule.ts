@@ -46,8 +46,8 @@ const wanted = {
   ...sealChoice.entries,
   keep: retentionRules,
   /**
-   * The maximum delay after a tick, so that clusters with the same schedule don't all hit the store at once. All agents
-   * compute the same delay.
+   * The maximum delay after the scheduled time, so that clusters with the same schedule don't all hit the store at
+   * once. All agents compute the same delay.
    */
   jitterSeconds: v.optional(seconds),
   /** The timeout for one backup. */
@@ -99,7 +99,7 @@ export function incrementsEverySeconds(schedule: ScheduleWish): number | undefin
     : (schedule.incrementSeconds ?? schedule.incrementMinutes * 60);
 }
 
-/** Ticks before this time are never due. */
+/** Runs scheduled before this time are never due. */
 export function sinceMsOf({ at, since = at }: Pick<ScheduleRecord, 'at' | 'since'>): number {
   return Date.parse(since);
 }

@@ -63,7 +63,7 @@ const knownFields = v.object({
   keys: v.optional(count),
   /** Database size without free pages. */
   inUseBytes: v.optional(count),
-  /** The data that is meant to last. Absent from increments, imports and older versions. */
+  /** The amount of long-lived data (keys without a lease). Absent from increments, imports and older versions. */
   unleased: v.optional(unleased),
   /** Every page and record passed the checks of `snapshot verify` when it was saved. Older versions did not check them. */
   pagesChecked: v.optional(v.boolean()),
@@ -113,7 +113,7 @@ const knownFields = v.object({
     }),
   ),
   /**
-   * A few bits of the last record's hash, too few to guess a value from. etcd still has that record unless it was
+   * A few bits of the last record's hash, too few to reveal its value. etcd still has that record unless it has been
    * restored since.
    */
   lastRecord: v.optional(v.pipe(v.string(), v.regex(/^[0-9a-f]{4}$/))),

@@ -71,7 +71,7 @@ export type Action =
   | { readonly do: 'settle'; readonly tickMs: number; readonly because: string };
 
 const minuteMs = 60_000;
-/** Only the newest missed tick is caught up, once, and only if it is younger than this. */
+/** Only the most recent missed run is made up, once, and only if it is younger than this. */
 export const madeUpWithinMs = 7 * 24 * 60 * minuteMs;
 /** Polling interval while the task is held, since the hold may end at any time. */
 const heldAgainMs = 15_000;
@@ -108,8 +108,7 @@ export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Ac
     return wait(next, 'it has failed often enough');
   const other = seen.underWay.find(({ sinceMs }) => nowMs - sinceMs <= task.limitMs + patienceMs);
   if (other !== undefined) return wait(nowMs + patienceMs, `${other.node} is at it`);
-  // A member that is cut off may have stale data while the others are healthy, so it goes after all of them, even if it
-  // can't see any.
+  // A partitioned member may have stale data, so its turn comes after all the others, even if it can't see them.
   const afterAllMs = beginsMs + known.nodes.length * patienceMs;
   if (seen.outside !== undefined)
     return nowMs < afterAllMs && !task.onEach
@@ -118,7 +117,7 @@ export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Ac
   if (seen.unconfirmed === true && nowMs < afterAllMs)
     return wait(afterAllMs, 'this member cannot confirm that it has every write');
   const [better] = seen.betterPlaced ?? [];
-  // Defer only until their turns end: they may be unable to run it.
+  // Wait only until the other nodes' turns are over, since they may be unable to run the task.
   const turnsEndMs = beginsMs + (known.nodes.length - turn) * patienceMs;
   if (better !== undefined && !task.onEach && failed === undefined && nowMs < turnsEndMs)
     return wait(turnsEndMs, `the member of ${better} has less to do`);

@@ -49,7 +49,7 @@ export function taskOf(
         ticks: new Ticks(schedule.drill ?? schedule),
         // The drill may have been added in this version of the schedule.
         sinceMs: Date.parse(schedule.at),
-        // The backup's limit says little about the time to fetch, restore and read it.
+        // A drill needs its own limit: fetching, restoring and reading a backup can take much longer than saving it.
         limitMs: Math.max(leastDrillLimitMs, 2 * usual.limitMs),
         mostTries: mostDrillTries,
         // The result doesn't depend on the node.

@@ -146,8 +146,8 @@ export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWis
 }
 
 /**
- * Keeps a schedule encrypted when it moves to an unencrypted store, unless the user says otherwise. The next backup
- * would else expose every Secret.
+ * Keeps a schedule encrypted when it moves to an unencrypted store, unless the user says otherwise. Without this, the
+ * next backup would expose every Secret.
  * @param known the previous schedule, and the definitions of both stores.
  */
 export function stillEncrypted(

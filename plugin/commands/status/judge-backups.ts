@@ -19,7 +19,7 @@ export interface JudgedSchedule {
   readonly missing: 'backup' | 'increment' | null;
   /** The newest moment that can be restored from a complete, undamaged chain. */
   readonly restorable: RestorePoint | null;
-  /** Why newer backups cannot be restored. */
+  /** The reasons why newer backups can't be restored. */
   readonly broken: readonly BrokenChain[];
   readonly nextTick: string | null;
   readonly nextDrill: string | null;

@@ -9,7 +9,7 @@ let directory: string;
 beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'records-'))));
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
-/** `weekly`, `hourly failed`, `hourly prune` */
+/** Builds a run record from shorthand such as `weekly`, `hourly failed` or `hourly prune`. */
 function run(text: string): RunRecord {
   const [schedule, ...words] = text.split(' ');
   const time = '2026-11-20T02:00:00.000Z';
