@@ -32,7 +32,7 @@ async function listensOnAny(addresses: readonly string[], etcd: FoundEtcd, root:
   if (etcd.host === 'container') return false;
   const files = [etcd.source, etcd.environmentFile, etcd.configFile].filter((file) => file !== undefined);
   const texts = await Promise.all(files.map((file) => root.readTextIfThere(file).catch(() => undefined)));
-  const settings = texts.join('\n').match(/^[^#\n]*listen[-_](?:peer|client)[-_]urls\W+\S+/gim) ?? [];
+  const settings = texts.join('\n').match(/^[^#\n]*listen[-_](?:peer|client)[-_]urls\W+[^\s"']+/gim) ?? [];
   return settings.some((setting) => addresses.some((address) => mentions(setting.replace(/^.*?listen/i, ''), address)));
 }
 

@@ -1,5 +1,6 @@
 /** `doctor --fix` and `config set` on one kubeadm node: first as a static pod, then as a systemd unit. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
+import type { ChildProcess } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
@@ -142,12 +143,11 @@ testAll(
 testAll(
   "config set edits a unit's variables, and doctor --fix finishes it after Ctrl-C",
   async () => {
-    const interrupted = await stage.plugin(['config', 'set', 'snapshot-count=5000', ...consent], {
-      meanwhile: (child, output) =>
-        child.stderr?.on('data', () => {
-          if (!child.killed && /^\d{4}-.*restart-cp1/m.test(output.stderr)) child.kill('SIGINT');
-        }),
-    });
+    let plugin: ChildProcess | undefined;
+    const [interrupted] = await Promise.all([
+      stage.plugin(['config', 'set', 'snapshot-count=5000', ...consent], { meanwhile: (child) => (plugin = child) }),
+      onNode(`until grep -q 'COUNT.*5000' ${variables}; do sleep 0.1; done`).then(() => plugin?.kill('SIGINT')),
+    ]);
     expect(interrupted.stderr).toContain('kubectl etcd operation resume');
     expect(await fix()).toEqual([expect.stringContaining('operation resume')]);
     expect(await onNode(`cat ${variables}`)).toMatch(/^ETCD_SNAPSHOT_COUNT="?5000/m);

@@ -82,6 +82,32 @@ testAll.each([
 );
 
 testAll(
+  'after Ctrl-C in a remedy, it runs no other, and the next run finishes it',
+  async () => {
+    await scene.powerCut();
+    await scene.start();
+    await scene.cluster.untilHealthy('n1');
+    // Stopping an etcd that hangs takes seconds, so the signal arrives during that step.
+    scene.cluster.member('n1').etcd.kill('SIGSTOP');
+    const { environment, directory: cwd } = scene.cluster;
+    const interrupted = await runPlugin(['doctor', '--fix', ...confirmed], {
+      environment,
+      cwd,
+      meanwhile: (child, output) =>
+        child.stderr?.on('data', () => {
+          if (!child.killed && output.stderr.includes('stop-etcd on n1')) child.kill('SIGINT');
+        }),
+    });
+    expect([6, 130]).toContain(interrupted.code);
+    expect(interrupted.stderr.match(/^Remedy: /gm)).toHaveLength(1);
+    const { stdout } = await scene.plugin('doctor', '--fix', '-o', 'json', ...confirmed);
+    expect(JSON.parse(stdout)).toMatchObject({ quorum: { state: 'kept' }, critical: 0 });
+    expect(stdout).not.toContain('operation-open');
+  },
+  120_000,
+);
+
+testAll(
   'with --ssh, all fixes share one login and need no access file',
   async () => {
     await scene.powerCut();

@@ -47,6 +47,7 @@ test.each<[string, Node[], string[], string[]]>([
   ['a damaged member rejoins, whatever its log says', [well, well, damaged(2)], [], ['member rejoin cp3']],
   ['a member without a data directory rejoins', [well, well, wiped(2)], [], ['member rejoin cp3']],
   ['a machine that is off is left alone', [well, well, off], [], []],
+  ['a machine that is declared dead loses its member', [well, well, off], ['cp3'], ['member remove cp3']],
   ['two sound members are started', [sound(0), sound(1), damaged(2)], [], ['member start cp1', 'member start cp2']],
   ['no data is lost if the other logs are not longer', [damaged(0, 100), damaged(1, 99), sound(2)], [], ['recover']],
   [
@@ -63,6 +64,12 @@ test.each<[string, Node[], string[], string[]]>([
   ],
   ['two unreadable logs may hold lost writes', [damaged(0), damaged(1), sound(2)], [], ['recover, with loss']],
   ['never declares a node dead by itself', [damaged(0), off, sound(2)], [], []],
+  [
+    'members with sound files are started first, whatever their logs say',
+    [sound(0, 'walpb: crc mismatch'), sound(1), damaged(2)],
+    [],
+    ['member start cp1', 'member start cp2', 'recover'],
+  ],
   ['--dead is passed on', [damaged(0), off, sound(2)], ['cp2'], ['recover --dead cp2, with loss']],
 ])('%s', (_, nodes, dead, expected) => {
   const remedies = findingsOf(nodes, dead).flatMap((finding) => finding.remedies ?? []);
@@ -92,7 +99,8 @@ test.each<[string, string, Node[], string[]]>([
   ['readdress with quorum', 'n-7kq2m', [well, well], ['resume', 'rollback']],
 ])('proposes resuming an interrupted %s first only if resuming loses no data', (_, id, others, expected) => {
   const openOperation = { id, title: 'something', by: 'anna', undoing: false };
-  const { remedies } = findingsOf([[{ openOperation }], ...others]).find(({ rule }) => rule === 'operation-open') ?? {};
+  const first: Node = others.includes(well) ? [{ openOperation }] : [exits('x', { openOperation })];
+  const { remedies } = findingsOf([first, ...others]).find(({ rule }) => rule === 'operation-open') ?? {};
   expect(remedies?.map(({ args, loses }) => `${args[1]}${loses === undefined ? '' : ', with loss'}`)).toEqual(expected);
 });
 
