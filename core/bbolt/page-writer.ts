@@ -16,7 +16,8 @@ export class PageWriter {
   readonly pageBytes: number;
   /** The next page's number; in the end, the database's size in pages. */
   next = 2;
-  #blocks: Buffer[] = [];
+  /** The pages since the last `take`, followed by zeros. One allocation for each page would cost more than filling it. */
+  #block = Buffer.alloc(0);
   #pendingBytes = 0;
   /** The open leaf: its keys and values back to back, and their lengths. */
   #data: Buffer;
@@ -36,8 +37,8 @@ export class PageWriter {
 
   /** Returns the pages written since the last call. */
   take(): Buffer {
-    const taken = Buffer.concat(this.#blocks);
-    this.#blocks = [];
+    const taken = this.#block.subarray(0, this.#pendingBytes);
+    this.#block = Buffer.alloc(0);
     this.#pendingBytes = 0;
     return taken;
   }
@@ -125,15 +126,20 @@ export class PageWriter {
   /** Allocates the next page with any overflow that it needs, zeroed except for the header. */
   #page(flag: number, count: number, usedBytes: number): { readonly id: number; readonly bytes: Buffer } {
     const pages = Math.ceil(usedBytes / this.pageBytes);
-    const bytes = Buffer.alloc(pages * this.pageBytes);
+    const [start, end] = [this.#pendingBytes, this.#pendingBytes + pages * this.pageBytes];
+    if (end > this.#block.length) {
+      const larger = Buffer.alloc(end + 1.125 * blockBytes);
+      this.#block.copy(larger, 0, 0, start);
+      this.#block = larger;
+    }
+    const bytes = this.#block.subarray(start, end);
     const id = this.next;
     bytes.writeBigUInt64LE(BigInt(id), 0);
     bytes.writeUInt16LE(flag, 8);
     bytes.writeUInt16LE(count, 10);
     bytes.writeUInt32LE(pages - 1, 12);
     this.next += pages;
-    this.#blocks.push(bytes);
-    this.#pendingBytes += bytes.length;
+    this.#pendingBytes = end;
     return { id, bytes };
   }
 }

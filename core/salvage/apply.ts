@@ -79,7 +79,7 @@ export class Applier {
     }
     // etcd checks permissions when it applies an entry, so the log has denied requests too.
     if (this.isAuthEnabled && request.user !== 'root' && this.#changes > 0) this.guessed = true;
-    const last = state.history.at(-1);
+    const { last } = state.history;
     if (this.#changes > 0 && last !== undefined) {
       const change = state.records.get(last);
       state.records.set(last, { ...change, flags: change.flags | flag.endsRevision });

@@ -1,5 +1,6 @@
 /** Merges the changes from all database files into one list, ordered by revision. */
 import type { RandomAccess } from '../files/source.ts';
+import type { Numbers } from './numbers.ts';
 import { readDatabase, type DatabaseRemains, type Tree } from './read-database.ts';
 import { flag, type Change, type Records } from './records.ts';
 import type { LogSurvey } from './survey-log.ts';
@@ -17,7 +18,7 @@ export interface Evidence {
   /** The trees that are known to belong to this history, the database's own first. */
   readonly trees: readonly Tree[];
   /** The numbers of the changes, one for each revision and sub-revision. */
-  readonly changes: readonly number[];
+  readonly changes: Numbers;
   readonly donors: readonly DonorUse[];
 }
 
@@ -35,28 +36,31 @@ export async function gatherEvidence(options: {
   const { records, database, log, onBytes } = options;
   const own = database && (await readDatabase(database, { records, bit: 1, onBytes }));
   const trees = [...(own?.trees ?? [])];
-  let changes = merged(records, numbersFrom(0, records.count));
+  let changes = merged(records, addedSince(0, records));
   const donors: DonorUse[] = [];
   for (const [at, source] of options.donors.slice(0, mostDonors).entries()) {
     const first = records.count;
     const donor = await readDatabase(source, { records, bit: 4 ** (at + 1), onBytes });
-    let offered = merged(records, numbersFrom(first, records.count));
+    const offered = merged(records, addedSince(first, records));
     const use = useOf(records, { offered, changes, log });
     const newest = offered.findLast((id) => (records.get(id).flags & doubts) === 0);
     donors.push({ name: source.name, use, revision: newest === undefined ? 0 : records.mainOf(newest) });
     if (use === 'other-history') continue;
     if (use === 'proven') trees.push(...donor.trees);
-    else {
-      const last = changes.length === 0 ? Infinity : records.mainOf(changes.at(-1) ?? 0);
-      offered = offered.filter((id) => records.mainOf(id) <= last);
-      for (const id of offered) update(records, id, ({ flags }) => ({ flags: flags & doubts, trees: 0 }));
+    const isGuess = use === 'unproven';
+    const last = isGuess && changes.last !== undefined ? records.mainOf(changes.last) : Infinity;
+    for (const id of offered) {
+      if (records.mainOf(id) > last) break;
+      if (isGuess) update(records, id, ({ flags }) => ({ flags: flags & doubts, trees: 0 }));
+      changes.push(id);
     }
-    changes = merged(records, changes.concat(offered));
+    changes = merged(records, changes);
   }
   // The last change on a page doesn't end its revision if the next page, readable or not, continues that revision.
   const cuts = new Map(trees.flatMap(({ gaps }) => gaps.map(({ from }) => [from?.main, from?.sub ?? 0] as const)));
-  for (const [at, id] of changes.entries()) {
-    const [main, next] = [records.mainOf(id), changes[at + 1]];
+  for (let at = 0; at < changes.length; at++) {
+    const id = changes.get(at) ?? 0;
+    const [main, next] = [records.mainOf(id), changes.get(at + 1)];
     const isContinued = next !== undefined && records.mainOf(next) === main;
     if (isContinued || records.get(id).sub < (cuts.get(main) ?? 0))
       update(records, id, ({ flags }) => ({ flags: flags & ~flag.endsRevision }));
@@ -64,8 +68,10 @@ export async function gatherEvidence(options: {
   return { own, trees, changes, donors };
 }
 
-function numbersFrom(first: number, end: number): number[] {
-  return Array.from({ length: end - first }, (_, at) => first + at);
+function addedSince(first: number, records: Records): Numbers {
+  const ids = records.newList();
+  for (let id = first; id < records.count; id++) ids.push(id);
+  return ids;
 }
 
 function update(records: Records, id: number, edit: (change: Change) => Partial<Change>): void {
@@ -74,10 +80,10 @@ function update(records: Records, id: number, edit: (change: Change) => Partial<
 }
 
 /** Sorts changes, and keeps the best copy of each. Two plausible copies that differ make the change suspect. */
-function merged(records: Records, ids: number[]): number[] {
-  const kept: number[] = [];
-  for (const id of ids.sort((one, other) => records.compare(one, other))) {
-    const last = kept.at(-1);
+function merged(records: Records, ids: Numbers): Numbers {
+  const kept = records.newList();
+  for (const id of ids.sorted((one, other) => records.compare(one, other))) {
+    const { last } = kept;
     if (last === undefined || records.compare(last, id) !== 0) {
       kept.push(id);
       continue;
@@ -94,12 +100,12 @@ function merged(records: Records, ids: number[]): number[] {
 /** A restore reuses revisions, so a backup of the same cluster may still have another history. */
 function useOf(
   records: Records,
-  { offered, changes, log }: { offered: readonly number[]; changes: readonly number[]; log: LogSurvey },
+  { offered, changes, log }: { offered: Numbers; changes: Numbers; log: LogSurvey },
 ): DonorUse['use'] {
   let [same, different, at] = [0, 0, 0];
   for (const id of offered) {
-    while (at < changes.length && records.compare(changes[at] ?? 0, id) < 0) at += 1;
-    const known = changes[at];
+    while (at < changes.length && records.compare(changes.get(at) ?? 0, id) < 0) at += 1;
+    const known = changes.get(at);
     if (known === undefined || records.compare(known, id) !== 0) continue;
     const [one, other] = [records.get(known), records.get(id)];
     if (one.hash === other.hash) same += 1;

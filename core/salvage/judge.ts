@@ -3,7 +3,7 @@ import type { Evidence } from './evidence.ts';
 import { hasLostEnd } from './read-database.ts';
 import { flag } from './records.ts';
 import type { Replay } from './replay.ts';
-import type { SalvageReport, Verdict } from './report.ts';
+import { countOf, type InexactKey, type SalvageReport, type Verdict } from './report.ts';
 import type { LogSurvey } from './survey-log.ts';
 
 interface Outcome {
@@ -15,31 +15,33 @@ interface Outcome {
   readonly isAltered: boolean;
 }
 
-const countOf = {
-  exact: 'exact',
-  'possibly-stale': 'possiblyStale',
-  'possibly-deleted': 'possiblyDeleted',
-  lost: 'lost',
-} as const;
+export interface Judged {
+  readonly report: SalvageReport;
+  /** In no particular order. They are not kept in memory, because a doubt may cover every key. */
+  readonly inexactKeys: () => Iterable<InexactKey>;
+}
 
-export function judge(outcome: Outcome): SalvageReport {
+export function judge(outcome: Outcome): Judged {
   const { evidence, log, replay } = outcome;
   const { state } = replay;
   const { records } = state;
   for (const { compacted } of evidence.trees) state.compacted = Math.max(state.compacted, compacted);
   const doubt = doubtAboutAll(outcome);
   const counts = { exact: 0, possiblyStale: 0, possiblyDeleted: 0, lost: 0 };
-  const keys: SalvageReport['keys'] = [];
-  for (let key = 0; key < records.keyCount; key++) {
-    const found = verdictOn(key, replay);
-    const verdict = found === 'exact' && doubt !== undefined ? 'possibly-stale' : found;
-    if (verdict === undefined) continue;
-    counts[countOf[verdict]] += 1;
-    if (verdict !== 'exact') keys.push({ key: Buffer.from(records.nameOf(key), 'latin1').toString(), verdict });
+  function* verdicts(): Generator<readonly [number, Verdict]> {
+    for (let key = 0; key < records.keyCount; key++) {
+      const found = verdictOn(key, replay);
+      if (found !== undefined) yield [key, found === 'exact' && doubt !== undefined ? 'possibly-stale' : found];
+    }
   }
+  function* inexactKeys(): Generator<InexactKey> {
+    for (const [key, verdict] of verdicts())
+      if (verdict !== 'exact') yield { key: Buffer.from(records.nameOf(key), 'latin1').toString(), verdict };
+  }
+  for (const [, verdict] of verdicts()) counts[countOf[verdict]] += 1;
   const mayLackOthers = doubt !== undefined || !state.isWhole;
-  return {
-    isExact: keys.length === 0 && !mayLackOthers,
+  const report: SalvageReport = {
+    isExact: counts.possiblyStale + counts.possiblyDeleted + counts.lost === 0 && !mayLackOthers,
     revision: state.revision,
     raftIndex: Math.max(log.last, ...evidence.trees.map(({ index }) => index)),
     counts,
@@ -51,8 +53,8 @@ export function judge(outcome: Outcome): SalvageReport {
         ? ["the log changes etcd's users or roles, and those changes were not replayed"]
         : []),
     ],
-    keys: keys.sort((one, other) => (one.key < other.key ? -1 : 1)),
   };
+  return { report, inexactKeys };
 }
 
 /** @returns undefined for a key that was deleted. */

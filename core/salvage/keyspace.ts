@@ -1,11 +1,12 @@
-import type { Tree } from './read-database.ts';
+import type { Numbers } from './numbers.ts';
+import type { Gap, Tree } from './read-database.ts';
 import { flag, type Change, type Records } from './records.ts';
 
 /** etcd's state as far as it is known, and how far that knowledge can be trusted. */
 export class Keyspace {
   readonly records: Records;
   /** The numbers of the changes, by revision. */
-  readonly history: number[] = [];
+  readonly history: Numbers;
   revision = 1;
   compacted = 0;
   /** Every change after this revision is in the history. */
@@ -15,38 +16,46 @@ export class Keyspace {
   /** Each alarm as `TYPE/MEMBER`. */
   alarms = new Set<string>();
   readonly #trees: readonly Tree[];
-  /** For each key, the number of its last change, or -1. */
-  readonly #latest: number[] = [];
+  /** For each key, the number of its last change plus 1; 0 if it has none. */
+  readonly #latest: Numbers;
   /** For each position in the history, what `#latest` was before. */
-  readonly #replaced: number[] = [];
-  /** Every key that was ever attached to each lease. */
-  readonly #attached = new Map<bigint, number[]>();
+  readonly #replaced: Numbers;
+  /** For each lease, the position in `#attachments` of the last key that was attached to it. */
+  readonly #attached = new Map<bigint, number>();
+  /** Pairs of a key and the position of the previous pair of the same lease, or -1. */
+  readonly #attachments: Numbers;
 
   constructor(records: Records, trees: readonly Tree[]) {
     this.records = records;
     this.#trees = trees;
+    this.history = records.newList();
+    this.#latest = records.newList();
+    this.#replaced = records.newList();
+    this.#attachments = records.newList();
   }
 
   push(id: number): void {
     const { key, lease, main } = this.records.get(id);
-    while (this.#latest.length <= key) this.#latest.push(-1);
     this.history.push(id);
-    this.#replaced.push(this.#latest[key] ?? -1);
-    this.#latest[key] = id;
+    this.#replaced.push(this.#latest.get(key) ?? 0);
+    this.#latest.set(key, id + 1);
     this.revision = main;
-    if (lease !== 0n && this.#attached.get(lease)?.push(key) === undefined) this.#attached.set(lease, [key]);
+    if (lease === 0n) return;
+    this.#attachments.push(key);
+    this.#attachments.push(this.#attached.get(lease) ?? -1);
+    this.#attached.set(lease, this.#attachments.length - 2);
   }
 
   /** Undoes the changes after the first `length`. */
   truncate(length: number, revision: number): void {
     while (this.history.length > length)
-      this.#latest[this.records.get(this.history.pop() ?? 0).key] = this.#replaced.pop() ?? -1;
+      this.#latest.set(this.records.get(this.history.pop() ?? 0).key, this.#replaced.pop() ?? 0);
     this.revision = revision;
   }
 
   /** The key's last known change. A change that is certainly not its last one is returned too: see `isOutdated`. */
   last(key: number): Change | undefined {
-    const id = this.#latest[key] ?? -1;
+    const id = (this.#latest.get(key) ?? 0) - 1;
     return id < 0 ? undefined : this.records.get(id);
   }
 
@@ -56,7 +65,10 @@ export class Keyspace {
   }
 
   keysOf(lease: bigint): number[] {
-    return [...new Set(this.#attached.get(lease))].filter((key) => this.live(key)?.lease === lease);
+    const keys = new Set<number>();
+    for (let at = this.#attached.get(lease) ?? -1; at >= 0; at = this.#attachments.get(at + 1) ?? -1)
+      keys.add(this.#attachments.get(at) ?? 0);
+    return [...keys].filter((key) => this.live(key)?.lease === lease);
   }
 
   /** Whether no unknown change can have replaced this one. */
@@ -71,10 +83,7 @@ export class Keyspace {
     if (this.isCurrent(change)) return false;
     return this.#trees.some(
       ({ bit, compacted, gaps }) =>
-        (trees & bit) === 0 &&
-        main <= compacted &&
-        compacted <= this.revision &&
-        !gaps.some(({ from, below }) => (from?.main ?? 0) <= main && main <= (below?.main ?? Infinity)),
+        (trees & bit) === 0 && main <= compacted && compacted <= this.revision && !isInGap(main, gaps),
     );
   }
 
@@ -86,7 +95,7 @@ export class Keyspace {
         ({ compacted, gaps }) =>
           this.completeFrom <= compacted &&
           compacted <= this.revision &&
-          gaps.every(({ from }) => (from?.main ?? 0) > compacted),
+          (gaps.length === 0 || (gaps[0]?.from?.main ?? 0) > compacted),
       )
     );
   }
@@ -117,11 +126,22 @@ export class Keyspace {
   }
 
   #lastChange(): Change | undefined {
-    const id = this.history.at(-1);
+    const id = this.history.last;
     return id === undefined ? undefined : this.records.get(id);
   }
 
   #hasEnded(last: Change | undefined): boolean {
     return last?.main !== this.revision || (last.flags & flag.endsRevision) !== 0;
   }
+}
+
+/** A binary search: the gaps are in order, and a large database may have a great many. */
+function isInGap(main: number, gaps: readonly Gap[]): boolean {
+  let [low, high] = [0, gaps.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if ((gaps[middle]?.below?.main ?? Infinity) < main) low = middle + 1;
+    else high = middle;
+  }
+  return low < gaps.length && (gaps[low]?.from?.main ?? 0) <= main;
 }

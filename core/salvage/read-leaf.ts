@@ -56,7 +56,7 @@ function changeAt(records: Records, bytes: Buffer, element: Element, place: Leaf
   return {
     main: revision.main,
     sub: revision.sub,
-    key: records.keyOf(name),
+    key: records.keyOf(name.toString('latin1')),
     create: parser.createRevision,
     version: isPut ? parser.version : 0,
     lease: lease === undefined ? 0n : BigInt.asIntN(64, BigInt(`0x${lease}`)),

@@ -1,8 +1,9 @@
 import { crc32 } from 'node:zlib';
-import { compareRanges } from '../bbolt/format.ts';
 import type { RandomAccess } from '../files/source.ts';
-import { KeySet } from '../snapshot/keys/key-set.ts';
-import type { KeyRange } from '../wal/request.ts';
+import { isInRange, type KeyRange } from '../wal/request.ts';
+import { KeyNames } from './key-names.ts';
+import { Numbers } from './numbers.ts';
+import { blockBytes, Region, type Scratch } from './scratch.ts';
 
 /** One change of one key. Its value stays in the file where it was found. */
 export interface Change {
@@ -41,109 +42,100 @@ export function hashOf(key: Uint8Array | string, value?: Uint8Array): number {
   return value.length === 0 ? ofKey : crc32(value, ofKey);
 }
 
-const rowBytes = 56;
-const rowsInChunk = 16_384;
-const nameChunkBytes = 1024 * 1024;
+const rowBytes = 64;
 
-/** Every change that was found, packed into buffers: a million objects would take several times the memory. */
+/** Every change that was found, packed into rows. */
 export class Records {
-  readonly #rows: Buffer[] = [];
+  readonly #scratch: Scratch;
+  readonly #rows: Region;
+  readonly #names: KeyNames;
   readonly #files: RandomAccess[] = [];
-  readonly #known = new KeySet();
-  readonly #names: Buffer[] = [];
-  /** For each key, its chunk times 2^32 plus its offset. */
-  readonly #nameAt: number[] = [];
-  #nameEnd = 0;
   count = 0;
 
+  constructor(scratch: Scratch) {
+    this.#scratch = scratch;
+    this.#rows = new Region(scratch);
+    this.#names = new KeyNames(scratch);
+  }
+
   get keyCount(): number {
-    return this.#nameAt.length;
+    return this.#names.count;
+  }
+
+  /** An empty list, for anything that grows with the number of keys or changes. */
+  newList(): Numbers {
+    return new Numbers(this.#scratch);
   }
 
   /** @returns the change's number. */
   add(change: Change): number {
-    if (this.count === this.#rows.length * rowsInChunk) this.#rows.push(Buffer.alloc(rowsInChunk * rowBytes));
     this.set(this.count, change);
     return this.count++;
   }
 
   set(id: number, change: Change): void {
-    const [row, at] = [this.#chunkOf(id), (id % rowsInChunk) * rowBytes];
-    row.writeDoubleLE(change.main, at);
-    row.writeDoubleLE(change.create, at + 8);
-    row.writeBigInt64LE(change.lease, at + 16);
-    row.writeUIntLE(change.offset, at + 24, 6);
-    row.writeUInt16LE(change.file, at + 30);
-    row.writeUInt32LE(change.sub >>> 0, at + 32);
-    row.writeUInt32LE(change.key, at + 36);
-    row.writeUInt32LE(change.version >>> 0, at + 40);
-    row.writeUInt32LE(change.lengthBytes, at + 44);
-    row.writeUInt32LE(change.hash, at + 48);
-    row.writeUInt16LE(change.flags, at + 52);
-    row.writeUInt16LE(change.trees, at + 54);
+    const row = this.#rows.blockAt(id * rowBytes, true).view;
+    const at = (id * rowBytes) % blockBytes;
+    row.setFloat64(at, change.main);
+    row.setFloat64(at + 8, change.create);
+    row.setBigInt64(at + 16, change.lease);
+    row.setFloat64(at + 24, change.offset);
+    row.setUint32(at + 32, change.sub);
+    row.setUint32(at + 36, change.key);
+    row.setUint32(at + 40, change.version);
+    row.setUint32(at + 44, change.lengthBytes);
+    row.setUint32(at + 48, change.hash);
+    row.setUint16(at + 52, change.flags);
+    row.setUint16(at + 54, change.trees);
+    row.setUint16(at + 56, change.file);
   }
 
   get(id: number): Change {
-    const [row, at] = [this.#chunkOf(id), (id % rowsInChunk) * rowBytes];
+    const row = this.#rows.blockAt(id * rowBytes).view;
+    const at = (id * rowBytes) % blockBytes;
     return {
-      main: row.readDoubleLE(at),
-      create: row.readDoubleLE(at + 8),
-      lease: row.readBigInt64LE(at + 16),
-      offset: row.readUIntLE(at + 24, 6),
-      file: row.readUInt16LE(at + 30),
-      sub: row.readUInt32LE(at + 32),
-      key: row.readUInt32LE(at + 36),
-      version: row.readUInt32LE(at + 40),
-      lengthBytes: row.readUInt32LE(at + 44),
-      hash: row.readUInt32LE(at + 48),
-      flags: row.readUInt16LE(at + 52),
-      trees: row.readUInt16LE(at + 54),
+      main: row.getFloat64(at),
+      create: row.getFloat64(at + 8),
+      lease: row.getBigInt64(at + 16),
+      offset: row.getFloat64(at + 24),
+      sub: row.getUint32(at + 32),
+      key: row.getUint32(at + 36),
+      version: row.getUint32(at + 40),
+      lengthBytes: row.getUint32(at + 44),
+      hash: row.getUint32(at + 48),
+      flags: row.getUint16(at + 52),
+      trees: row.getUint16(at + 54),
+      file: row.getUint16(at + 56),
     };
   }
 
   mainOf(id: number): number {
-    return this.#chunkOf(id).readDoubleLE((id % rowsInChunk) * rowBytes);
+    return this.#rows.blockAt(id * rowBytes).view.getFloat64((id * rowBytes) % blockBytes);
   }
 
   /** Orders changes by revision. */
   compare(one: number, other: number): number {
-    const subOf = (id: number) => this.#chunkOf(id).readUInt32LE((id % rowsInChunk) * rowBytes + 32);
-    return this.mainOf(one) - this.mainOf(other) || subOf(one) - subOf(other);
+    return this.mainOf(one) - this.mainOf(other) || this.#subOf(one) - this.#subOf(other);
+  }
+
+  #subOf(id: number): number {
+    return this.#rows.blockAt(id * rowBytes).view.getUint32(((id * rowBytes) % blockBytes) + 32);
   }
 
   /** Numbers keys from 0, in the order in which they are first seen. */
-  keyOf(name: Buffer | string): number {
-    const bytes = typeof name === 'string' ? Buffer.from(name, 'latin1') : name;
-    if (!this.#known.add(bytes, 0, bytes.length)) return this.#known.number;
-    let chunk = this.#names.at(-1);
-    if (chunk === undefined || this.#nameEnd + 4 + bytes.length > chunk.length) {
-      this.#names.push((chunk = Buffer.alloc(Math.max(nameChunkBytes, 4 + bytes.length))));
-      this.#nameEnd = 0;
-    }
-    this.#nameAt.push((this.#names.length - 1) * 2 ** 32 + this.#nameEnd);
-    this.#nameEnd = chunk.writeUInt32LE(bytes.length, this.#nameEnd);
-    this.#nameEnd += bytes.copy(chunk, this.#nameEnd);
-    return this.#known.number;
+  keyOf(name: string): number {
+    return this.#names.keyOf(name);
   }
 
   /** One character per byte. */
   nameOf(key: number): string {
-    const place = this.#nameAt[key] ?? 0;
-    const [chunk, at] = [this.#names[Math.floor(place / 2 ** 32)], place % 2 ** 32];
-    return chunk?.toString('latin1', at + 4, at + 4 + chunk.readUInt32LE(at)) ?? '';
+    return this.#names.nameOf(key);
   }
 
-  /** The keys in a range, in no particular order. An `end` of "\0" means no limit. */
-  keysIn({ key, end }: KeyRange): number[] {
-    const [from, below] = [Buffer.from(key, 'latin1'), Buffer.from(end, 'latin1')];
+  /** The keys in a range, in no particular order. */
+  keysIn(range: KeyRange): number[] {
     const found: number[] = [];
-    for (let id = 0; id < this.#nameAt.length; id++) {
-      const place = this.#nameAt[id] ?? 0;
-      const [chunk = from, at] = [this.#names[Math.floor(place / 2 ** 32)], (place % 2 ** 32) + 4];
-      const stop = at + chunk.readUInt32LE(at - 4);
-      if (compareRanges(chunk, at, stop, from, 0, from.length) < 0) continue;
-      if (end === '\0' || compareRanges(chunk, at, stop, below, 0, below.length) < 0) found.push(id);
-    }
+    for (let key = 0; key < this.keyCount; key++) if (isInRange(this.nameOf(key), range)) found.push(key);
     return found;
   }
 
@@ -155,11 +147,5 @@ export class Records {
   async valueOf({ file, offset, lengthBytes }: Change, into?: Buffer): Promise<Buffer> {
     const source = this.#files[file];
     return source === undefined || lengthBytes === 0 ? Buffer.alloc(0) : await source.read(offset, lengthBytes, into);
-  }
-
-  #chunkOf(id: number): Buffer {
-    const chunk = this.#rows[Math.floor(id / rowsInChunk)];
-    if (chunk === undefined) throw new RangeError(`there is no record ${id}`);
-    return chunk;
   }
 }

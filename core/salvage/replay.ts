@@ -136,7 +136,7 @@ export class Replay {
     ];
     let end = this.#next;
     const { changes } = this.#evidence;
-    while (end < changes.length && this.#records.mainOf(changes[end] ?? 0) <= state.revision) end += 1;
+    while (end < changes.length && this.#records.mainOf(changes.get(end) ?? 0) <= state.revision) end += 1;
     const found = changes.slice(this.#next, end).filter((id) => {
       const { main, flags } = this.#records.get(id);
       return main === state.revision && flags <= flag.endsRevision;
@@ -232,7 +232,7 @@ export class Replay {
     const { state } = this;
     const { changes } = this.#evidence;
     const from = state.revision;
-    for (let id = changes[this.#next]; id !== undefined; id = changes[++this.#next]) {
+    for (let id = changes.get(this.#next); id !== undefined; id = changes.get(++this.#next)) {
       const main = this.#records.mainOf(id);
       if (main > revision) break;
       if (main > from) state.adopt(id);

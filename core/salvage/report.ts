@@ -14,6 +14,16 @@ export interface SalvageReport {
   readonly findings: readonly string[];
   /** Why keys are not exact, and what Kubernetes will do about missing objects. */
   readonly warnings: string[];
-  /** Every key that is not exact. */
-  readonly keys: { readonly key: string; readonly verdict: Verdict }[];
 }
+
+export interface InexactKey {
+  readonly key: string;
+  readonly verdict: Verdict;
+}
+
+export const countOf = {
+  exact: 'exact',
+  'possibly-stale': 'possiblyStale',
+  'possibly-deleted': 'possiblyDeleted',
+  lost: 'lost',
+} as const;

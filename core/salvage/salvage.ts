@@ -8,10 +8,10 @@ import type { WalFolder } from '../wal/read-wal.ts';
 import { segmentsAmong } from '../wal/segments.ts';
 import { consequencesOf } from './consequences.ts';
 import { gatherEvidence } from './evidence.ts';
-import { judge } from './judge.ts';
+import { judge, type Judged } from './judge.ts';
 import { Records } from './records.ts';
 import { Replay } from './replay.ts';
-import type { SalvageReport } from './report.ts';
+import { Scratch } from './scratch.ts';
 import { surveyLog } from './survey-log.ts';
 import { writeSnapshot } from './write-snapshot.ts';
 
@@ -23,6 +23,8 @@ export interface Remains {
   readonly log: WalFolder | undefined;
   /** The index of the member's newest raft snapshot. */
   readonly snapshotIndex?: number | undefined;
+  /** No other member's log is newer, so raft would commit this log's last entries if the member were elected. */
+  readonly hasNewestLog?: boolean | undefined;
   /** Backups and other members' databases. */
   readonly donors?: readonly RandomAccess[] | undefined;
 }
@@ -31,15 +33,19 @@ export interface SalvageOptions {
   readonly signal?: AbortSignal | undefined;
   /** Called often, with the bytes that the current phase has read. */
   readonly onProgress?: ((phase: string, doneBytes: number) => void) | undefined;
+  /** How much of the index of changes stays in memory. The rest goes to a temporary file. */
+  readonly residentBytes?: number | undefined;
 }
 
-export interface Salvaged {
-  readonly report: SalvageReport;
+/** Holds a temporary file until it is disposed of. */
+export interface Salvaged extends Judged, Disposable {
+  readonly name: string;
   readonly write: () => Promise<WrittenDatabase>;
 }
 
 /** @throws {Failure} `nothing-to-salvage`; `snapshot-unreadable` if a file can't be read at all. */
-export async function salvage(remains: Remains, { signal, onProgress }: SalvageOptions = {}): Promise<Salvaged> {
+export async function salvage(remains: Remains, options: SalvageOptions = {}): Promise<Salvaged> {
+  const { signal, onProgress, residentBytes = 48 * 1024 ** 2 } = options;
   const phase = (name: string) => {
     let doneBytes = 0;
     return (count: number) => {
@@ -49,7 +55,8 @@ export async function salvage(remains: Remains, { signal, onProgress }: SalvageO
     };
   };
   const { database, donors = [] } = remains;
-  const records = new Records();
+  using undo = new DisposableStack();
+  const records = new Records(undo.use(new Scratch(residentBytes)));
   const segments = new Map<string, RandomAccess>();
   const folder = remains.log ?? { name: '', files: [], open: () => Promise.reject(new Error('there is no log')) };
   for (const { file } of segmentsAmong(folder.files)) segments.set(file, await folder.open(file));
@@ -68,7 +75,7 @@ export async function salvage(remains: Remains, { signal, onProgress }: SalvageO
       file: records.fileOf(segment),
       offset: length === 0 ? 0 : entry.offset + byteOffset - entry.data.byteOffset,
     });
-    await replay.take(entry, locate, entry.isCommitted || isAlone);
+    await replay.take(entry, locate, entry.isCommitted || isAlone || remains.hasNewestLog === true);
   }
   await replay.finish();
   const { state } = replay;
@@ -81,11 +88,13 @@ export async function salvage(remains: Remains, { signal, onProgress }: SalvageO
     });
 
   const isAltered = database !== undefined && (await failsChecksum(database, phase('checking the checksum')));
-  const report = judge({ remains, evidence, log, replay, isAltered });
+  const { report, inexactKeys } = judge({ remains, evidence, log, replay, isAltered });
   if (!report.isExact) report.warnings.push(...(await consequencesOf(state, phase('checking owners and volumes'))));
   const trees = evidence.trees.toSorted((one, other) => other.index - one.index);
   const pageBytes = evidence.own?.pageBytes ?? 4096;
-  return { report, write: () => writeSnapshot({ state, trees, pageBytes, index: report.raftIndex }) };
+  const write = () => writeSnapshot({ state, trees, pageBytes, index: report.raftIndex });
+  const kept = undo.move();
+  return { name: remains.name, report, inexactKeys, write, [Symbol.dispose]: () => kept.dispose() };
 }
 
 async function failsChecksum(source: RandomAccess, onBytes: (count: number) => void): Promise<boolean> {

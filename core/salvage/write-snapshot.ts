@@ -6,6 +6,7 @@ import { trailerBytes } from '../snapshot/file/checksum.ts';
 import type { WrittenDatabase } from '../snapshot/increment/increment.ts';
 import { revisionKey } from '../snapshot/revision.ts';
 import type { Keyspace } from './keyspace.ts';
+import type { Numbers } from './numbers.ts';
 import type { Entries, Tree } from './read-database.ts';
 import { flag, type Change } from './records.ts';
 
@@ -52,26 +53,26 @@ export async function writeSnapshot(content: SnapshotContent): Promise<WrittenDa
   return { sizeBytes: sizeBytes + metas.length, bytes: bytes() };
 }
 
-/** The changes that etcd's compaction would have kept, without the keys that are gone or whose value is destroyed. */
-function keptChanges(state: Keyspace): number[] {
+/** The changes that etcd's compaction would have kept, without the keys that are gone or whose value is destroyed. Newest first. */
+function keptChanges(state: Keyspace): Numbers {
   const { records, compacted } = state;
-  const isSettled = new Uint8Array(records.keyCount);
-  const kept: number[] = [];
+  const isSettled = records.newList();
+  const kept = records.newList();
   for (let at = state.history.length - 1; at >= 0; at--) {
-    const id = state.history[at] ?? 0;
+    const id = state.history.get(at) ?? 0;
     const { key, main, version, flags } = records.get(id);
-    if (isSettled[key] === 1) continue;
-    if (main <= compacted) isSettled[key] = 1;
+    if (isSettled.get(key) === 1) continue;
+    if (main <= compacted) isSettled.set(key, 1);
     const last = state.last(key);
     const isGone = last === undefined || (last.version > 0 && (state.isOutdated(last) || last.flags & flag.broken));
     if (!isGone && !(flags & flag.broken) && (version > 0 || main >= compacted)) kept.push(id);
   }
-  return kept.reverse();
+  return kept;
 }
 
 async function* pages(
   content: SnapshotContent,
-  kept: readonly number[],
+  kept: Numbers,
   withValues: boolean,
 ): AsyncGenerator<Buffer, Buffer, undefined> {
   const { records } = content.state;
@@ -81,8 +82,8 @@ async function* pages(
   for (const name of bucketNames) {
     for (const [key, value] of [...smallBucket(name, content)].sort(([one], [other]) => (one < other ? -1 : 1)))
       writer.add(Buffer.concat([Buffer.from(key, 'latin1'), value]), key.length);
-    for (const id of name === 'key' ? kept : []) {
-      const change = records.get(id);
+    for (let at = name === 'key' ? kept.length - 1 : -1; at >= 0; at--) {
+      const change = records.get(kept.get(at) ?? 0);
       const { key, head, tail } = framing(change, records.nameOf(change.key));
       const valueAt = key.length + head.length;
       const end = valueAt + change.lengthBytes;

@@ -4,7 +4,7 @@
  *
  * Keys are latin1 strings, one character per byte. Values are views into the entry.
  */
-import { NotProtobuf, readFields, wire, type Field } from '../protobuf.ts';
+import { NotProtobuf, wire, WireReader, type Field } from '../protobuf.ts';
 
 /** One key if `end` is empty, all keys from `key` on if it is "\0", and otherwise those from `key` to before `end`. */
 export interface KeyRange {
@@ -74,13 +74,14 @@ const permissionFields = new Set([1100, 1101, 1103, 1104, 1105, 1200, 1201, 1203
 
 /** @param data a normal entry's data. @throws {NotProtobuf} */
 export function decodeRequest(data: Buffer): Request {
-  const fields = [...readFields(data)];
+  const message = new Message(data);
+  const { fields } = message;
   // Requests of the v2 API, which 3.4 and 3.5 still use for member attributes, have their method in field 2.
   if (fields.some(({ number }) => number === 2)) return { kind: 'other', user: '' };
-  const user = new Message(new Message(data).bytes(100)).text(2);
+  const user = new Message(message.bytes(100)).text(2);
   for (const field of fields) {
     const action = field.wire === wire.bytes ? actionIn(field) : undefined;
-    if (action !== undefined) return { ...action, user };
+    if (action !== undefined) return Object.assign(action, { user });
   }
   return { kind: 'other', user };
 }
@@ -147,10 +148,10 @@ export function isInRange(key: string, range: KeyRange): boolean {
 
 /** A message's fields by number. As in protobuf, the last value of a field wins. */
 class Message {
-  readonly fields: readonly Field[];
+  readonly fields: Field[] = [];
 
   constructor(bytes: Uint8Array) {
-    this.fields = [...readFields(bytes)];
+    for (const reader = new WireReader(bytes); !reader.atEnd();) this.fields.push(reader.field());
   }
 
   integer(number: number): bigint {

@@ -46,6 +46,7 @@ export type SaveFlags = ReachFlags &
   SealFlags & {
     readonly from?: string;
     readonly allowDamaged?: boolean;
+    readonly stopped?: boolean;
     readonly force?: boolean;
     readonly output?: string;
     readonly store?: string;

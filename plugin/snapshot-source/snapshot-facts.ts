@@ -96,7 +96,7 @@ export async function readSnapshotFacts(
 }
 
 /** Assumes the API server's default key prefix. */
-async function kubeSystemUid(database: Database): Promise<string | undefined> {
+export async function kubeSystemUid(database: Database): Promise<string | undefined> {
   const record = await readKey({ database, keys: ['/registry/namespaces/kube-system'] });
   if (record === undefined) return undefined;
   const stored = decodeObject(await readValue(database, record));

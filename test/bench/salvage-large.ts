@@ -1,37 +1,64 @@
-/** Fills the folder in the first argument with a member for timing `salvage`: a 1 GB database that is behind its log. */
+/**
+ * Times the built `salvage` on a large database that is behind its 320 MB of log:
+ * hack/node test/bench/salvage-large.ts FOLDER [GIGABYTES]. The folder is filled once, and reused by later runs.
+ */
 import { randomBytes } from 'node:crypto';
-import { readdirSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs';
+import { existsSync, readdirSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { Etcd3 } from 'etcd3';
 import { realEtcd, startEtcd } from '../agent/etcd/tools/real-etcd.ts';
 import { freePort } from '../local/free-ports.ts';
+import { pluginProgram } from '../local/local-cluster.ts';
+import { runTimed } from './run-timed.ts';
 
-const dataDirectory = process.argv[2] ?? '';
-const [database, older, wal] = ['member/snap/db', 'older.db', 'member/wal'].map((path) => join(dataDirectory, path));
-if (dataDirectory === '' || database === undefined || older === undefined || wal === undefined) process.exit(2);
-const { folder } = await realEtcd('3.5');
-{
+const [dataDirectory = '', gigabytes = '1'] = process.argv.slice(2);
+if (dataDirectory === '' || !(Number(gigabytes) > 0)) throw new Error('usage: salvage-large.ts FOLDER [GIGABYTES]');
+const inFolder = (path: string) => join(dataDirectory, path);
+const keyCount = Math.round(2450 * Number(gigabytes)) * 100;
+/** About four of the five log files are newer than the database. */
+const laterWrites = Math.min(600, keyCount / 100) * 100;
+
+const put = (number: number) => ({
+  request_put: { key: Buffer.from(`/registry/secrets/default/s${number}`), value: randomBytes(3900) },
+});
+const hundredFrom = (first: number) => Array.from({ length: 100 }, (_, at) => first + at);
+
+async function fill(): Promise<void> {
+  const { folder } = await realEtcd('3.5');
   const peerUrl = `http://127.0.0.1:${await freePort()}`;
-  await using etcd = await startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory, name: 'n1', peerUrl });
+  const flags = [`--quota-backend-bytes=${2 ** 35}`];
+  await using etcd = await startEtcd({
+    argv: [join(folder, 'etcd')],
+    folder,
+    dataDirectory,
+    name: 'n1',
+    peerUrl,
+    flags,
+  });
   const client = new Etcd3({ hosts: etcd.clientUrl });
-  const write = async (first: number, count: number) => {
-    for (let at = first; at < first + count; at += 100) {
-      const success = Array.from({ length: 100 }, (_, index) => ({
-        request_put: {
-          key: Buffer.from(`/registry/secrets/default/s${(at + index) % 200_000}`),
-          value: randomBytes(3900),
-        },
-      }));
-      await client.kv.txn({ compare: [], success, failure: [] });
-    }
+  for (let first = 0; first < keyCount; first += 100)
+    await client.kv.txn({ compare: [], success: hundredFrom(first).map(put), failure: [] });
+  etcd.ctl('--command-timeout=30m', 'snapshot', 'save', inFolder('older.db'));
+  // One update for each entry, with a comparison, as the API server writes them.
+  const update = (number: number) => {
+    const { key } = put(number).request_put;
+    const compare = [{ key, target: 'Mod', result: 'Equal', mod_revision: 2 + Math.floor(number / 100) } as const];
+    return client.kv.txn({ compare, success: [put(number)], failure: [{ request_range: { key } }] });
   };
-  await write(0, 245_000);
-  etcd.ctl('--command-timeout=10m', 'snapshot', 'save', older);
-  await write(245_000, 60_000);
+  for (let first = 0; first < laterWrites; first += 100) await Promise.all(hundredFrom(first).map(update));
   client.close();
 }
-truncateSync(older, statSync(older).size - 32);
-renameSync(older, database);
-// etcd keeps five log files.
-const segments = readdirSync(wal).filter((name) => name.endsWith('.wal'));
-for (const name of segments.sort().slice(0, -5)) rmSync(join(wal, name));
+
+if (!existsSync(inFolder('member'))) {
+  await fill();
+  truncateSync(inFolder('older.db'), statSync(inFolder('older.db')).size - 32);
+  renameSync(inFolder('older.db'), inFolder('member/snap/db'));
+  // etcd keeps five log files.
+  const segments = readdirSync(inFolder('member/wal')).filter((name) => name.endsWith('.wal'));
+  for (const name of segments.sort().slice(0, -5)) rmSync(inFolder(`member/wal/${name}`));
+}
+const ran = await runTimed([pluginProgram, 'salvage', dataDirectory, '--to', `${dataDirectory}.db`, '--overwrite']);
+const memory = Math.round(ran.peakBytes / 1024 ** 2);
+process.stdout.write(
+  `${ran.stdout}${ran.seconds.toFixed(1)} s, ${ran.processorSeconds} s of CPU time, ${memory} MiB\n`,
+);

@@ -3,6 +3,7 @@ import { scanLeaves } from '../../core/bbolt/scan.ts';
 import { readKeys, readValue } from '../../core/snapshot/keys/keyspace.ts';
 import type { fixtures } from '../core/snapshot/fixtures/fixtures.ts';
 import { inMemory, readFixture } from '../core/snapshot/fixtures/fixtures.ts';
+import { soundRequests } from './requests.ts';
 
 /** Returns valid inputs for each target, taken from snapshots written by real etcd and a real API server. */
 export async function readCorpus(): Promise<Readonly<Record<string, readonly Buffer[]>>> {
@@ -21,5 +22,5 @@ export async function readCorpus(): Promise<Readonly<Record<string, readonly Buf
     for await (const record of readKeys({ database, prefixes: ['/registry/'] }))
       corpus.object.push(Buffer.from(await readValue(database, record)));
   }
-  return corpus;
+  return { ...corpus, request: soundRequests, leaf: corpus.page };
 }

@@ -6,7 +6,11 @@ import { decodeObject } from '../../core/kubernetes/object.ts';
 import { messageOfKind, messageShape } from '../../core/kubernetes/schema.ts';
 import { NotProtobuf, readFields } from '../../core/protobuf.ts';
 import type { Field } from '../../core/protobuf.ts';
+import { readLeaf } from '../../core/salvage/read-leaf.ts';
+import { Records } from '../../core/salvage/records.ts';
+import { Scratch } from '../../core/salvage/scratch.ts';
 import { KeyValueParser } from '../../core/snapshot/keys/key-value.ts';
+import { request } from './requests.ts';
 
 export type FuzzTarget = (bytes: Buffer) => void;
 
@@ -126,4 +130,13 @@ function topFieldsOf(bytes: Buffer): number[] | undefined {
   return [...raw.values()].map((field) => field.number);
 }
 
-export const targets: Readonly<Record<string, FuzzTarget>> = { page, record, object };
+/** Salvage reads pages that break bbolt's rules. Every value that it finds must still lie inside the page. */
+const leaf: FuzzTarget = (bytes) => {
+  if (bytes.length < 16) return;
+  using scratch = new Scratch(1024 ** 2);
+  const { changes } = readLeaf(new Records(scratch), bytes, { file: 0, offset: 0, compacted: 0, trees: 1 });
+  for (const { offset, lengthBytes } of changes)
+    if (offset < 0 || offset + lengthBytes > bytes.length) throw new Error(`a value lies at ${offset}`);
+};
+
+export const targets: Readonly<Record<string, FuzzTarget>> = { page, record, object, request, leaf };

@@ -1,11 +1,13 @@
 /** `salvage` from the built plugin, on a single member after a power cut. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { Scene, keyOf, prefix } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 
 let work: string;
 let cluster: LocalCluster;
@@ -62,8 +64,30 @@ test('salvages a data directory exactly, using its log', async () => {
   expect([code, stdout]).toEqual([0, expect.stringMatching(/all \d+ keys are exact/)]);
 });
 
+test('reads a tar of a data directory, even if the first pages of its database are destroyed', async () => {
+  cpSync(scene.path('n1', 'data'), join(work, 'copy'), { recursive: true });
+  await scene.overwrite(join(work, 'copy/member/snap/db'), 0, Buffer.alloc(8192));
+  execFileSync('sh', ['-c', 'rm -f copy/member/wal/*.tmp; tar -c copy | gzip -1 > copy.tgz'], { cwd: work });
+  expect((await plugin('salvage', 'copy.tgz', '--dry-run')).stdout).toMatch(/all \d+ keys are exact/);
+  expect(lines((await plugin('snapshot', 'keys', 'copy.tgz')).stdout)).toHaveLength(100);
+}, 120_000);
+
+test('snapshot save --stopped saves a stopped member together with its log', async () => {
+  expect(await plugin('snapshot', 'save', '--stopped', 'disk.db')).toMatchObject({ code: 0 });
+  expect(lines((await plugin('snapshot', 'keys', 'disk.db')).stdout)).toHaveLength(100);
+}, 120_000);
+
 test('--restore brings the member back through its agent', async () => {
   const { code, stderr } = await plugin('salvage', '--restore', '--exact', '--yes', '--cluster-name', 'local');
   expect([code, stderr]).toEqual([0, expect.any(String)]);
   expect(lines(await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only']))).toHaveLength(100);
 }, 120_000);
+
+testAll(
+  '--restore exits with 3 if it restores an inexact result',
+  async () => {
+    const { code, stdout } = await plugin('salvage', 'damaged.db', '--restore', '--yes', '--cluster-name', 'local');
+    expect([code, stdout]).toEqual([3, expect.stringMatching(/perhaps others[^]*Restored/)]);
+  },
+  120_000,
+);

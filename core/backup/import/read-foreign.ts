@@ -81,6 +81,11 @@ export function isArchive(beginning: Buffer): boolean {
   return isTar(beginning) || isZip(beginning);
 }
 
+/** A member's database is known by its path, even if its first page is destroyed. */
+export function isMemberDatabase(path = ''): boolean {
+  return /(^|\/)snap\/db$/.test(path);
+}
+
 /** Yields the only database in an archive. The database may itself be compressed. */
 async function* databaseIn(
   entries: AsyncIterable<TarEntry>,
@@ -100,7 +105,9 @@ async function* databaseIn(
     }
     const inner = unwrap(bytes, { identities, within });
     await using reader = new ByteReader(inner.bytes);
-    const isDatabase = (wanted === undefined || path === wanted) && looksLikeBbolt(await beginningOf(reader));
+    const isDatabase =
+      (wanted === undefined || path === wanted) &&
+      (looksLikeBbolt(await beginningOf(reader)) || isMemberDatabase(path));
     if (!isDatabase) {
       others += 1;
       continue;

@@ -1,12 +1,14 @@
 import { defineCommand, type Given } from '../command.ts';
 import { operationExits } from '../exits.ts';
-import { consentFlags, deadFlag, dryRunFlag, outputFlag, sourceNodeFlag } from '../flags.ts';
+import { consentFlags, deadFlag, dryRunFlag, identityFlag, outputFlag, sourceNodeFlag } from '../flags.ts';
 import type { RecoverFlags } from './run-recover.ts';
 
 export const recover = defineCommand({
   name: 'recover',
   summary: 'Regain quorum from a surviving member, without a snapshot',
   details: `Uses the most up-to-date member that can be reached, even if its etcd does not run, and brings the other nodes back one by one. Needs neither a snapshot nor an API server. The old data stays on the nodes, so you can roll back.
+
+If a backup is newer than every member that can start, and a damaged member's log is newer still, replays that log and restores the result.
 
 Refuses while there is a quorum, or while the members that do not answer could have one. Declare those that are gone for good with --dead.`,
   connect: 'direct',
@@ -16,6 +18,7 @@ Refuses while there is a quorum, or while the members that do not answer could h
     ...deadFlag('Nodes that are powered off for good'),
     '--method <method>': 'force-new-cluster, or restore, which gives new member IDs; default: force-new-cluster',
     '--ignore-snapshots': "Use the members' data even if a backup or a snapshot on a node is newer",
+    ...identityFlag,
     ...dryRunFlag,
     ...outputFlag('json or yaml'),
   },

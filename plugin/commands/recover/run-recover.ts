@@ -12,18 +12,21 @@ import { refuseHalfMoved } from '../../plans/recover/moved-members.ts';
 import { expectedRestore, holdBackUnready } from '../../plans/recover/needs.ts';
 import { safetySnapshots, type KnownSnapshot } from '../../plans/recover/newer-snapshot.ts';
 import { planRecover } from '../../plans/recover/plan-recover.ts';
-import { forRestore, recoverable, type Recoverable } from '../../plans/recover/refusals.ts';
+import { forRestore, recoverable, type Recoverable, type RecoveryInspection } from '../../plans/recover/refusals.ts';
 import { storedBackups } from '../../plans/recover/stored-backups.ts';
+import { logAfterBackup } from '../../plans/recover/surviving-log.ts';
 import { inspectUntilRead, unreadLines } from '../../plans/recover/unread.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatStamp } from '../../report/units.ts';
+import type { IdentityFlags } from '../../snapshot-source/flags.ts';
 import { runRestore } from '../restore/run-restore.ts';
+import { runSalvage } from '../salvage/run-salvage.ts';
 import { saveSnapshot } from '../snapshot/save/save.ts';
 import { recoverByInstaller } from './by-installer.ts';
 import { uncommittedLines, planLines, restoreDocument, restoreLines } from './show-plan.ts';
 
-export interface RecoverFlags extends PlanFlags, ReachFlags {
+export interface RecoverFlags extends PlanFlags, ReachFlags, IdentityFlags {
   readonly from?: string;
   readonly dead: readonly string[];
   readonly method?: string;
@@ -38,7 +41,14 @@ export interface RecoverFlags extends PlanFlags, ReachFlags {
 export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const method = parseMethod(flags.method);
-  const { reach, may, backups } = await inspectAllNodes({ flags, context, open });
+  const { reach, looked, backups } = await inspectAllNodes({ flags, context, open });
+  const log = flags.from === undefined ? logAfterBackup(looked.nodeStates, backups) : undefined;
+  if (log !== undefined) {
+    context.terminal.note(`The log on ${log.node} has writes that are newer than ${log.backup.called}: replaying it`);
+    const salvageFlags = { ...flags, node: log.node, exact: true, restore: true };
+    return await runSalvage({ flags: salvageFlags, context, open: () => Promise.resolve(reach), source: undefined });
+  }
+  const may = await possibleRecovery({ reach, looked }, flags, context.signal);
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
   return await confirmAndRun({
@@ -50,7 +60,7 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
     lines,
     planAgain: async () => {
       const again = await inspectAllNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
-      return (await planned(reach, again.may, context.signal)).lines;
+      return (await planned(reach, await possibleRecovery(again, flags, context.signal), context.signal)).lines;
     },
   });
 }
@@ -88,9 +98,17 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
   const snapshots = [...safetySnapshots(nodeStates), ...backups];
   const looked = { known: reach.nodes, nodeStates, unreached, live, snapshots, now: new Date() };
   await recoverByInstaller({ from, dead, ignoreSnapshots }, looked, { reach, flags, context });
+  return { reach, looked, backups };
+}
+
+async function possibleRecovery(
+  { reach, looked }: { readonly reach: Reach; readonly looked: RecoveryInspection },
+  { from, dead, ignoreSnapshots = false }: RecoverFlags,
+  signal: AbortSignal,
+): Promise<Recoverable> {
   const may = recoverable({ from, dead, ignoreSnapshots }, looked);
   await refuseHalfMoved(reach, may.here, signal);
-  return { reach, may, backups };
+  return may;
 }
 
 /** Saves the member's data and restores it to all nodes with new ids and higher revisions. With --dry-run, saves nothing. */

@@ -7,13 +7,13 @@ export const salvage = defineCommand({
   summary: 'Build the best possible snapshot from damaged files',
   details: `Combines the readable pages of the database, the write-ahead log and older copies. Reports which objects are exact, possibly stale, possibly deleted or lost. Only reads the originals.
 
-Without SOURCE, fetches the files from a node. Works without an API server.`,
-  arguments: { '[source]': 'A copied data directory, a database or a damaged snapshot' },
+Without SOURCE, fetches the files from the nodes, and fills gaps from the newest backup. Works without an API server.`,
+  arguments: { '[source]': 'A copied data directory, a tar of one, or a damaged snapshot' },
   connect: 'direct',
   flags: {
     '--to <file>': 'Write the snapshot to this file; default: salvaged-TIME.db',
     ...overwriteFlag,
-    '--node <name>': 'Salvage the member on this node; default: the only one',
+    '--node <name>': 'Salvage the member on this node; default: the one with the newest log',
     '--fill-from <snapshots>': list('Fill gaps from these older snapshots or data directories, or latest'),
     ...identityFlag,
     '--exact': 'Refuse unless every object is exact',
@@ -29,8 +29,8 @@ Without SOURCE, fetches the files from a node. Works without an API server.`,
     'Salvage a copied data directory': 'kubectl etcd salvage ./etcd --fill-from old.db --to salvaged.db',
   },
   exits: {
-    done: 'every object is exact; with --restore: restored',
-    degraded: 'the snapshot was written, but some objects are uncertain or lost',
+    done: 'every object is exact, or this was a dry run',
+    degraded: 'the snapshot was written or restored, but some objects are uncertain or lost',
     refused: 'refused; nothing was changed',
     resumable: 'the restore stopped half-way, and can be resumed or rolled back',
   },

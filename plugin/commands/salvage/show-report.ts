@@ -1,5 +1,6 @@
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
-import type { SalvageReport, Verdict } from '../../../core/salvage/report.ts';
+import { countOf, type Verdict } from '../../../core/salvage/report.ts';
+import type { Salvaged } from '../../../core/salvage/salvage.ts';
 import { asText } from '../../report/text.ts';
 
 const mostListed = 15;
@@ -10,27 +11,44 @@ const headings: readonly (readonly [Verdict, string])[] = [
 ];
 
 /** `configmaps/shop/cart`, or the key if it isn't a Kubernetes object. */
-export function objectNameOf(key: string): string {
+function objectNameOf(key: string): string {
   const name = parseKeyName(key);
   return name === undefined ? key : [name.resource, name.namespace, name.name].filter(Boolean).join('/');
 }
 
-export function reportText(source: string, report: SalvageReport): string {
-  const { counts, revision, findings, warnings, keys, mayLackOthers } = report;
+export function headline({ name, report: { counts, revision, isExact, mayLackOthers } }: Salvaged): string {
   const others = mayLackOthers ? ', and perhaps others whose names are unknown' : '';
-  const summary = report.isExact
+  const summary = isExact
     ? `all ${counts.exact} keys are exact`
     : `${counts.exact} keys exact, ${counts.possiblyStale} possibly stale, ${counts.possiblyDeleted} possibly deleted, ${counts.lost} lost${others}`;
-  const lists = headings.flatMap(([verdict, heading]) => {
-    const found = keys.filter((key) => key.verdict === verdict);
-    const names = found.slice(0, mostListed).map(({ key }) => `  ${JSON.stringify(objectNameOf(key)).slice(1, -1)}`);
-    const more = found.length > mostListed ? [`  and ${found.length - mostListed} more: -o json lists them all`] : [];
-    return found.length === 0 ? [] : ['', `${heading}:`, ...names, ...more];
-  });
+  return `Salvage of ${name} at revision ${revision}: ${summary}`;
+}
+
+export function reportText(salvaged: Salvaged): string {
+  const { findings, warnings } = salvaged.report;
   return asText([
-    `Salvage of ${source} at revision ${revision}: ${summary}`,
+    headline(salvaged),
     ...findings.map((finding) => `  ${finding}`),
-    ...lists,
+    ...headings.flatMap(([verdict, heading]) => listOf(salvaged, verdict, heading)),
     ...(warnings.length === 0 ? [] : ['', ...warnings.map((warning) => `warning: ${warning}`)]),
   ]);
+}
+
+/** Keeps only the first names, because there may be millions. */
+function listOf({ report, inexactKeys }: Salvaged, verdict: Verdict, heading: string): string[] {
+  const count = report.counts[countOf[verdict]];
+  if (count === 0) return [];
+  let first: string[] = [];
+  for (const each of inexactKeys())
+    if (each.verdict === verdict && (first.length < mostListed || each.key < (first.at(-1) ?? '')))
+      first = [...first, each.key].sort().slice(0, mostListed);
+  const names = first.map((key) => `  ${JSON.stringify(objectNameOf(key)).slice(1, -1)}`);
+  const more = count > mostListed ? [`  and ${count - mostListed} more: --dry-run -o json lists them all`] : [];
+  return ['', `${heading}:`, ...names, ...more];
+}
+
+/** The report for programs, with every key that is not exact. */
+export function reportDocument({ report, inexactKeys }: Salvaged) {
+  const keys = Array.from(inexactKeys(), (each) => ({ ...each, object: objectNameOf(each.key) }));
+  return { ...report, keys: keys.sort((one, other) => (one.key < other.key ? -1 : 1)) };
 }

@@ -119,7 +119,7 @@ function takenAt({ file, manifest }: SnapshotFacts, writtenAt: Date): Date {
 
 /** Builds a manifest from the file's content. Facts that only its creator knew are marked as unknown. */
 export function manifestOf(parts: {
-  readonly facts: SnapshotFacts;
+  readonly facts: Pick<SnapshotFacts, 'file' | 'sha256' | 'sizeBytes' | 'revision' | 'liveKeys' | 'clusterUid'>;
   readonly summary: SnapshotSummary;
   readonly takenAt: Date;
   readonly cluster: WantedCluster;

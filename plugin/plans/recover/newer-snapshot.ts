@@ -19,6 +19,8 @@ export interface KnownSnapshot {
   /** The last raft entry applied in the snapshot, if known. */
   readonly entry?: { readonly term: number; readonly index: number };
   readonly takenAt: string;
+  /** Set for a backup in a store. */
+  readonly stored?: { readonly name: string; readonly store: string };
   /** The command that restores it. */
   readonly restore: string;
 }

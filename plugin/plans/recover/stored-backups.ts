@@ -48,7 +48,7 @@ export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]>
       if (point?.etcdClusterId === undefined || listed.has(point.store)) return [];
       const { name, store, etcdClusterId: clusterId, revision, time: takenAt } = point;
       const restore = shell`kubectl etcd restore ${name} --store ${store}`;
-      return [{ called: `${name} in ${store}`, clusterId, revision, takenAt, restore }];
+      return [{ called: `${name} in ${store}`, stored: { name, store }, clusterId, revision, takenAt, restore }];
     });
   return [...[...listed.values()].flat(), ...remembered];
 }
@@ -71,10 +71,12 @@ async function newestIn(store: StoreDefinition, trust: Trust, parts: StoreParts)
     if (manifest === undefined) return [];
     // Different nodes' directories can hold different backups under the same name.
     const isAmbiguous = entries.filter(({ entry }) => entry.name === name).length > 1;
-    const command = shell`kubectl etcd restore ${isAmbiguous ? `latest@${manifest.time}` : name} --store ${store.name}`;
+    const stored = { name: isAmbiguous ? `latest@${manifest.time}` : name, store: store.name };
+    const command = shell`kubectl etcd restore ${stored.name} --store ${store.name}`;
     return [
       {
         called: `${name} in ${store.name}`,
+        stored,
         clusterId: manifest.cluster.etcdClusterId,
         revision: manifest.revision,
         entry: { term: manifest.raftTerm, index: manifest.raftIndex },

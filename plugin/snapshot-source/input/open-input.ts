@@ -33,9 +33,9 @@ export async function openInput(input: Input, parts: Parts): Promise<PlainSnapsh
     return { ...plain, storedAt: writtenAt, isUndated: writtenAt === undefined };
   }
   const { file } = input;
-  const beginning = await beginningOf(file);
-  if (beginning === undefined) return inPlace(file);
-  if (isWrapped(beginning) || isArchive(beginning)) {
+  const packed = await isPacked(file);
+  if (packed === undefined) return inPlace(file);
+  if (packed) {
     const manifest = await readManifest(file);
     parts.progress.wait(`unpacking ${file}`);
     const bytes = fileBytes(file, parts.signal);
@@ -69,13 +69,17 @@ async function memberDatabase(file: string, logFolder: string, parts: Parts): Pr
   return { file: database, title: file, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
-/** @returns undefined if the file is unreadable; opening it later reports why. */
-async function beginningOf(file: string): Promise<Buffer | undefined> {
+/**
+ * Whether a file is compressed, encrypted or an archive.
+ * @returns undefined if the file is unreadable; opening it later reports why.
+ */
+export async function isPacked(file: string): Promise<boolean | undefined> {
   try {
     await using handle = await open(file, 'r');
     if (!(await handle.stat()).isFile()) return undefined;
     const { buffer, bytesRead } = await handle.read(Buffer.alloc(telltaleBytes), 0, telltaleBytes, 0);
-    return buffer.subarray(0, bytesRead);
+    const beginning = buffer.subarray(0, bytesRead);
+    return isWrapped(beginning) || isArchive(beginning);
   } catch {
     return undefined;
   }

@@ -1,7 +1,7 @@
 /** Reads a stopped member together with its write-ahead log, and a damaged database past its damage. */
 import { Failure, orFailure } from '../../../core/failure.ts';
 import { openRemains } from '../../../core/salvage/open-remains.ts';
-import { salvage, type Salvaged } from '../../../core/salvage/salvage.ts';
+import { salvage, type Salvaged, type SalvageOptions } from '../../../core/salvage/salvage.ts';
 import { checkPages } from '../../../core/snapshot/file/check-pages.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { Terminal } from '../../report/terminal.ts';
@@ -12,6 +12,16 @@ import { entriesBeyond, ignoredLogWarning } from './ignored-log.ts';
 interface Parts {
   readonly progress: Progress;
   readonly signal: AbortSignal;
+}
+
+export function showPhases(progress: Progress): SalvageOptions['onProgress'] {
+  let [shown, shownBytes] = ['', 0];
+  return (phase, doneBytes) => {
+    if (phase !== shown) progress.wait(phase);
+    else if (doneBytes - shownBytes < 1024 ** 2) return;
+    [shown, shownBytes] = [phase, doneBytes];
+    progress.bytes(doneBytes);
+  };
 }
 
 export async function saveSalvaged(
@@ -60,8 +70,7 @@ export async function withLogReplayed(
     const pages = await orFailure(checkPages(remains.database, signal));
     const isDamaged = pages instanceof Failure || 'damage' in pages;
     if (!isDamaged && (await orFailure(entriesBeyond(database, logFolder))) === 0) return undefined;
-    progress.wait(`replaying the write-ahead log of ${title}`);
-    const salvaged = await salvage(remains, { signal });
+    using salvaged = await salvage(remains, { signal, onProgress: showPhases(progress) });
     if (!salvaged.report.isExact) return undefined;
     const file = await temporarySnapshot(salvaged, held, parts);
     const why = isDamaged ? 'its database is damaged, but nothing is lost' : 'it has the latest writes';

@@ -1,4 +1,4 @@
-import { readForeign } from '../../../core/backup/import/read-foreign.ts';
+import { isMemberDatabase, readForeign } from '../../../core/backup/import/read-foreign.ts';
 import type { Identities } from '../../../core/seal/unseal.ts';
 import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
 import { SnapshotHash } from '../../../core/snapshot/file/checksum.ts';
@@ -52,7 +52,7 @@ export async function unpack(options: {
   if (manifest !== undefined) await writeManifest(file, manifest);
   const { signal = new AbortController().signal, asStored } = options;
   const member = { title, database: file, snap: log.folder, logFolder: log.folder };
-  const isMember = log.isSeen || /(^|\/)snap\/db$/.test(unsealed.found().entry ?? '');
+  const isMember = log.isSeen || isMemberDatabase(unsealed.found().entry);
   const replayed = isMember ? await withLogReplayed(member, undo, { progress, terminal, signal, asStored }) : file;
   const kept = undo.move();
   return { file: replayed, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };

@@ -41,17 +41,20 @@ export const databaseInjuries: Readonly<Record<string, Injury>> = {
   'no database': (files) => (files.database = undefined),
 };
 
+/** The log from the first record that starts at or after an offset. */
+export function purged(log: Buffer, offset: number): Buffer {
+  let at = 0;
+  while (at < offset) {
+    const frame = readFrame(log.subarray(at));
+    at += 8 + (frame?.recordBytes ?? 0) + (frame?.paddingBytes ?? 0);
+  }
+  return log.subarray(at);
+}
+
 export const logInjuries: Readonly<Record<string, Injury>> = {
   'whole log': () => undefined,
   /** Simulates a cluster that is old enough to have purged its first log files. */
-  'purged log': (files, random) => {
-    let at = 0;
-    for (const from = 1000 + random(files.log.length / 2); at < from;) {
-      const frame = readFrame(files.log.subarray(at));
-      at += 8 + (frame?.recordBytes ?? 0) + (frame?.paddingBytes ?? 0);
-    }
-    files.log = files.log.subarray(at);
-  },
+  'purged log': (files, random) => (files.log = purged(files.log, 1000 + random(files.log.length / 2))),
   'damaged log': ({ log }, random) => {
     for (let count = 1 + random(3); count > 0; count--)
       (random(2) === 0 ? Buffer.alloc(512) : noise(random, 8)).copy(log, random(log.length - 8192));

@@ -1,14 +1,28 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Database } from '../../../core/bbolt/database.ts';
 import { inMemory } from '../../../core/files/source.ts';
 import { salvage } from '../../../core/salvage/salvage.ts';
-import { logInjuries } from './injuries.ts';
+import { readSummary } from '../../../core/snapshot/file/summary.ts';
+import { readIncrement } from '../../../core/snapshot/increment/increment.ts';
+import { joinFiles } from '../../../core/snapshot/increment/join.ts';
+import { everything } from '../../local/tier.ts';
+import { logInjuries, purged } from './injuries.ts';
+import { Shares } from './shares.ts';
 import { filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
-import { restoredContent, seeded, work, type Worked } from './workload.ts';
+import { restoredContent, restoredKeyCount, seeded, work, type Worked } from './workload.ts';
 
-const isAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 const scratch = mkdtempSync('/tmp/salvage-');
-afterAll(() => rmSync(scratch, { recursive: true, force: true }));
+const shares = new Shares();
+/** The number of keys that etcd found in each distinct result, by its hash. */
+const served = new Map<string, number>();
+afterAll(() => {
+  rmSync(scratch, { recursive: true, force: true });
+  if (everything) process.stderr.write(`${shares.table()}\netcd started on ${served.size} distinct results\n`);
+});
 
 describe.each([
   ['3.4', 1],
@@ -38,6 +52,22 @@ describe.each([
     expect(report).toMatchObject({ isExact: true, counts: { exact: worked.truth.kvs.length } });
   });
 
+  test("uses a backup's increments if the log doesn't reach back to the backup itself", async () => {
+    const backup = worked.older.at(-1) ?? Buffer.alloc(0);
+    const [full, increment] = [join(scratch, 'full'), join(scratch, 'increment')];
+    const { revision } = await readSummary(inMemory('backup', backup));
+    const later = await Database.open(inMemory('db', worked.database));
+    await writeFile(full, backup);
+    await writeFile(increment, (await readIncrement(later, revision)).bytes);
+    await using joined = await joinFiles([full, increment]);
+    const { log } = filesOf(worked);
+    const files = { database: undefined, log: purged(log, log.length * 0.8) };
+    expect((await salvaged(worked, files, [backup])).report.isExact).toBe(false);
+    const { report, snapshot } = await salvaged(worked, files, [Buffer.concat(await Array.fromAsync(joined.bytes))]);
+    expect(report.isExact).toBe(true);
+    expect(await restoredContent(version, snapshot, scratch)).toEqual(worked.truth);
+  });
+
   test("doesn't report an old database as exact if a newer copy exists", async () => {
     const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
     expect((await salvage({ name: 'data', database, log: undefined, donors: [] })).report.isExact).toBe(true);
@@ -51,21 +81,22 @@ describe.each([
   });
 
   // The default tier tests every third kind of damage, with a different selection for each etcd version.
-  const chosen = kinds.filter((_, at) => isAll || at % 3 === seed);
+  const chosen = kinds.filter((_, at) => everything || at % 3 === seed);
   test.each(chosen)(
     '%s, %s: every key reported as exact matches the original',
     async (ofDatabase, ofLog) => {
-      for (let injury = 0; injury < (isAll ? 13 : 1); injury++) {
-        const { report, snapshot, problems } = await tryInjury(worked, [ofDatabase, ofLog], injury);
+      for (let injury = 0; injury < (everything ? 13 : 1); injury++) {
+        const { report, snapshot, problems, right } = await tryInjury(worked, [ofDatabase, ofLog], injury);
         expect({ injury, problems }).toEqual({ injury, problems: [] });
-        // Usually skip the restore, because starting etcd is the slowest part.
-        if (injury > 0 || !(isAll || ofDatabase === 'truncated database')) continue;
         const { exact, possiblyStale, possiblyDeleted } = report.counts;
-        expect((await restoredContent(version, snapshot, scratch)).kvs).toHaveLength(
-          exact + possiblyStale + possiblyDeleted,
-        );
+        shares.add([ofDatabase, ofLog], { all: worked.truth.kvs.length, right, exact });
+        // Starting etcd is the slowest part.
+        if (!everything && ofDatabase !== 'truncated database') continue;
+        const hash = createHash('sha256').update(snapshot).digest('hex');
+        served.set(hash, served.get(hash) ?? (await restoredKeyCount(version, snapshot, scratch)));
+        expect(served.get(hash)).toBe(exact + possiblyStale + possiblyDeleted);
       }
     },
-    120_000,
+    300_000,
   );
 });

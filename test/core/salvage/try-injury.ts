@@ -16,13 +16,16 @@ export function filesOf({ database, segments }: Worked): Files {
 }
 
 export async function salvaged({ segments }: Worked, { database, log }: Files, donors: readonly Buffer[] = []) {
-  const { report, write } = await salvage({
+  const remains = {
     name: 'data',
     database: database && inMemory('db', database),
     log: { name: 'wal', files: [...segments.keys()], open: () => Promise.resolve(inMemory('segment', log)) },
     donors: donors.map((donor) => inMemory('backup', donor)),
-  });
-  return { report, snapshot: Buffer.concat(await Array.fromAsync((await write()).bytes)) };
+  };
+  // So little memory that even this small member needs the temporary file.
+  using result = await salvage(remains, { residentBytes: 160 * 1024 });
+  const snapshot = Buffer.concat(await Array.fromAsync((await result.write()).bytes));
+  return { report: { ...result.report, keys: [...result.inexactKeys()] }, snapshot };
 }
 
 /** Damages the files, salvages them, and compares the report with what etcd had. `right` counts keys with etcd's value. */

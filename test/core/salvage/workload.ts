@@ -1,10 +1,11 @@
 /** Runs seeded random workloads on a real etcd, and records the expected result from etcd itself. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readMetas } from '../../../core/bbolt/meta.ts';
 import { inMemory } from '../../../core/files/source.ts';
-import { realEtcd, startEtcd, type RunningEtcd } from '../../agent/etcd/tools/real-etcd.ts';
+import { startEtcd, type RunningEtcd } from '../../agent/etcd/tools/real-etcd.ts';
+import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import type { EtcdVersion } from '../../lab/where.ts';
 import { segmentsOf } from '../wal/real-wal.ts';
 import { freePort } from '../../local/free-ports.ts';
@@ -26,6 +27,7 @@ interface Reply {
   readonly kvs?: readonly { key: string; value?: string; mod_revision: string; lease?: string }[];
   readonly leases?: readonly { readonly ID: string }[];
   readonly hash?: number;
+  readonly count?: string;
 }
 
 const coded = (text: string) => Buffer.from(text, 'latin1').toString('base64');
@@ -53,7 +55,7 @@ export interface Worked {
 }
 
 async function started(version: EtcdVersion, dataDirectory: string, peerUrl: string): Promise<RunningEtcd> {
-  const { folder } = await realEtcd(version);
+  const folder = await directoryOfEtcd(version);
   const flags = ['--heartbeat-interval=10', '--election-timeout=100'];
   return await startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory, name: 'n1', peerUrl, flags });
 }
@@ -139,16 +141,34 @@ function requests(random: Random) {
   };
 }
 
-/** Restores a snapshot with etcd's own tool, starts etcd on it, and reads its content. */
-export async function restoredContent(version: EtcdVersion, snapshot: Buffer, scratch: string) {
+/** Restores a snapshot with etcd's own tool, starts etcd on it, and reads from it. */
+async function onRestored<Read>(
+  { version, snapshot, scratch }: { version: EtcdVersion; snapshot: Buffer; scratch: string },
+  read: (etcd: RunningEtcd) => Promise<Read>,
+): Promise<Read> {
   const place = mkdtempSync(join(scratch, 'restored-'));
-  const { folder } = await realEtcd(version);
+  const folder = await directoryOfEtcd(version);
   const peerUrl = `http://127.0.0.1:${await freePort()}`;
   const [file, data] = [join(place, 'snapshot.db'), join(place, 'data')];
   writeFileSync(file, snapshot);
   const tool = join(folder, existsSync(join(folder, 'etcdutl')) ? 'etcdutl' : 'etcdctl');
   const member = ['--name=n1', `--initial-cluster=n1=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`];
-  execFileSync(tool, ['snapshot', 'restore', file, `--data-dir=${data}`, ...member], { stdio: 'pipe' });
-  await using etcd = await started(version, data, peerUrl);
-  return await contentOf(etcd);
+  try {
+    execFileSync(tool, ['snapshot', 'restore', file, `--data-dir=${data}`, ...member], { stdio: 'pipe' });
+    await using etcd = await started(version, data, peerUrl);
+    return await read(etcd);
+  } finally {
+    // etcd preallocates 128 MB for its log.
+    rmSync(place, { recursive: true });
+  }
+}
+
+export async function restoredContent(version: EtcdVersion, snapshot: Buffer, scratch: string) {
+  return await onRestored({ version, snapshot, scratch }, contentOf);
+}
+
+/** Cheaper than `restoredContent`. */
+export async function restoredKeyCount(version: EtcdVersion, snapshot: Buffer, scratch: string): Promise<number> {
+  const all = { key: coded('\0'), range_end: coded('\0'), count_only: true };
+  return Number((await onRestored({ version, snapshot, scratch }, (etcd) => call(etcd, 'kv/range', all))).count ?? 0);
 }

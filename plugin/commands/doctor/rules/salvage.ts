@@ -1,27 +1,34 @@
-/** The last resort for a cluster of one node whose files are damaged. With more nodes, a person has to choose. */
+/** The last resort when no member can start on its files. */
+import { quorumOf } from '../../../../core/operation/quorum.ts';
 import { reachedNodes } from '../../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
 import { commandLine } from '../remedy.ts';
 import { whyDown } from '../why-down.ts';
 
 export const salvageable: Rule = (inspection) => {
-  const [node] = reachedNodes(inspection);
-  if (node === undefined || inspection.nodes.length > 1 || inspection.etcd !== undefined) return [];
-  const { name, details } = node;
-  if (details.disk?.hasMember !== true || whyDown(node)?.ailment !== 'data-damaged') return [];
+  const nodes = reachedNodes(inspection).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
+  // A node that doesn't answer may have a sound member.
+  if (reachedNodes(inspection).length < inspection.nodes.length || inspection.etcd !== undefined) return [];
+  const damaged = nodes.filter((node) => node.details.disk?.hasMember && whyDown(node)?.ailment === 'data-damaged');
+  const emptied = nodes.filter((node) => whyDown(node)?.ailment === 'data-missing');
+  if (damaged.length === 0 || damaged.length + emptied.length < nodes.length) return [];
+  const where = damaged.map(({ name }) => name);
+  // Every acknowledged write is in the newest log of any quorum. Of a single member, the report itself tells.
+  const logs = damaged.filter(({ state }) => state?.remains?.log !== undefined);
+  const mayBeWhole = nodes.length === 1 || logs.length >= quorumOf(nodes.length);
   const args = ['salvage', '--restore'];
+  const loses = 'the objects that its report lists as uncertain or lost';
   return {
     severity: 'critical',
     rule: 'salvageable',
-    what: `the files of the only member, on ${name}, are damaged, but much of them may be readable`,
-    where: [name],
+    what: `the files of ${nodes.length === 1 ? 'the only member' : 'every remaining member'}, on ${where.join(', ')}, are damaged, but much of them may be readable`,
+    where,
     evidence: [
       'salvage reads the sound pages and the write-ahead log, and shows what is lost before it changes anything',
     ],
     commands: [commandLine({ args })],
-    remedies: [
-      { args: [...args, '--exact'] },
-      { args, loses: 'the objects that its report lists as uncertain or lost' },
-    ],
+    remedies: mayBeWhole
+      ? [{ args: [...args, '--exact'] }, { args, loses }]
+      : [{ args, loses: `${loses}, and any writes that only the unreadable logs had` }],
   };
 };

@@ -10,6 +10,7 @@ import { formatDuration, formatSize, formatStamp } from '../../../report/units.t
 import type { SaveFlags } from '../../../snapshot-source/flags.ts';
 import { once, type StoreParts } from '../../../snapshot-source/store/reach-store.ts';
 import { sealWish } from '../../store/seal-wish.ts';
+import { saveFromDisk } from './from-disk.ts';
 import { fromSoundMember } from './from-sound-member.ts';
 import { noteOutside } from './outside.ts';
 import { saveIntoStore } from './save-into-store.ts';
@@ -33,6 +34,11 @@ export async function runSave(
     throw wrongUsage(
       '--allow-damaged saves one member to a plain file',
       'kubectl etcd snapshot save --node NODE --allow-damaged FILE',
+    );
+  if (flags.stopped === true && (target.kind === 'store' || flags.allowDamaged === true || flags.etcd !== undefined))
+    throw wrongUsage(
+      "--stopped saves a member of the API server's etcd to a plain, sound file",
+      'kubectl etcd snapshot save --stopped FILE',
     );
   if (target.kind !== 'store') return await saveIntoFile({ target, parts, flags, format });
   // Agents save only the cluster's main etcd to stores.
@@ -65,11 +71,14 @@ async function saveIntoFile({
   if (target.kind === 'folder' && target.folder !== undefined)
     await mkdir(target.folder, { mode: 0o700 }).catch(() => undefined);
   progress.wait('choosing a member');
-  const saved = await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
-    const outside = flags.from === undefined ? undefined : findOutside(reach, node, signal);
-    const { force: replace = false, allowDamaged = false } = flags;
-    return saveSnapshot({ reach, node, file, replace, allowDamaged, outside, progress, signal });
-  });
+  const { force: replace = false, allowDamaged = false } = flags;
+  const saved =
+    flags.stopped === true
+      ? await saveFromDisk({ file, replace, node: flags.from }, { ...parts, progress })
+      : await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
+          const outside = flags.from === undefined ? undefined : findOutside(reach, node, signal);
+          return saveSnapshot({ reach, node, file, replace, allowDamaged, outside, progress, signal });
+        });
   progress.end();
 
   if (format === 'json' || format === 'yaml')
@@ -77,11 +86,11 @@ async function saveIntoFile({
   else if (format === 'name') terminal.print(formatNames('snapshot', [saved.file]));
   else terminal.print(sentence(saved, performance.now() - begunMs));
   noteOutside(terminal, saved.manifest);
-  noteUnconfirmed(terminal, saved.manifest);
+  if (flags.stopped !== true) noteUnconfirmed(terminal, saved.manifest);
   return exitCode.done;
 }
 
-function sentence({ file, manifest }: Saved, tookMs: number): string {
+function sentence({ file, manifest }: Pick<Saved, 'file' | 'manifest'>, tookMs: number): string {
   const { sizeBytes, revision, sha256 } = manifest;
   return `Saved ${file}   ${formatSize(sizeBytes)}, revision ${revision}, sha256 ${sha256.slice(0, 6)}${glyphs.ellipsis}   ${formatDuration(tookMs)}\n`;
 }

@@ -20,6 +20,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     '--store <name>': 'Save to this store',
     ...sourceNodeFlag('Save from the member on this node; default: a healthy follower'),
     '--allow-damaged': 'Keep the file even if the database is damaged; needs --node',
+    '--stopped': "Read a stopped member's database and replay its write-ahead log",
     ...withPkiFlag,
     ...overwriteFlag,
     ...outputFlag('json, yaml or name'),

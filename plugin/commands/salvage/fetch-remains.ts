@@ -1,0 +1,88 @@
+/** Fetches a member's files from the nodes into a private folder. */
+import { createHash } from 'node:crypto';
+import { writeFile } from 'node:fs/promises';
+import { Failure, orFailure } from '../../../core/failure.ts';
+import type { RandomAccess } from '../../../core/files/source.ts';
+import { readBlocks } from '../../../core/protocol/block-reader.ts';
+import { remainsFileQuery, remainsPath, remainsReply } from '../../../core/protocol/remains.ts';
+import { openRemains } from '../../../core/salvage/open-remains.ts';
+import type { Remains } from '../../../core/salvage/salvage.ts';
+import { nodeNamed, openWideSession, type Reach } from '../../connect/agent/reach.ts';
+import { createPartFile } from '../../snapshot-source/create-part-file.ts';
+import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
+import { openDonor, type Parts } from './find-remains.ts';
+
+/** The kubelet keeps restarting etcd, and each start may write to the files. */
+const mostTries = 3;
+
+/** One member's files, with the databases of the `others` and kubeadm's copy as donors. */
+export async function fetchRemains(
+  { reach, node, others }: { readonly reach: Reach; readonly node: string; readonly others: readonly string[] },
+  parts: Parts,
+): Promise<Remains> {
+  const { held, context } = parts;
+  const { folder, names } = await fetchUnchanged({ reach, node, isWanted: () => true }, parts);
+  const donors: RandomAccess[] = [];
+  for (const other of others) {
+    const fetched = await orFailure(fetchUnchanged({ reach, node: other, isWanted: (file) => file === 'db' }, parts));
+    context.signal.throwIfAborted();
+    if (fetched instanceof Failure) context.terminal.note(`warning: not using ${other}: ${fetched.message}`);
+    else if (fetched.names.length > 0)
+      donors.push(await openDonor({ file: fetched.folder.file('db'), title: `the database of ${other}` }, parts));
+  }
+  if (names.includes('kubeadm.db'))
+    donors.push(await openDonor({ file: folder.file('kubeadm.db'), title: "kubeadm's copy of the database" }, parts));
+  return { ...held.use(await openRemains({ name: node, snap: folder.path, wal: folder.path })), donors };
+}
+
+interface Wanted {
+  readonly reach: Reach;
+  readonly node: string;
+  readonly isWanted: (name: string) => boolean;
+}
+
+async function fetchUnchanged(wanted: Wanted, parts: Parts): ReturnType<typeof fetchFiles> {
+  for (let tries = 1; ; tries++)
+    try {
+      return await fetchFiles(wanted, parts);
+    } catch (thrown) {
+      if (tries === mostTries || !(thrown instanceof Failure) || thrown.reason !== 'snapshot-changed') throw thrown;
+    }
+}
+
+async function fetchFiles({ reach, node, isWanted }: Wanted, { held, progress, context: { signal } }: Parts) {
+  progress.wait(`fetching the files of ${node}`);
+  using session = (await openWideSession(reach, nodeNamed(reach, node), signal)).session;
+  const listed = await session.get(remainsPath, remainsReply, { signal, timeoutMs: 30_000 });
+  const files = listed.files.filter(({ name }) => isWanted(name));
+  const totalBytes = files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
+  await using undo = new AsyncDisposableStack();
+  const folder = undo.use(await PrivateFolder.create(totalBytes));
+  let doneBytes = 0;
+  for (const { name } of files) {
+    // Only the names of raft's snapshots matter.
+    if (name.endsWith('.snap')) {
+      await writeFile(folder.file(name), '');
+      continue;
+    }
+    const { bytes } = await session.stream(`${remainsPath}?${remainsFileQuery}=${name}`, signal);
+    await using part = await createPartFile(folder.file(name), { expectedBytes: 0, replace: false });
+    const [blocks, hash] = [readBlocks(bytes, { what: name, node }), createHash('sha256')];
+    let step = await blocks.next();
+    for (; step.done !== true; step = await blocks.next()) {
+      hash.update(step.value);
+      await part.write(step.value);
+      progress.bytes((doneBytes += step.value.length), totalBytes);
+    }
+    if (hash.digest('hex') !== step.value.sha256)
+      throw new Failure({
+        reason: 'snapshot-changed',
+        what: `${name} was altered on its way here`,
+        node,
+        next: 'run the command again',
+      });
+    await part.commit({ replace: false });
+  }
+  held.use(undo.move());
+  return { folder, names: files.map(({ name }) => name) };
+}

@@ -1,0 +1,51 @@
+/** Finds the member whose files are most worth salvaging. Pure. */
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { chooseSurvivor } from './choose-survivor.ts';
+import { newerSnapshot, type KnownSnapshot } from './newer-snapshot.ts';
+import { newestEntry } from './rank.ts';
+import { unreadYet } from './unread.ts';
+
+function lastEntryOf({ raft, remains }: NodeState) {
+  return raft === undefined ? (remains?.log?.last ?? { term: 0, index: 0 }) : newestEntry(raft);
+}
+
+/** The node with the newest log, in raft's order. If no log can be read, the one with the newest or largest database. */
+export function bestToSalvage(nodeStates: readonly NodeState[]): NodeState | undefined {
+  return nodeStates
+    .filter(({ places, fencedBy }) => places?.hasMember === true && fencedBy === undefined)
+    .toSorted(
+      (one, other) =>
+        lastEntryOf(other).term - lastEntryOf(one).term ||
+        lastEntryOf(other).index - lastEntryOf(one).index ||
+        (other.remains?.database?.revision ?? 0) - (one.remains?.database?.revision ?? 0) ||
+        (other.places?.usedBytes ?? 0) - (one.places?.usedBytes ?? 0),
+    )[0];
+}
+
+/** Whether the node's log is known to be at least as new as every other one. */
+export function hasNewestLog(node: string, nodeStates: readonly NodeState[]): boolean {
+  const [own, best] = [nodeStates.find((state) => state.node === node), bestToSalvage(nodeStates)];
+  if (own === undefined || best === undefined || nodeStates.some(({ status }) => status !== undefined)) return false;
+  const [ours, newest] = [lastEntryOf(own), lastEntryOf(best)];
+  return ours.term > 0 && ours.term === newest.term && ours.index === newest.index;
+}
+
+/**
+ * For when `recover` would have to refuse in favour of a backup: finds a member that can't start, but whose log has
+ * entries after that backup.
+ */
+export function logAfterBackup(
+  nodeStates: readonly NodeState[],
+  backups: readonly KnownSnapshot[],
+): { readonly node: string; readonly backup: KnownSnapshot } | undefined {
+  const best = bestToSalvage(nodeStates);
+  const log = best?.remains?.log;
+  if (best === undefined || log === undefined || nodeStates.flatMap(unreadYet).length > 0) return undefined;
+  const { survivor, candidates } = chooseSurvivor(nodeStates, undefined);
+  if (candidates.length > 0 && (survivor === undefined || newerSnapshot(survivor, backups, new Date()).length === 0))
+    return undefined;
+  const [backup] = backups
+    .filter(({ clusterId }) => clusterId === log.clusterId)
+    .toSorted((one, other) => other.revision - one.revision);
+  return backup?.entry !== undefined && backup.entry.index < log.last.index ? { node: best.node, backup } : undefined;
+}

@@ -1,0 +1,45 @@
+import { expect, test } from '@jest/globals';
+import { inMemory } from '../../../core/files/source.ts';
+import { consequencesOf } from '../../../core/salvage/consequences.ts';
+import { Keyspace } from '../../../core/salvage/keyspace.ts';
+import { flag, Records } from '../../../core/salvage/records.ts';
+import { Scratch } from '../../../core/salvage/scratch.ts';
+
+const ownerReferences = [{ kind: 'Deployment', name: 'cart', uid: 'u-1' }];
+const claimRef = { namespace: 'shop', name: 'orders' };
+const cluster = {
+  'namespaces/shop': {},
+  'deployments/shop/cart': { metadata: { uid: 'u-1' } },
+  'replicasets/shop/cart-1': { metadata: { uid: 'u-2', ownerReferences } },
+  'persistentvolumeclaims/shop/orders': {},
+  'persistentvolumes/disk': { spec: { claimRef, persistentVolumeReclaimPolicy: 'Delete' } },
+  'events/gone/old': {},
+};
+
+/** The warnings for the cluster if one object is missing or its value is destroyed. */
+async function warningsWithout(lost: string, how: 'missing' | 'destroyed'): Promise<string[]> {
+  using scratch = new Scratch(1024 ** 2);
+  const records = new Records(scratch);
+  const state = new Keyspace(records, []);
+  for (const [name, object] of Object.entries(cluster)) {
+    if (name === lost && how === 'missing') continue;
+    const value = Buffer.from(JSON.stringify({ apiVersion: 'v1', kind: 'Any', metadata: {}, ...object }));
+    const main = state.revision + 1;
+    const place = { file: records.fileOf(inMemory(name, value)), offset: 0, lengthBytes: value.length };
+    const revision = { main, sub: 0, create: main, version: 1, lease: 0n, hash: 0, trees: 0 };
+    const flags = name === lost ? flag.broken : 0;
+    state.push(records.add({ key: records.keyOf(`/registry/${name}`), flags, ...place, ...revision }));
+  }
+  return await consequencesOf(state, () => undefined);
+}
+
+test.each([
+  ['namespaces/shop', [/namespaces are missing.*: shop$/]],
+  ['deployments/shop/cart', [/owners are missing.*garbage collector.*: Deployment shop\/cart$/]],
+  ['persistentvolumeclaims/shop/orders', [/no claim.*: disk \(claim shop\/orders, reclaim policy Delete\)$/]],
+  ['replicasets/shop/cart-1', []],
+  ['persistentvolumes/disk', []],
+])('warns about what depends on a lost %s', async (lost, warnings) => {
+  for (const how of ['missing', 'destroyed'] as const)
+    expect(await warningsWithout(lost, how)).toEqual(warnings.map((warning) => expect.stringMatching(warning)));
+});

@@ -1,0 +1,29 @@
+import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { KeyNames } from '../../../core/salvage/key-names.ts';
+import { Numbers } from '../../../core/salvage/numbers.ts';
+import { blockBytes, Scratch } from '../../../core/salvage/scratch.ts';
+
+test('sorts like an array, and keeps equal numbers in their order', () => {
+  const byTens = (one: number, other: number) => Math.floor(one / 10) - Math.floor(other / 10);
+  fc.assert(
+    fc.property(fc.array(fc.nat(200), { maxLength: 60 }), (values) => {
+      using scratch = new Scratch(4 * blockBytes);
+      const list = new Numbers(scratch);
+      for (const value of values) list.push(value);
+      expect([...list.sorted(byTens)]).toEqual(values.toSorted(byTens));
+    }),
+  );
+});
+
+test('finds every name again when only two blocks fit in memory', () => {
+  using scratch = new Scratch(2 * blockBytes);
+  const keys = new KeyNames(scratch);
+  // "plumless" and "buckeroo" have the same CRC-32.
+  const names = ['', 'plumless', 'buckeroo', '\xff'.repeat(3 * blockBytes)];
+  for (let at = 0; at < 2000; at++) names.push(`/registry/pods/default/${at}`);
+  const numbers = names.map((_, at) => at);
+  expect(names.map((name) => keys.keyOf(name))).toEqual(numbers);
+  expect(names.map((name) => keys.keyOf(name))).toEqual(numbers);
+  expect(numbers.map((key) => keys.nameOf(key))).toEqual(names);
+});

@@ -1,0 +1,218 @@
+/**
+ * One node with workloads and no backup. Its power is cut and its files are damaged, again and again. Each time,
+ * `doctor --fix` must bring the cluster back, and the report is compared with what etcd reads from an undamaged copy.
+ */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { cpSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { Database } from '../../core/bbolt/database.ts';
+import { inMemory } from '../../core/files/source.ts';
+import type { InexactKey, SalvageReport } from '../../core/salvage/report.ts';
+import { startEtcd } from '../agent/etcd/tools/real-etcd.ts';
+import { run, until } from '../lab/command.ts';
+import { nodeNumber } from '../lab/where.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { freePort } from '../local/free-ports.ts';
+import { labOf, makeLabAnew } from './injuries.ts';
+import { consent, restoreCaseMs as caseMs } from './restoring.ts';
+import { openShop, shop, trade, untilShopRuns } from './shop-to-lose.ts';
+import { openStage, type Stage } from './stage.ts';
+
+const node = nodeNumber(1);
+const data = join(node.root, 'var/lib/etcd');
+const database = join(data, 'member/snap/db');
+const pageBytes = 4096;
+
+let stage: Stage;
+let nodesBefore = 1;
+beforeAll(async () => {
+  nodesBefore = await labOf(1);
+  stage = await openStage();
+  await openShop(stage);
+}, 2 * caseMs);
+afterAll(async () => {
+  await stage.close();
+  await (nodesBefore === 1 ? makeLabAnew(stage) : labOf(nodesBefore));
+}, 2 * caseMs);
+
+const plugin = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
+const everything = ['get', '', '--from-key', '-w', 'json'];
+
+/** Each key with its revision and value. */
+function contentOf(json: string): Map<string, string> {
+  const { kvs } = JSON.parse(json) as { kvs: { key: string; mod_revision: number; value?: string }[] };
+  return new Map(kvs.map(({ key, mod_revision: revision, value }) => [atob(key), `${revision} ${value}`]));
+}
+
+/** What etcd would have served if its files had survived. */
+async function undamagedContent(): Promise<Map<string, string>> {
+  const [dataDirectory, folder] = [join(stage.work, 'undamaged'), stage.lab.etcdDirectory];
+  rmSync(dataDirectory, { recursive: true, force: true });
+  await run(['cp', '-a', '--sparse=always', data, dataDirectory]);
+  const peerUrl = `http://127.0.0.1:${await freePort()}`;
+  await using etcd = await startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory, name: 'cp1', peerUrl });
+  return contentOf(await run([join(folder, 'etcdctl'), `--endpoints=${etcd.clientUrl}`, ...everything]));
+}
+
+/** The cluster's content before any client wrote to it again: a restore marks that revision as compacted. */
+async function restoredContent(): Promise<Map<string, string>> {
+  const first = JSON.parse((await stage.lab.etcdctl('cp1', ['endpoint', 'hashkv', '-w', 'json'])).stdout) as [
+    { HashKV: { compact_revision: number } },
+  ];
+  return contentOf(
+    (await stage.lab.etcdctl('cp1', [...everything, `--rev=${first[0].HashKV.compact_revision}`])).stdout,
+  );
+}
+
+function edit(file: string, change: (bytes: Buffer) => unknown): void {
+  const bytes = readFileSync(file);
+  change(bytes);
+  writeFileSync(file, bytes);
+}
+
+function zeroPages(pages: Iterable<number>): void {
+  edit(database, (bytes) => [...pages].map((page) => bytes.fill(0, page * pageBytes, (page + 1) * pageBytes)));
+}
+
+/** The pages with a change of this key, including freed ones. */
+function pagesWith(key: string): number[] {
+  const [bytes, text] = [readFileSync(database), `${key}\x10`];
+  const pages: number[] = [];
+  for (let at = bytes.indexOf(text); at >= 0; at = bytes.indexOf(text, at + 1)) pages.push(Math.floor(at / pageBytes));
+  return pages;
+}
+
+/** Cuts the power, damages the files, and boots. @returns what etcd had. */
+async function disaster(damage: () => unknown): Promise<Map<string, string>> {
+  await trade(stage, String(Date.now()));
+  await stage.lab.happens('power-cut', 'cp1');
+  const truth = await undamagedContent();
+  await damage();
+  await stage.lab.happens('boot', 'cp1');
+  const hasFailed = async () => {
+    const { stdout, stderr } = await plugin('status');
+    return stdout.includes('etcd exits') || stdout + stderr;
+  };
+  await until('etcd to fail at its start', hasFailed, { timeoutMs: 120_000, everyMs: 5000 });
+  return truth;
+}
+
+async function dryRun() {
+  const { stdout } = expectCode(await plugin('salvage', '--dry-run', '-o', 'json'), 0);
+  return JSON.parse(stdout) as SalvageReport & { keys: InexactKey[] };
+}
+
+/** Lets doctor repair the cluster, and checks the report. @returns the keys that didn't come back as etcd had them. */
+async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) {
+  const report = await dryRun();
+  const fixed = await plugin('doctor', '--fix', ...consent, ...flags);
+  expect(fixed.stdout).toMatch(
+    new RegExp(`Salvage of cp1 at revision ${report.revision}: .*\\b${report.counts.exact} keys`),
+  );
+  await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+  const restored = await restoredContent();
+  if (!report.isExact) await openShop(stage);
+  await stage.kubectl('-n', shop, 'create', 'configmap', `written-${report.revision}`);
+  await untilShopRuns(stage);
+
+  const verdicts = new Map(report.keys.map(({ key, verdict }) => [key, verdict]));
+  const wrong = [...new Set([...truth.keys(), ...restored.keys()])].filter(
+    (key) => truth.get(key) !== restored.get(key),
+  );
+  const unreported = wrong.filter((key) => !verdicts.has(key) && (restored.has(key) || !report.mayLackOthers));
+  expect(unreported).toEqual([]);
+  expect(restored.size).toBe(report.counts.exact + report.counts.possiblyStale + report.counts.possiblyDeleted);
+  return { report, wrong };
+}
+
+const nothingLost = { report: { isExact: true }, wrong: [] };
+
+test(
+  'both meta pages',
+  async () => {
+    expect(expectCode(await plugin('salvage', '--dry-run'), 5).stderr).toContain('etcd is running');
+    const truth = await disaster(() => zeroPages([0, 1]));
+    expect(expectCode(await plugin('salvage', '--restore'), 5).stderr).toContain('no terminal');
+    const interrupted = await stage.plugin(['salvage', '--access', stage.accessFile, '--to', 'never.db'], {
+      meanwhile: (child, output) =>
+        child.stderr?.on('data', () => output.stderr.includes('fetching') && !child.killed && child.kill('SIGINT')),
+    });
+    expect([interrupted.code, readdirSync(stage.work).join()]).toEqual([130, expect.not.stringContaining('never')]);
+    expect(await repaired(truth)).toMatchObject(nothingLost);
+  },
+  caseMs,
+);
+
+test(
+  'a damaged record in the log',
+  async () => {
+    const damage = () => {
+      const folder = join(data, 'member/wal');
+      const newest =
+        readdirSync(folder)
+          .filter((name) => name.endsWith('.wal'))
+          .sort()
+          .at(-1) ?? '';
+      edit(join(folder, newest), (bytes) => bytes.write('damaged', bytes.indexOf(`/configmaps/${shop}/order-0`)));
+    };
+    expect(await repaired(await disaster(damage))).toMatchObject(nothingLost);
+  },
+  caseMs,
+);
+
+// From here on the log starts at a restore, so it can't stand in for the whole database.
+test(
+  '20 leaf pages, with a claim and an owner on them',
+  async () => {
+    const lost = [`/registry/persistentvolumeclaims/${shop}/orders`, `/registry/configmaps/${shop}/owner-0`];
+    const copy = join(stage.work, 'upgrade/kubeadm-backup-etcd-2026-11-21-10-15-02/etcd/member/snap/db');
+    const damage = () => {
+      cpSync(database, copy);
+      const pages = new Set(lost.flatMap(pagesWith));
+      for (let at = 20; pages.size < 20 && at < 100; at += 3)
+        for (const page of pagesWith(`/registry/configmaps/${shop}/stock-${at}`)) pages.add(page);
+      zeroPages(pages);
+    };
+    const truth = await disaster(damage);
+
+    const ofKubeadm = join(node.root, 'etc/kubernetes/tmp');
+    cpSync(join(stage.work, 'upgrade'), ofKubeadm, { recursive: true });
+    const filled = await dryRun();
+    rmSync(ofKubeadm, { recursive: true });
+    expect([filled.isExact, filled.findings.at(-1)]).toEqual([true, "kubeadm's copy of the database was used"]);
+
+    expect(expectCode(await plugin('doctor', '--fix', ...consent), 5).stderr).toContain('--allow-data-loss');
+    const { report, wrong } = await repaired(truth, '--allow-data-loss');
+    expect(wrong).toEqual(expect.arrayContaining(lost));
+    expect(report.warnings.join('\n')).toMatch(new RegExp(`ConfigMap ${shop}/owner-0[^]*claim ${shop}/orders`));
+  },
+  caseMs,
+);
+
+test(
+  'the root of the tree',
+  async () => {
+    const damage = async () => {
+      const opened = await Database.open(inMemory('db', readFileSync(database)));
+      zeroPages([opened.meta.root, (await opened.bucket('key'))?.root ?? 0]);
+      // For the next case: etcd replays its log on a stale database, unless a raft snapshot lies in between.
+      const manifest = join(node.root, 'etc/kubernetes/manifests/etcd.yaml');
+      writeFileSync(manifest, readFileSync(manifest, 'utf8').replace('--snapshot-count=10000', '--snapshot-count=20'));
+    };
+    const truth = await disaster(damage);
+    // Deleted keys may come back from freed pages, but none is lost.
+    expect((await repaired(truth, '--allow-data-loss')).wrong.filter((key) => truth.has(key))).toEqual([]);
+  },
+  caseMs,
+);
+
+test(
+  'a stale database ("snapshot file doesn\'t exist")',
+  async () => {
+    await stage.shell('cp1', 'kill -STOP $(pidof etcd)');
+    const stale = readFileSync(database);
+    await stage.shell('cp1', 'kill -CONT $(pidof etcd)');
+    expect(await repaired(await disaster(() => writeFileSync(database, stale)))).toMatchObject(nothingLost);
+  },
+  caseMs,
+);

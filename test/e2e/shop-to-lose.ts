@@ -1,0 +1,81 @@
+/** Workloads for a cluster that is about to lose data: running pods, a bound volume, and ConfigMaps with a history. */
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { until } from '../lab/command.ts';
+import type { Stage } from './stage.ts';
+
+export const shop = 'salvage-shop';
+
+const inShop = (name: string, labels = {}) => ({ name, namespace: shop, labels });
+
+function configMaps(prefix: string, count: number, text: string): object[] {
+  return Array.from({ length: count }, (_, at) => ({
+    apiVersion: 'v1',
+    kind: 'ConfigMap',
+    metadata: inShop(`${prefix}-${at}`, { doomed: String(at % 10 === 9) }),
+    data: { text: text.repeat(300) },
+  }));
+}
+
+async function apply({ work, kubectl }: Stage, items: readonly object[]): Promise<void> {
+  const file = join(work, 'objects.json');
+  await writeFile(file, JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
+  await kubectl('apply', '--server-side', '--validate=false', '-f', file);
+}
+
+/** Creates whatever is missing. */
+export async function openShop(stage: Stage): Promise<void> {
+  const sandbox = await stage.shell('cp1', "ctr -n k8s.io images list -q | grep '/pause:'");
+  const pod = {
+    hostNetwork: true,
+    tolerations: [{ operator: 'Exists' }],
+    containers: [{ name: 'cart', image: sandbox.split('\n')[0] }],
+  };
+  const stock = configMaps('stock', 120, 'stock');
+  const labels = { app: 'cart' };
+  const storage = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
+  await apply(stage, [
+    { apiVersion: 'v1', kind: 'Namespace', metadata: { name: shop } },
+    {
+      apiVersion: 'apps/v1',
+      kind: 'Deployment',
+      metadata: inShop('cart'),
+      spec: { replicas: 2, selector: { matchLabels: labels }, template: { metadata: { labels }, spec: pod } },
+    },
+    ...stock.slice(0, 60),
+    ...configMaps('owner', 1, 'owner'),
+    {
+      apiVersion: 'v1',
+      kind: 'PersistentVolume',
+      metadata: { name: shop },
+      spec: { ...storage, capacity: { storage: '1Gi' }, hostPath: { path: '/srv/orders' } },
+    },
+    {
+      apiVersion: 'v1',
+      kind: 'PersistentVolumeClaim',
+      metadata: inShop('orders'),
+      spec: { ...storage, volumeName: shop, resources: { requests: { storage: '1Gi' } } },
+    },
+    ...stock.slice(60),
+  ]);
+  await untilShopRuns(stage);
+  // Written last, so that they share no page with the owner and the claim.
+  const uid = await stage.kubectl('-n', shop, 'get', 'configmap', 'owner-0', '-o', 'jsonpath={.metadata.uid}');
+  const ownerReferences = [{ apiVersion: 'v1', kind: 'ConfigMap', name: 'owner-0', uid }];
+  await apply(stage, [{ apiVersion: 'v1', kind: 'ConfigMap', metadata: { ...inShop('owned'), ownerReferences } }]);
+  await stage.kubectl('label', 'persistentvolume', shop, 'used=yes', '--overwrite');
+}
+
+/** Creates, changes and deletes ConfigMaps. */
+export async function trade(stage: Stage, day: string): Promise<void> {
+  await apply(stage, configMaps('order', 30, day));
+  await stage.kubectl('-n', shop, 'delete', 'configmaps', '--selector=doomed=true', '--wait=false');
+}
+
+export async function untilShopRuns({ kubectl }: Stage): Promise<void> {
+  const runs = async () => {
+    const phases = await kubectl('-n', shop, 'get', 'pods', '-o', 'jsonpath={.items[*].status.phase}');
+    return phases.split(' ').filter((phase) => phase === 'Running').length >= 2 || `the pods are ${phases}`;
+  };
+  await until('the pods of the shop', runs, { timeoutMs: 150_000, everyMs: 2000 });
+}

@@ -1,0 +1,76 @@
+/** Three members with a backup lose power. Their logs start at a restore, so no log can replace a database. */
+import { afterAll, beforeAll, expect } from '@jest/globals';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { Scene, keyOf, prefix } from '../disasters/scene.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { everything, testAll } from '../local/tier.ts';
+
+const caseMs = 300_000;
+const consent = ['--yes', '--cluster-name', 'local'];
+let work: string;
+let cluster: LocalCluster;
+let scene: Scene;
+
+const keysIn = (text: string) => text.split('\n').filter((line) => line.startsWith(prefix));
+
+beforeAll(async () => {
+  if (!everything) return;
+  work = mkdtempSync('/tmp/kes-');
+  const etcdDirectory = await directoryOfEtcd('3.5');
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 3, tls: true });
+  scene = new Scene(cluster, etcdDirectory);
+  await scene.write(60);
+  done(await scene.plugin('snapshot', 'save', 'first.db'));
+  done(await scene.plugin('restore', 'first.db', ...consent));
+  await scene.write(10);
+  done(await scene.plugin('store', 'add', 'main', `node://${work}/backups`));
+  done(await scene.plugin('snapshot', 'save', 'main', '--node', 'n1'));
+  await scene.write(10);
+  for (const node of scene.nodes) await scene.flushed(node);
+}, caseMs);
+afterAll(async () => {
+  if (!everything) return;
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+testAll(
+  'refuses to read a running member, or to restore over a cluster that has quorum',
+  async () => {
+    expect(expectCode(await scene.plugin('salvage', '--dry-run'), 5).stderr).toContain('snapshot save --node');
+    await scene.powerCut('n3');
+    const { stderr } = expectCode(await scene.plugin('salvage', '--node', 'n3', '--restore', ...consent), 5);
+    expect(stderr).toContain('kubectl etcd member rejoin n3');
+    await scene.powerCut('n1', 'n2');
+  },
+  caseMs,
+);
+
+testAll(
+  "fills a gap from the other members' databases",
+  async () => {
+    await scene.spoil(scene.database('n1'), keyOf(30), 'page');
+    expect((await scene.plugin('salvage', scene.path('n1', 'data'), '--dry-run')).stdout).toContain('perhaps others');
+    const { stdout } = done(await scene.plugin('salvage', '--node', 'n1', '--dry-run'));
+    expect(stdout).toMatch(/all \d+ keys are exact[^]*the database of n2 was used/);
+    expect(stdout).not.toContain('backup');
+  },
+  caseMs,
+);
+
+testAll(
+  'without any database, recover replays a log on top of the older backup',
+  async () => {
+    for (const node of scene.nodes) rmSync(scene.database(node));
+    expectCode(await scene.plugin('snapshot', 'save', '--stopped', 'disk.db'), 5);
+    expect(existsSync(join(cluster.directory, 'disk.db'))).toBe(false);
+    expect((await scene.plugin('doctor')).stdout).toContain('kubectl etcd salvage --restore');
+    const { stdout } = done(await scene.plugin('recover', ...consent));
+    expect(stdout).toMatch(/all \d+ keys are exact[^]*the backup \S+ in main was used/);
+    expect(keysIn(await scene.etcdctl('n2', ['get', prefix, '--prefix', '--keys-only']))).toHaveLength(80);
+  },
+  caseMs,
+);

@@ -1,0 +1,35 @@
+import { expect, test } from '@jest/globals';
+import type { NodeState } from '../../../../core/operation/messages.ts';
+import { bestToSalvage, hasNewestLog, logAfterBackup } from '../../../../plugin/plans/recover/surviving-log.ts';
+import { leftOver, unread, wiped } from './facts.ts';
+
+function damaged(node: string, term: number, index: number, clusterId = 'c0ffee'): NodeState {
+  return { ...unread(node, 'member-damaged'), remains: { log: { clusterId, last: { term, index } } } };
+}
+
+const entry = { term: 7, index: 6000 };
+const backup = {
+  called: 'b',
+  clusterId: 'c0ffee',
+  revision: 3000,
+  entry,
+  takenAt: '2026-11-21T10:00:00Z',
+  restore: '',
+};
+
+test.each<[string, NodeState[], string | undefined]>([
+  ['no member can start', [wiped('cp1'), damaged('cp2', 7, 6500), damaged('cp3', 7, 6400)], 'cp2'],
+  ['the survivor is older than the backup', [leftOver('cp1', '5000/7.5000'), damaged('cp2', 7, 6500)], 'cp2'],
+  ['the survivor is newer than the backup', [leftOver('cp1', '6200/7.6200'), damaged('cp2', 7, 6500)], undefined],
+  ['the log ends before the backup', [damaged('cp2', 7, 5500)], undefined],
+  ['the log is from another cluster', [damaged('cp2', 7, 6500, 'beef')], undefined],
+  ['a member has not been read yet', [unread('cp1', 'data-in-use'), damaged('cp2', 7, 6500)], undefined],
+])('the log that recover replays if %s', (_, nodeStates, node) => {
+  expect(logAfterBackup(nodeStates, [backup])?.node).toBe(node);
+});
+
+test('a later term beats a longer log', () => {
+  const nodeStates = [damaged('cp1', 6, 7000), damaged('cp2', 7, 6500), damaged('cp3', 7, 6500)];
+  expect(bestToSalvage(nodeStates)?.node).toBe('cp2');
+  expect(['cp1', 'cp2', 'cp3'].map((node) => hasNewestLog(node, nodeStates))).toEqual([false, true, true]);
+});
