@@ -87,7 +87,7 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
   });
-  // Peers' reports reveal an etcd whose agent is down. A member's report on itself is already in the survey, with its
+  // Peers' reports reveal an etcd whose agent is down. A member's report on itself is already in the inspection, with its
   // cluster id.
   const live = [...views.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
   const { from, dead, ignoreSnapshots = false } = flags;
