@@ -1,10 +1,12 @@
-/** Applies a request as etcd does (server/etcdserver/apply and txn), and says whether the outcome had to be guessed. */
+/**
+ * Applies a request the way etcd does (server/etcdserver/apply and txn), and records whether the outcome was a guess.
+ */
 import { possibleWrites } from '../wal/request.ts';
 import type { Comparison, KeyRange, Operation, Put, Request } from '../wal/request.ts';
 import type { Keyspace } from './keyspace.ts';
 import { flag, hashOf, type Change } from './records.ts';
 
-/** Where a put's value is in the log. */
+/** Finds the position of a put's value in the log. */
 export type Locate = (value: Buffer) => { readonly file: number; readonly offset: number };
 
 export const alarmType = { noSpace: 1, corrupt: 2 } as const;
@@ -17,14 +19,14 @@ export class Applier {
   knowsLeases = true;
   /** Keys that an earlier guess may have left wrong. */
   readonly unsettled = new Set<number>();
-  /** Set once our revisions may differ from etcd's. */
+  /** Set once our revision numbers may differ from etcd's ("adrift" in DESIGN.md). */
   isAdrift = false;
   isAuthEnabled = false;
   /** Whether the last request's outcome was a guess. */
   guessed = false;
-  /** Whether a lease exists, for those that were granted or revoked since entries went missing. */
+  /** The leases granted (true) or revoked (false) since the last gap in the log. */
   readonly #seenLeases = new Map<bigint, boolean>();
-  /** While adrift: the revision that each key's last update expected. */
+  /** Used while `isAdrift`: the revision that each key's last update compared against. */
   readonly #expected = new Map<number, number>();
   #changes = 0;
 
@@ -37,7 +39,7 @@ export class Applier {
     this.#seenLeases.clear();
   }
 
-  /** Follows leases, alarms and authentication, which don't depend on the keys. */
+  /** Tracks leases, alarms and authentication, which don't depend on the keys. */
   observe(request: Request): void {
     const { leases, alarms } = this.#state;
     if (request.kind === 'authentication') this.isAuthEnabled = request.isEnabled;
@@ -87,7 +89,7 @@ export class Applier {
     this.observe(request);
   }
 
-  /** The keys that a request might change, whatever its comparisons say. */
+  /** The keys that a request could change, regardless of how its comparisons turn out. */
   keysAtStake(request: Request): number[] {
     if (request.kind === 'revoke') return this.#state.keysOf(request.lease);
     return possibleWrites(request).flatMap((write) =>
@@ -145,7 +147,10 @@ export class Applier {
     return true;
   }
 
-  /** A client compares with a revision that it has read. That revision is current unless we know of a later one. */
+  /**
+   * Guesses the result of a revision comparison. Clients compare against a revision that they have read, so assume a
+   * match unless we know of a later revision.
+   */
   #probablyHasRevision(key: number, revision: number): boolean {
     this.guessed = true;
     const last = this.#state.last(key);
@@ -201,7 +206,7 @@ export class Applier {
     }));
   }
 
-  /** In key order, which is how etcd numbers the deletions. */
+  /** Deletes in key order, because etcd assigns sub-revisions in that order. */
   #delete(keys: readonly number[]): void {
     const named = keys.map((key) => ({ key, name: this.#state.records.nameOf(key) }));
     for (const { key, name } of named.sort((one, other) => (one.name < other.name ? -1 : 1)))

@@ -1,4 +1,4 @@
-/** Warns about missing objects that make Kubernetes delete or strand others. */
+/** Warns about missing objects whose absence makes Kubernetes delete or orphan other objects. */
 import { isObject } from '../kubernetes/decode-message.ts';
 import { parseKeyName } from '../kubernetes/key-name.ts';
 import { decodeObject, metadataOf } from '../kubernetes/object.ts';

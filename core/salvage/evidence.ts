@@ -7,7 +7,10 @@ import type { LogSurvey } from './survey-log.ts';
 
 export interface DonorUse {
   readonly name: string;
-  /** `proven`: the log shows that it has the same history. `unproven`: it may fill gaps, but only with guesses. */
+  /**
+   * `proven`: the log shows that this copy shares the database's history. `unproven`: its changes may fill gaps, but
+   * count as guesses.
+   */
   readonly use: 'proven' | 'unproven' | 'other-history';
   /** The revision of its last change. */
   readonly revision: number;
@@ -15,9 +18,9 @@ export interface DonorUse {
 
 export interface Evidence {
   readonly own: DatabaseRemains | undefined;
-  /** The trees that are known to belong to this history, the database's own first. */
+  /** The trees known to belong to this history. The damaged database's own trees come first. */
   readonly trees: readonly Tree[];
-  /** The numbers of the changes, one for each revision and sub-revision. */
+  /** IDs in `Records`, one for each revision and sub-revision. */
   readonly changes: Numbers;
   readonly donors: readonly DonorUse[];
 }
@@ -79,7 +82,7 @@ function update(records: Records, id: number, edit: (change: Change) => Partial<
   records.set(id, { ...change, ...edit(change) });
 }
 
-/** Sorts changes, and keeps the best copy of each. Two plausible copies that differ make the change suspect. */
+/** Sorts the changes and keeps the best copy of each. If two plausible copies differ, marks the change as suspect. */
 function merged(records: Records, ids: Numbers): Numbers {
   const kept = records.newList();
   for (const id of ids.sorted((one, other) => records.compare(one, other))) {
@@ -97,7 +100,10 @@ function merged(records: Records, ids: Numbers): Numbers {
   return kept;
 }
 
-/** A restore reuses revisions, so a backup of the same cluster may still have another history. */
+/**
+ * Decides whether a donor shares this history. A restore reuses revisions, so even a backup of the same cluster may
+ * not.
+ */
 function useOf(
   records: Records,
   { offered, changes, log }: { offered: Numbers; changes: Numbers; log: LogSurvey },

@@ -1,4 +1,7 @@
-/** Sorts the keys into exact, possibly stale, possibly deleted and lost. A key is exact only if nothing speaks against it. */
+/**
+ * Classifies each key as exact, possibly stale, possibly deleted or lost. A key is exact only if there is no reason to
+ * doubt it.
+ */
 import type { Evidence } from './evidence.ts';
 import { hasLostEnd } from './read-database.ts';
 import { flag } from './records.ts';
@@ -67,7 +70,7 @@ function verdictOn(key: number, replay: Replay): Verdict | undefined {
   return replay.isDoubted(key) || change.flags & flag.suspect ? 'possibly-stale' : 'exact';
 }
 
-/** The reason why any key at all may have changed without a trace. */
+/** Why no key can be trusted, if that is the case: any of them may have changed without leaving a trace. */
 function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): string | undefined {
   const { own } = evidence;
   const tree = own?.trees[0];

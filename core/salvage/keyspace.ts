@@ -2,10 +2,10 @@ import type { Numbers } from './numbers.ts';
 import type { Gap, Tree } from './read-database.ts';
 import { flag, type Change, type Records } from './records.ts';
 
-/** etcd's state as far as it is known, and how far that knowledge can be trusted. */
+/** The known part of etcd's state, and how far it can be trusted. */
 export class Keyspace {
   readonly records: Records;
-  /** The numbers of the changes, by revision. */
+  /** Change IDs, in revision order. */
   readonly history: Numbers;
   revision = 1;
   compacted = 0;
@@ -18,7 +18,7 @@ export class Keyspace {
   readonly #trees: readonly Tree[];
   /** For each key, the number of its last change plus 1; 0 if it has none. */
   readonly #latest: Numbers;
-  /** For each position in the history, what `#latest` was before. */
+  /** For each position in the history, the previous value of `#latest`, so that `truncate` can restore it. */
   readonly #replaced: Numbers;
   /** For each lease, the position in `#attachments` of the last key that was attached to it. */
   readonly #attached = new Map<bigint, number>();
@@ -53,7 +53,7 @@ export class Keyspace {
     this.revision = revision;
   }
 
-  /** The key's last known change. A change that is certainly not its last one is returned too: see `isOutdated`. */
+  /** The key's last known change, even if `isOutdated` proves that a later change was lost. */
   last(key: number): Change | undefined {
     const id = (this.#latest.get(key) ?? 0) - 1;
     return id < 0 ? undefined : this.records.get(id);
@@ -71,7 +71,7 @@ export class Keyspace {
     return [...keys].filter((key) => this.live(key)?.lease === lease);
   }
 
-  /** Whether no unknown change can have replaced this one. */
+  /** Whether this change is certain not to have been replaced by a lost change. */
   isCurrent({ main, trees }: Change): boolean {
     const { completeFrom } = this;
     return main >= completeFrom || this.#trees.some(({ bit, vouchedTo }) => trees & bit && vouchedTo >= completeFrom);
@@ -87,7 +87,7 @@ export class Keyspace {
     );
   }
 
-  /** Whether every key that exists is known. */
+  /** Whether we know every existing key. */
   get isWhole(): boolean {
     return (
       this.completeFrom <= 1 ||
@@ -100,7 +100,7 @@ export class Keyspace {
     );
   }
 
-  /** Whether the key's state, be it a value or its absence, is certain. */
+  /** Whether we are certain of the key's value, or of its absence. */
   isKnown(key: number): boolean {
     const change = this.last(key);
     return change !== undefined && this.isCurrent(change) ? true : this.isWhole;

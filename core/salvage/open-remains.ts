@@ -6,8 +6,8 @@ import { segmentsAmong } from '../wal/segments.ts';
 import type { Remains } from './salvage.ts';
 
 /**
- * Opens a member's files, any of which may be missing. They stay open, so etcd can't take a log segment away by
- * purging it.
+ * Opens a member's files, any of which may be missing. Keeps them open, so that log segments stay readable if etcd
+ * purges them.
  * @param places.snap the folder with `db` and the raft snapshots.
  * @throws {Failure} `snapshot-unreadable`.
  */

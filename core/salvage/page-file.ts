@@ -19,7 +19,10 @@ export class PageFile {
   readonly pageCount: number;
   readonly #scratch = Buffer.allocUnsafe(2 * 1024 * 1024);
 
-  /** @param stated the page size from a meta page. Without one, it is the size at which most pages know their number. */
+  /**
+   * @param stated the page size from a meta page. If unknown, picks the size at which the most page headers have the
+   * right page ID.
+   */
   static async open(source: RandomAccess, stated: number | undefined): Promise<PageFile> {
     if (stated !== undefined) return new PageFile(source, stated);
     let best = { pageBytes: 4096, hits: 0 };
@@ -40,7 +43,8 @@ export class PageFile {
   }
 
   /**
-   * A branch or leaf, with as much of its overflow as still belongs to it. Undefined if the page has no valid header.
+   * Reads a branch or leaf page, plus those of its overflow pages that haven't been reused. Undefined if the page has
+   * no valid header.
    * @returns bytes that are valid until the next call.
    */
   async bytesOf(id: number): Promise<Buffer | undefined> {
@@ -53,7 +57,7 @@ export class PageFile {
     if (pages === 1 || lengthBytes > largestPageBytes) return first;
     const into = lengthBytes > this.#scratch.length ? undefined : this.#scratch;
     const bytes = await source.read(id * pageBytes, lengthBytes, into);
-    // A header inside the overflow means that bbolt has reused that part, or that our own write never got there.
+    // A page header inside the overflow means that bbolt has reused that page, or that the overflow was never written.
     for (let next = 1; next < pages; next++)
       if (isHead(bytes, next * pageBytes, id + next)) return bytes.subarray(0, next * pageBytes);
     return bytes;

@@ -9,10 +9,10 @@ import { PageFile } from './page-file.ts';
 import { readLeaf } from './read-leaf.ts';
 import type { Records } from './records.ts';
 
-/** A bucket's keys, one character per byte, and values. */
+/** A bucket's contents. Keys are latin1 strings, one character per byte. */
 export type Entries = Map<string, Buffer>;
 
-/** The keys from `from` to before `below` were on a page that can't be read. Undefined means no limit. */
+/** The keys in the range [`from`, `below`) were on an unreadable page. An undefined bound means no limit. */
 export interface Gap {
   readonly page: number;
   readonly from: Revision | undefined;
@@ -21,14 +21,14 @@ export interface Gap {
 
 /** The database as of one commit. */
 export interface Tree {
-  /** Marks its changes: see `Change.trees`. */
+  /** The bit that identifies this tree in `Change.trees`. */
   readonly bit: number;
-  /** The last log entry that it has applied; 0 if unknown. */
+  /** The index of the last log entry applied to this tree; 0 if unknown. */
   readonly index: number;
   readonly revision: number;
-  /** Every revision after this one was in the tree. */
+  /** The compaction revision. The tree held every later revision. */
   readonly compacted: number;
-  /** No change in the tree up to this revision was replaced by a change that is now missing. */
+  /** Up to this revision, no change in the tree has been replaced by a change that is now missing. */
   readonly vouchedTo: number;
   readonly gaps: readonly Gap[];
   /** The readable buckets other than `key`. */
@@ -54,7 +54,7 @@ export interface ReadOptions {
 
 const deepest = 32;
 
-/** Adds every change that it finds to `records`. */
+/** Adds every change in the file to `records`. */
 export async function readDatabase(source: RandomAccess, options: ReadOptions): Promise<DatabaseRemains> {
   const { current, older, bad } = await readMetas(source);
   const reader = new Reader(await PageFile.open(source, current?.pageBytes), options);
@@ -131,7 +131,10 @@ class Reader {
     return { bit, index, revision, compacted, vouchedTo: isCut ? finished : compacted, gaps, buckets };
   }
 
-  /** Finds the root without the meta pages: it lists the buckets, and holds the consistent index. 0 if there is none. */
+  /**
+   * Finds the newest root page without using the meta pages, by comparing the consistent index under each candidate. 0
+   * if there is none.
+   */
   async newestRoot(): Promise<number> {
     let best = { id: 0, index: -1, finished: 0 };
     for await (const { id, bytes } of this.#unused()) {
@@ -144,7 +147,7 @@ class Reader {
     return best.id;
   }
 
-  /** Reads the leaves that are in no tree: freed pages keep their content, and damaged ones keep a part of it. */
+  /** Reads the leaves that no tree points to. Freed pages keep their content, and damaged pages keep part of it. */
   async strays(tree: Tree | undefined): Promise<void> {
     const { records } = this.#options;
     const last = tree === undefined || hasLostEnd(tree) ? Infinity : tree.revision;
@@ -222,7 +225,10 @@ class Reader {
   }
 }
 
-/** bbolt files a page under its first key. A page that starts with any other key is left over from an earlier commit. */
+/**
+ * bbolt indexes each page by its first key. A page that starts with a different key is left over from an earlier
+ * commit.
+ */
 function isWithin(page: Page, { from, below }: Bounds): boolean {
   if (page.count === 0) return from === undefined;
   if (from !== undefined && !page.key(0).equals(from)) return false;

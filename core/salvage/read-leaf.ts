@@ -18,7 +18,7 @@ export interface LeafPlace {
   readonly trees: number;
 }
 
-/** @returns `isSound` if every element is a valid change. */
+/** @returns the changes, and `isSound` if every element is a valid change. */
 export function readLeaf(
   records: Records,
   bytes: Buffer,
@@ -44,7 +44,8 @@ export function readLeaf(
 function changeAt(records: Records, bytes: Buffer, element: Element, place: LeafPlace): Change | undefined {
   const revision = parseRevision(bytes.subarray(element.start, element.keyEnd));
   if (revision === undefined || !parser.parse(bytes, element.keyEnd, element.end)) return undefined;
-  // `snapshot restore --bump-revision` marks its revision with an empty record, which we keep as a deletion of no key.
+  // `snapshot restore --bump-revision` marks its revision with an empty record. We keep it as a deletion with an empty
+  // key.
   const isMark = element.keyEnd === element.end;
   const isPut = !revision.tombstone && !isMark;
   const name = bytes.subarray(parser.keyStart, parser.keyEnd);
@@ -73,7 +74,7 @@ function isZero(bytes: Buffer): boolean {
   return bytes.length <= zeros.length && zeros.compare(bytes, 0, bytes.length, 0, bytes.length) === 0;
 }
 
-/** Whether a sector that starts inside the record is zero from its start to its own end. */
+/** Whether a disk sector that starts inside the record is all zeros. */
 function hasZeroSector(bytes: Buffer, start: number, end: number): boolean {
   for (let at = Math.ceil(start / sectorBytes) * sectorBytes; at < end; at += sectorBytes) {
     if (bytes[at] !== 0 || !isZero(bytes.subarray(at, at + sectorBytes))) continue;

@@ -9,20 +9,20 @@ import { blockBytes, Region, type Scratch } from './scratch.ts';
 export interface Change {
   readonly main: number;
   readonly sub: number;
-  /** A number from `Records.keyOf`. */
+  /** An ID from `Records.keyOf`. */
   readonly key: number;
   readonly create: number;
   /** 0 for a deletion. */
   readonly version: number;
   readonly lease: bigint;
-  /** A number from `Records.fileOf`. */
+  /** An ID from `Records.fileOf`. */
   readonly file: number;
   readonly offset: number;
   readonly lengthBytes: number;
   /** See `hashOf`. */
   readonly hash: number;
   readonly flags: number;
-  /** One bit for each tree that holds it. */
+  /** A bit mask of the trees that contain this change. */
   readonly trees: number;
 }
 
@@ -67,7 +67,7 @@ export class Records {
     return new Numbers(this.#scratch);
   }
 
-  /** @returns the change's number. */
+  /** @returns the change's ID. */
   add(change: Change): number {
     this.set(this.count, change);
     return this.count++;
@@ -122,7 +122,7 @@ export class Records {
     return this.#rows.blockAt(id * rowBytes).view.getUint32(((id * rowBytes) % blockBytes) + 32);
   }
 
-  /** Numbers keys from 0, in the order in which they are first seen. */
+  /** The key's ID. IDs start at 0, in order of first use. */
   keyOf(name: string): number {
     return this.#names.keyOf(name);
   }

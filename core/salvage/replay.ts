@@ -1,4 +1,4 @@
-/** Walks through the log and the databases' changes side by side. See DESIGN.md. */
+/** Replays the log and checks it against the changes found in the databases. See DESIGN.md. */
 import { readFields, ifProtobuf } from '../protobuf.ts';
 import type { LogEntry } from '../wal/entries.ts';
 import { possibleWrites, type Request } from '../wal/request.ts';
@@ -9,26 +9,26 @@ import { hasLostEnd, type Tree } from './read-database.ts';
 import { flag, hashOf, type Records } from './records.ts';
 import { requestOf, type LogSurvey } from './survey-log.ts';
 
-/** Damage spoils single records. This many disagreements in a row mean that the replay has gone wrong. */
+/** Damage affects isolated records, so this many mismatches in a row mean that the replay itself has gone wrong. */
 const mostDisputes = 8;
 const mostUnexplained = 1000;
 
 export class Replay {
   readonly state: Keyspace;
-  /** Keys that were at stake since the last guess that no database has confirmed yet. */
+  /** Keys that may have changed since the last unconfirmed guess. */
   readonly #atStake = new Set<number>();
-  /** Whether entries that no database has applied are missing. They could have changed any key. */
+  /** Whether log entries are missing that no database has applied. They could have changed any key. */
   hasLostEntries = false;
-  /** Entries that were applied beyond the newest database. */
+  /** The number of entries applied after the end of the newest database. */
   replayed = 0;
-  /** Changes whose copy in the database differed from the log. */
+  /** The number of changes whose copy in the database differed from the log. */
   repaired = 0;
   changesPermissions = false;
   readonly #applier: Applier;
   readonly #records: Records;
   readonly #evidence: Evidence;
   readonly #log: LogSurvey;
-  /** The trees whose consistent index is still ahead, nearest first. */
+  /** The trees whose consistent index the replay hasn't reached yet, nearest first. */
   readonly #ahead: Tree[];
   /** The position of the next unused change in the evidence. */
   #next = 0;
@@ -38,10 +38,10 @@ export class Replay {
   #confirmed = { length: 0, revision: 1, next: 0 };
   #disputes = 0;
   #isShaky = false;
-  /** Whether the replay made changes since that guess that no database has. */
+  /** Whether, since the last unconfirmed guess, the replay has made changes that no database contains. */
   #isUnchecked = false;
   #landmarks: Map<number, number> | undefined;
-  /** While out of step: the latest requests. */
+  /** The most recent requests, collected while `#isInStep` is false. */
   #unexplained: Request[] = [];
 
   constructor(records: Records, evidence: Evidence, log: LogSurvey) {
@@ -81,7 +81,7 @@ export class Replay {
     }
   }
 
-  /** Moves on to just after entry `index`, across any trees and missing entries. */
+  /** Advances to just after entry `index`, handling any trees and missing entries on the way. */
   async #pass(index: number): Promise<void> {
     for (let tree = this.#ahead[0]; tree !== undefined && tree.index <= index; tree = this.#ahead[0]) {
       if (tree.index > this.#index) this.#fallOutOfStep();
@@ -92,7 +92,7 @@ export class Replay {
     if (index > this.#index && !this.hasLostEntries) this.#fallOutOfStep();
   }
 
-  /** A tree says which revision its consistent index stands for. */
+  /** Synchronizes with a tree, which maps its consistent index to a revision. */
   async #meet(tree: Tree): Promise<void> {
     const { state } = this;
     const isUsable = !hasLostEnd(tree);
@@ -147,7 +147,7 @@ export class Replay {
       const isWhollyFound =
         found.length === made.length && this.#records.get(found.at(-1) ?? 0).flags === flag.endsRevision;
       this.#next = end;
-      // The log overrules a database only as long as nothing was guessed.
+      // On a mismatch, trust the log over the database only if nothing was guessed.
       const isGuess = guessed || this.#isShaky;
       if (agrees && !(isGuess && this.#disputes > 0)) {
         if (guessed && !isWhollyFound) for (const key of keysAtStake()) applier.unsettled.add(key);
@@ -160,7 +160,7 @@ export class Replay {
         return;
       }
     }
-    // Once a guess may be wrong, so may every later revision and every comparison with one.
+    // After one uncertain guess, every later revision and revision comparison is uncertain too.
     this.#isShaky ||= guessed;
     applier.isAdrift = this.#isShaky && this.#ahead.length === 0;
     if (!this.#isShaky) return;
@@ -168,7 +168,10 @@ export class Replay {
     for (const key of keysAtStake()) this.#atStake.add(key);
   }
 
-  /** Whether the databases have the changes that the replay made. Takes over what only they know. */
+  /**
+   * Whether the databases contain the changes that the replay made. Also copies the details that only the databases
+   * have.
+   */
   #compare(made: readonly number[], found: readonly number[]): boolean {
     const records = this.#records;
     let agrees = true;
@@ -196,7 +199,7 @@ export class Replay {
     this.#confirmed = { length: this.state.history.length, revision: this.state.revision, next: this.#next };
   }
 
-  /** Undoes what the databases haven't confirmed, unless there is no reason to doubt it. */
+  /** Marks the replay as out of sync. Undoes the unconfirmed changes if there is reason to doubt them. */
   #fallOutOfStep(): void {
     this.#applier.forgetLeases();
     if (!this.#isInStep) return;
@@ -227,7 +230,7 @@ export class Replay {
     this.#applier.forgetLeases();
   }
 
-  /** Takes the databases' word for everything up to a revision. */
+  /** Takes all changes up to a revision from the databases, without replaying them. */
   #catchUp(revision: number): void {
     const { state } = this;
     const { changes } = this.#evidence;
@@ -240,10 +243,13 @@ export class Replay {
     state.skipTo(revision === Infinity ? this.#lastKnownRevision() : revision);
   }
 
-  /** Looks for a put that occurs exactly once in the log and once in the databases: it links an index to a revision. */
+  /**
+   * Tries to resynchronize. A put that occurs exactly once in the log and once in the databases links an index to a
+   * revision.
+   */
   #search(request: Request): void {
     this.#applier.observe(request);
-    // A compaction commits the database, so no earlier write is in its last commit.
+    // A compaction commits the database, so earlier writes can't be part of its last commit.
     if (request.kind === 'compact') this.#unexplained = [];
     const writes = possibleWrites(request);
     for (const write of writes) {
@@ -263,7 +269,7 @@ export class Replay {
     if (writes.length > 0 && isSmall && this.#unexplained.push(request) > mostUnexplained) this.#unexplained.shift();
   }
 
-  /** The change with this hash; -1 if there are several. Covers only revisions that no compaction has thinned out. */
+  /** The ID of the change with this hash, or -1 if there are several. Considers only uncompacted revisions. */
   #landmark(hash: number): number | undefined {
     if (this.#landmarks === undefined) {
       const from = Math.min(...this.#evidence.trees.map(({ compacted }) => compacted));

@@ -1,6 +1,9 @@
 export type Verdict = 'exact' | 'possibly-stale' | 'possibly-deleted' | 'lost';
 
-/** What a salvage found, and how good the result is. `salvage -o json` prints it, so fields are only added. */
+/**
+ * The findings of a salvage and the quality of its result. `salvage -o json` prints this, so never remove or rename a
+ * field.
+ */
 export interface SalvageReport {
   /** Whether the snapshot is certainly the last state of its source, with nothing missing. */
   readonly isExact: boolean;

@@ -19,7 +19,7 @@ import { writeSnapshot } from './write-snapshot.ts';
 export interface Remains {
   readonly name: string;
   readonly database: RandomAccess | undefined;
-  /** Undefined for a snapshot, which has no later state. A member without a log has a folder without files. */
+  /** Undefined for a snapshot, which has no log. For a member whose log is missing, this is an empty folder. */
   readonly log: WalFolder | undefined;
   /** The index of the member's newest raft snapshot. */
   readonly snapshotIndex?: number | undefined;

@@ -1,4 +1,4 @@
-/** The first pass over the log: how far it reaches, where it is damaged, and which values it holds. */
+/** The first pass over the log: finds its extent, its damage, and the values it contains. */
 import { ifProtobuf } from '../protobuf.ts';
 import { readEntries, type LogEntry } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
@@ -10,11 +10,11 @@ export interface LogSurvey {
   readonly first: number;
   readonly last: number;
   readonly term: number;
-  /** The highest index that the log proves to have existed. */
+  /** The highest index known to have existed, even if that entry is unreadable. */
   readonly reached: number;
   /** Whether it starts with the creation of an empty cluster. A restored cluster's log starts at 1 too. */
   readonly isFromCreation: boolean;
-  /** How the damage after the last entry looks, if there is any. */
+  /** The kind of damage after the last entry, if any. */
   readonly end: 'sound' | 'torn' | 'damaged';
   readonly damagedPlaces: number;
   readonly membershipChanges: number;
@@ -22,7 +22,7 @@ export interface LogSurvey {
   readonly timesPut: (hash: number) => number;
 }
 
-/** An entry that can't be decoded is one that etcd could not apply either. */
+/** Ignores an entry that can't be decoded, since etcd couldn't have applied it either. */
 export function requestOf({ data }: LogEntry): Request {
   return ifProtobuf(() => decodeRequest(data)) ?? { kind: 'other', user: '' };
 }

@@ -12,7 +12,7 @@ import { flag, type Change } from './records.ts';
 
 export interface SnapshotContent {
   readonly state: Keyspace;
-  /** Provide the buckets that the replay doesn't keep: members, users and the version. Best first. */
+  /** The source of the buckets that the replay doesn't track: members, users and the version. Best first. */
   readonly trees: readonly Tree[];
   readonly index: number;
   readonly pageBytes: number;
@@ -30,7 +30,7 @@ const bucketNames = [
   'members_removed',
   'meta',
 ];
-/** For a lease whose own record is lost. Kubernetes keeps events for this long. */
+/** The TTL for a lease whose record is lost. Kubernetes keeps events for this long. */
 const defaultTtlSeconds = 3600n;
 
 /** Takes two passes, because the meta pages come first but hold the page count. Only the second reads the values. */

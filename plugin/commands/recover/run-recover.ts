@@ -136,8 +136,8 @@ export async function byRestore(parts: {
   {
     using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
     const node = nodeNamed(reach, survivor.name);
-    // A live member serves only entries that it knows are committed, and the last acknowledged write may be beyond
-    // those.
+    // Snapshot a copy if the log has entries above the commit index. A running member wouldn't serve those, and they
+    // may include the last acknowledged write.
     const ofCopy = survivor.nodeState.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
     await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
   }

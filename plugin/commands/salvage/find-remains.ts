@@ -43,7 +43,7 @@ export async function localRemains(source: string, parts: Parts): Promise<Remain
   return held.use(await openRemains({ name: source, snap: join(member, 'snap'), wal: join(member, 'wal') }));
 }
 
-/** The folder with `snap` and `wal` that a path is in, or leads to. */
+/** Finds the folder with `snap` and `wal`, above or below the given path. */
 export async function memberFolder(source: string): Promise<string | undefined> {
   const isFolder = async (path: string) => (await stat(path).catch(() => undefined))?.isDirectory() === true;
   const real = await realpath(source).catch(() => source);

@@ -96,7 +96,7 @@ async function salvageSource(source: string | undefined, parts: Parts & { flags:
   return await salvageNode({ ...flags, donors: donors.length > 0 ? donors : undefined }, parts);
 }
 
-/** Whether an existing file is one of the inputs, or lies within one. */
+/** Whether an existing file is one of the inputs, or is inside one. */
 async function isOriginal(file: string, source: string | undefined, donors: readonly string[]): Promise<boolean> {
   const inputs = source === undefined ? donors : [source, (await memberFolder(source)) ?? source, ...donors];
   const [real, ...roots] = await Promise.all([file, ...inputs].map((path) => realpath(path).catch(() => undefined)));

@@ -91,8 +91,8 @@ async function summaryOf(file: string): Promise<SnapshotSummary> {
 }
 
 /**
- * The fields of an existing manifest that we may sign again. None unless its signature is good, or we would vouch for
- * unknown claims. Fields about its old store, bundle and schedule are dropped.
+ * The fields of an existing manifest that we can safely sign again. Empty unless its signature is valid, or we would
+ * vouch for unverified claims. Drops the fields about its old store, bundle and schedule.
  */
 export function keptOf(
   manifest: SnapshotManifest | undefined,
@@ -109,8 +109,8 @@ export function keptOf(
 }
 
 /**
- * The time in the file's name, or else the earlier of its mtime and its manifest's time. Copying must not make a
- * snapshot the newest, and a falsely old time gains an attacker nothing.
+ * The time in the file's name, or else the earlier of its mtime and its manifest's time. Copying a file must not make
+ * it the newest snapshot, and an attacker gains nothing from a time that is too old.
  */
 function takenAt({ file, manifest }: SnapshotFacts, writtenAt: Date): Date {
   const claimed = manifest === undefined ? writtenAt : new Date(manifest.time);

@@ -8,7 +8,7 @@ import { newestEntry, type Raft } from './rank.ts';
 
 /** A safety snapshot on a node or a backup in a store, and how to restore it. */
 export interface KnownSnapshot {
-  /** `/var/lib/kubectl-etcd/operations/r-7kq2m/before.db on cp2` */
+  /** How messages name the snapshot, such as `/var/lib/kubectl-etcd/operations/r-7kq2m/before.db on cp2`. */
   readonly called: string;
   /**
    * The etcd cluster that the snapshot came from. Revisions from different clusters (before a restore, say) aren't
