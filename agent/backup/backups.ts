@@ -1,9 +1,14 @@
 import { join } from 'node:path';
 import type { BackupEvent } from '../../core/backup/messages.ts';
 import type { RunRecord } from '../../core/backup/node-state.ts';
-import { defaultLimitSeconds, type ScheduleRecord, type SealChoice } from '../../core/backup/schedule.ts';
+import {
+  defaultLimitSeconds,
+  readSchedules,
+  type ScheduleRecord,
+  type SealChoice,
+} from '../../core/backup/schedule.ts';
 import type { StoreChoice } from '../../core/backup/store-messages.ts';
-import { exitCode, Failure, messageOf } from '../../core/failure.ts';
+import { Failure, messageOf, refusal, wrongUsage } from '../../core/failure.ts';
 import { parkedFolder } from '../../core/operation/paths.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
@@ -101,6 +106,10 @@ export class Backups {
     // A running restore reads from the store, and we can't tell which files it still needs.
     const open = others.find(({ state }) => state.openOperation !== undefined)?.state.openOperation;
     return (await this.held()) ?? open ?? heldAnywhere(this.stores, others);
+  }
+
+  get schedules(): readonly ScheduleRecord[] {
+    return readSchedules(this.parts.installation.register()).schedules;
   }
 
   async openOperation(): Promise<string | undefined> {
@@ -283,13 +292,12 @@ function sealOf(wish: SealChoice, { definition }: OpenedStore) {
 
 /** The PKI and service-account keys grant full control of the cluster, so they are never stored unencrypted. */
 export function pkiNeedsEncryption(node: string): Failure {
-  return new Failure({
+  return refusal({
     reason: 'pki-needs-encryption',
     what: 'the PKI is only stored encrypted',
     node,
     why: 'neither the command nor the store sets a recipient',
     next: 'run it again with --encrypt-to age1...; age-keygen -o FILE creates a key',
-    exit: exitCode.refused,
   });
 }
 
@@ -297,11 +305,10 @@ export function pkiNeedsEncryption(node: string): Failure {
 export function scheduleNamed(schedules: readonly ScheduleRecord[], name: string): ScheduleRecord {
   const found = schedules.find((each) => each.name === name);
   if (found !== undefined) return found;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'unknown-schedule',
     what: `there is no schedule named "${name}"`,
     why: schedules.length === 0 ? 'no schedule is set' : `defined: ${schedules.map((each) => each.name).join(', ')}`,
     next: 'kubectl etcd schedule list',
-    exit: exitCode.usage,
   });
 }

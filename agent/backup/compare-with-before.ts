@@ -2,7 +2,7 @@ import { whyNotOwn, type Own } from '../../core/backup/retention/own.ts';
 import { entryOf } from '../../core/snapshot/catalog.ts';
 import { farLess, type Holding } from '../../core/snapshot/holds-less.ts';
 import { manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { clusterInName, parseStoredName } from '../../core/snapshot/store-names.ts';
+import { clusterInName, parseStoredName, timeIn } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
 import { snapshotOf, type StoredSnapshot } from './retain.ts';
 
@@ -53,8 +53,4 @@ export function holdsLess(one: Holding, before: readonly StoredSnapshot[]): Snap
     if (why !== undefined) return { than: name, why };
   }
   return undefined;
-}
-
-function timeIn(name: string): number {
-  return parseStoredName(name)?.time.getTime() ?? 0;
 }

@@ -1,4 +1,4 @@
-import type { Reply } from '../serve/server.ts';
+import { jsonLinesReply, type Reply } from '../serve/server.ts';
 
 interface Event {
   readonly event: string;
@@ -10,12 +10,12 @@ interface Event {
  * @param work emits the events, including the final one.
  */
 export function eventReply(asked: AbortSignal, work: Work): Reply {
-  return { headers: { 'content-type': 'application/x-ndjson' }, bytes: linesOf(asked, work) };
+  return jsonLinesReply(eventsOf(asked, work));
 }
 
 type Work = (tell: (event: Event) => void, signal: AbortSignal) => Promise<void>;
 
-async function* linesOf(asked: AbortSignal, work: Work): AsyncGenerator<string, void, undefined> {
+async function* eventsOf(asked: AbortSignal, work: Work): AsyncGenerator<Event, void, undefined> {
   const left = new AbortController();
   const waiting: Event[] = [];
   const state = { over: false, woken: Promise.withResolvers<undefined>() };
@@ -31,7 +31,7 @@ async function* linesOf(asked: AbortSignal, work: Work): AsyncGenerator<string, 
   working.catch(() => undefined);
   try {
     for (;;) {
-      for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) yield `${JSON.stringify(next)}\n`;
+      for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) yield next;
       if (state.over) break;
       await state.woken.promise;
       state.woken = Promise.withResolvers<undefined>();

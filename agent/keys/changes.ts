@@ -1,7 +1,7 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
-import { openFile, type RandomAccess } from '../../core/files/source.ts';
+import { borrowed, openFile, type RandomAccess } from '../../core/files/source.ts';
 import { openDatabase } from '../../core/snapshot/file/open-database.ts';
 import { summarize } from '../../core/snapshot/file/summary.ts';
 import type { ChangesQuery, Finding } from '../../core/snapshot/history/changes.ts';
@@ -79,15 +79,4 @@ async function hold({ etcd, node, signal }: Asking): Promise<LiveDatabase> {
     why: 'the agent cannot find the file that etcd has open',
     next: 'name another member: --node NODE',
   });
-}
-
-/** The same file, but disposing of it leaves it open. */
-function borrowed(source: RandomAccess): RandomAccess {
-  return {
-    name: source.name,
-    sizeBytes: source.sizeBytes,
-    read: (offset, lengthBytes, into) => source.read(offset, lengthBytes, into),
-    assertUnchanged: () => source.assertUnchanged(),
-    [Symbol.asyncDispose]: () => Promise.resolve(),
-  };
 }

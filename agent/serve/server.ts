@@ -162,3 +162,11 @@ class UnknownRequest extends Failure {
     });
   }
 }
+
+/** A response with one JSON value per line. */
+export function jsonLinesReply(lines: AsyncIterable<object>): Reply {
+  async function* bytes(): AsyncGenerator<string, void, undefined> {
+    for await (const line of lines) yield `${JSON.stringify(line)}\n`;
+  }
+  return { headers: { 'content-type': 'application/x-ndjson' }, bytes: bytes() };
+}

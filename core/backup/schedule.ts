@@ -1,6 +1,7 @@
 /** A schedule defines automatic backups. It is stored on the nodes' disks, not in etcd. */
 import * as v from 'valibot';
 import { presentDefinitions, type Register } from '../access/register.ts';
+import { describeIssue } from '../protocol/decode.ts';
 import { shortText, time } from '../protocol/values.ts';
 import { isNotifyUrl } from './notify-url.ts';
 import { retentionRules } from './retention/rules.ts';
@@ -113,9 +114,7 @@ export function readSchedules({ schedules }: Pick<Register, 'schedules'>): {
   return {
     schedules: read.flatMap(({ result }) => (result.success ? [result.output] : [])),
     unreadable: read.flatMap(({ record: { name }, result }) =>
-      result.success
-        ? []
-        : [{ name, why: `${v.getDotPath(result.issues[0]) ?? 'the whole'}: ${result.issues[0].message}` }],
+      result.success ? [] : [{ name, why: describeIssue(result.issues) }],
     ),
   };
 }

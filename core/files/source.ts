@@ -171,3 +171,14 @@ class FileAccess implements RandomAccess {
     await this.#handle.close();
   }
 }
+
+/** The same file, but disposing of it leaves it open. */
+export function borrowed(source: RandomAccess): RandomAccess {
+  return {
+    name: source.name,
+    sizeBytes: source.sizeBytes,
+    read: (offset, lengthBytes, into) => source.read(offset, lengthBytes, into),
+    assertUnchanged: () => source.assertUnchanged(),
+    [Symbol.asyncDispose]: () => Promise.resolve(),
+  };
+}

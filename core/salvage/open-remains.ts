@@ -1,7 +1,7 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { asFailure, systemCode } from '../failure.ts';
-import { openFile, type RandomAccess } from '../files/source.ts';
+import { borrowed, openFile, type RandomAccess } from '../files/source.ts';
 import { segmentsAmong } from '../wal/segments.ts';
 import type { Remains } from './salvage.ts';
 
@@ -37,17 +37,6 @@ export async function openRemains(places: {
     log: { name: places.wal, files: [...segments.keys()], open },
     snapshotIndex: Math.max(0, ...indexes),
     [Symbol.asyncDispose]: () => kept.disposeAsync(),
-  };
-}
-
-/** The same file, but disposing of it leaves it open. */
-function borrowed(source: RandomAccess): RandomAccess {
-  return {
-    name: source.name,
-    sizeBytes: source.sizeBytes,
-    read: (offset, lengthBytes, into) => source.read(offset, lengthBytes, into),
-    assertUnchanged: () => source.assertUnchanged(),
-    [Symbol.asyncDispose]: () => Promise.resolve(),
   };
 }
 

@@ -74,3 +74,8 @@ export function clusterInName(cluster: string): string {
 export function prefixOf(clusterName: string, schedule: string | undefined): string {
   return schedule === undefined ? clusterName : `${clusterName}-${schedule}`;
 }
+
+/** The time in a stored file's name, in ms since 1970; 0 if the name isn't one of ours. */
+export function timeIn(name: string): number {
+  return parseStoredName(name)?.time.getTime() ?? 0;
+}

@@ -1,6 +1,6 @@
 import { stat } from 'node:fs/promises';
 import type { Database } from '../../core/bbolt/database.ts';
-import { exitCode, Failure } from '../../core/failure.ts';
+import { refusal, wrongUsage } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import { decodeObject } from '../../core/kubernetes/object.ts';
 import { shell } from '../../core/shell.ts';
@@ -62,7 +62,7 @@ export async function readSnapshotFacts(
   progress.wait(`verifying ${title}`);
   const verdict = await verifySnapshot({ source, manifest, signal, onProgress });
   if (!verdict.sound)
-    throw new Failure({
+    throw refusal({
       reason: 'snapshot-not-sound',
       what: `${title} is damaged`,
       why: verdict.problems
@@ -70,7 +70,6 @@ export async function readSnapshotFacts(
         .map(({ text }) => text)
         .join('\n'),
       next: 'nothing was touched; use another snapshot, or fetch this one again from its source',
-      exit: exitCode.refused,
     });
   progress.wait(`reading ${title}`);
   const { summary, liveKeys } = await readStatus(source, { signal, onProgress });
@@ -129,10 +128,9 @@ async function namedIn(
 async function refuseFolder(file: string): Promise<void> {
   const found = await stat(file).catch(() => undefined);
   if (found?.isDirectory() !== true) return;
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-file-name',
     what: `${file} is a directory, not a snapshot`,
     next: shell`give a file in it; if it is a store, its newest snapshot is: latest --store ${file}`,
-    exit: exitCode.usage,
   });
 }

@@ -2,7 +2,7 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import { isConfirmed, isSupersededBy } from '../../../core/snapshot/confirmed.ts';
 import { Chains, isEncryptedTo, type Break } from '../../../core/snapshot/increment/chain.ts';
-import { parseStoredName } from '../../../core/snapshot/store-names.ts';
+import { parseStoredName, timeIn } from '../../../core/snapshot/store-names.ts';
 import type { StoredSnapshot } from '../retain.ts';
 
 export interface Unusable {
@@ -142,8 +142,4 @@ function suspectsOf(
 function wasDrilled({ manifest }: StoredSnapshot, { drilled }: RunRecord): boolean {
   if (drilled === undefined || manifest.schedule?.tick !== drilled.tick) return false;
   return drilled.time === undefined ? manifest.increment === undefined : drilled.time === manifest.time;
-}
-
-function timeIn(name: string): number {
-  return parseStoredName(name)?.time.getTime() ?? 0;
 }

@@ -1,18 +1,14 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
-import { defaultLimitSeconds, readSchedules } from '../../../core/backup/schedule.ts';
-import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { defaultLimitSeconds, readSchedules, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { Failure, messageOf } from '../../../core/failure.ts';
-import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { Backups } from '../backups.ts';
 import { ChainKeeper } from '../chain/chain-keeper.ts';
 import { takeIncrement } from '../chain/take-increment.ts';
-import type { StoredSnapshot } from '../retain.ts';
-import { decide } from './decide.ts';
-import type { Attempt, Known, Task } from './decide.ts';
-import { inspectTick, inspectWithinMs } from './inspect-tick.ts';
-import type { TickInspection } from './inspect-tick.ts';
+import { decide, type Attempt, type Known, type Task } from './decide.ts';
+import { inspectTick, inspectWithinMs, type TickInspection } from './inspect-tick.ts';
 import { pauseUntil } from './pause-until.ts';
+import { recordFailed, recordSettled } from './record-attempt.ts';
 import { taskOf, type Kind } from './task.ts';
 import { timeLimit } from './time-limit.ts';
 
@@ -121,9 +117,9 @@ export class ScheduleRunner {
           if (seen === undefined) continue;
           action = decide(Date.now(), task, known, seen);
         }
-        if (action.do === 'settle') await this.#settle(schedule, kind, action.tickMs, seen?.found);
+        if (action.do === 'settle') await recordSettled(this.#backups, schedule, kind, action.tickMs, seen?.found);
         else if (action.do === 'refuse')
-          await this.#failed(schedule, kind, action, memberOutside(this.#backups.node, action.because));
+          await recordFailed(this.#backups, schedule, kind, action, memberOutside(this.#backups.node, action.because));
         else if (action.do === 'take') {
           const { tickMs } = action;
           // Increments are small and don't queue behind a backup: by then etcd may have compacted the changes.
@@ -191,45 +187,9 @@ export class ScheduleRunner {
       return await inspectTick(this.#backups, { schedule, kind, tickMs }, signal);
     } catch (thrown) {
       signal.throwIfAborted();
-      await this.#failed(schedule, kind, { tickMs, startedAt }, thrown);
+      await recordFailed(this.#backups, schedule, kind, { tickMs, startedAt }, thrown);
       return undefined;
     }
-  }
-
-  /** Records an attempt that failed before the backup started. */
-  async #failed(
-    { name, store }: ScheduleRecord,
-    kind: Kind,
-    { tickMs, startedAt }: { readonly tickMs: number; readonly startedAt?: string },
-    thrown: unknown,
-  ): Promise<void> {
-    const { node, records } = this.#backups;
-    const endedAt = new Date().toISOString();
-    const facts = { kind, node, schedule: name, tick: new Date(tickMs).toISOString(), store };
-    const failure = failureToRecord(thrown, node);
-    await records.append({ ...facts, startedAt: startedAt ?? endedAt, endedAt, result: 'failed', failure });
-  }
-
-  /**
-   * Records another node's run on this node's disk, since that node may be down when someone asks whether there is a
-   * backup.
-   */
-  async #settle(
-    schedule: ScheduleRecord,
-    kind: Kind,
-    tickMs: number,
-    found: StoredSnapshot | undefined,
-  ): Promise<void> {
-    const { node, records } = this.#backups;
-    const now = new Date().toISOString();
-    const tick = new Date(tickMs).toISOString();
-    const facts = { kind, node, schedule: schedule.name, tick, store: schedule.store, endedAt: now };
-    await records.append({
-      ...facts,
-      startedAt: now,
-      result: 'settled',
-      ...(found === undefined ? {} : factsOf(found)),
-    });
   }
 
   async #act(schedule: ScheduleRecord, kind: Kind, task: Task, tickMs: number, signal: AbortSignal): Promise<void> {
@@ -263,20 +223,6 @@ export class ScheduleRunner {
       () => undefined,
     );
   }
-}
-
-function factsOf({ name, sizeBytes: storedBytes, manifest }: StoredSnapshot) {
-  const { time: startedAt, revision, verified, cluster, holdsLess } = manifest;
-  return {
-    startedAt,
-    name,
-    storedBytes,
-    revision,
-    etcdClusterId: cluster.etcdClusterId,
-    ...(verified === undefined ? {} : { verified: verified.how }),
-    ...(cluster.uid === undefined ? {} : { clusterUid: cluster.uid }),
-    ...(holdsLess === undefined ? {} : { holdsLess }),
-  };
 }
 
 function memberOutside(node: string, why: string): Failure {

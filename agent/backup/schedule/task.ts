@@ -5,8 +5,8 @@ import {
   defaultLimitSeconds,
   incrementsEverySeconds,
   sinceMsOf,
+  type ScheduleRecord,
 } from '../../../core/backup/schedule.ts';
-import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import type { Task } from './decide.ts';
 
 export type Kind = 'backup' | 'drill' | 'increment';

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { inLocale } from '../../report/glyphs.ts';
 import { formatValue, type OutputFormat } from '../../report/output.ts';
 import { oneLine, paintNothing, type Paint, type Style, asText } from '../../report/text.ts';
@@ -43,10 +44,6 @@ function headline({ cluster, critical, warnings, infos, quorum }: Diagnosis): st
   }
   const members = `${quorum.voting} of ${counted(quorum.voters, 'member')} vote`;
   return [`${name}: no problems found (${members})`, ...notes].join('; ');
-}
-
-function counted(count: number, word: string): string {
-  return `${count} ${word}${count === 1 ? '' : 's'}`;
 }
 
 function linesOf({ severity, what, evidence, commands, remedies = [] }: Finding, paint: Paint): string[] {

@@ -1,4 +1,6 @@
 /** Works out from etcd's last log lines why it stopped, and what to do. Pure. */
+import { counted } from '../../../core/counted.ts';
+import { whatAndWhy } from '../../../core/failure.ts';
 import { removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { howToLetIn } from '../../../core/protocol/wants-user.ts';
@@ -67,16 +69,15 @@ export function whyStopped(details: NodeDetails): Stopped | undefined {
   if (member !== undefined) return undefined;
   const runs = process?.state === 'running';
   const { restarts = 0, lastError, exitCode: code } = process ?? {};
-  const often = restarts > 0 ? ` (${restarts} ${restarts === 1 ? 'restart' : 'restarts'})` : '';
+  const often = restarts > 0 ? ` (${counted(restarts, 'restart')})` : '';
   const said = runs || lastError === undefined ? undefined : `etcd exits: "${lastError}"${often}`;
   if (fencedBy !== undefined) return { ailment: 'fenced', text: `it is fenced by ${fencedBy}` };
   if (openOperation !== undefined && openOperation.stopsEtcd !== false && !runs)
     return { ailment: 'operation', text: `operation ${openOperation.id} keeps etcd stopped` };
-  if (keptStopped !== undefined)
-    return { ailment: 'data-missing', text: [keptStopped.what, keptStopped.why].filter(Boolean).join(': ') };
+  if (keptStopped !== undefined) return { ailment: 'data-missing', text: whatAndWhy(keptStopped) };
   if (noEtcd !== undefined) {
     const ailment = noEtcd.reason === 'etcd-not-found' ? 'no-manifest' : 'unread';
-    return { ailment, text: [noEtcd.what, noEtcd.why].filter(Boolean).join(': ') };
+    return { ailment, text: whatAndWhy(noEtcd) };
   }
   // A kubelet with an expired certificate exits, so it starts no static pod.
   const needsKubelet = !runs && details.etcd?.host === 'static-pod';
@@ -94,8 +95,7 @@ export function whyStopped(details: NodeDetails): Stopped | undefined {
     };
   if (disk !== undefined && !runs && disk.freeBytes < fullBytes && matched === undefined)
     return { ailment: 'disk-full', text: `${said ?? 'etcd is not running'}; the disk of ${disk.dataDir} is full` };
-  if (silent?.reason.startsWith('certificate-') === true)
-    return { ailment: 'certificates', text: [silent.what, silent.why].filter(Boolean).join(': ') };
+  if (silent?.reason.startsWith('certificate-') === true) return { ailment: 'certificates', text: whatAndWhy(silent) };
   if (silent?.reason === 'etcd-wants-user') return { ailment: 'wants-user', text: silent.what };
   if (lockedBy !== undefined)
     return {

@@ -10,6 +10,7 @@ import {
   type ScheduleWish,
 } from '../../../core/backup/schedule.ts';
 import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
@@ -21,7 +22,7 @@ import { timeFlag, timeText } from '../../report/time-flag.ts';
 import { formatTime } from '../../report/units.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { checkedStoreName, parsePlace, storeName } from '../../snapshot-source/store/place.ts';
-import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
+import { findStore } from '../../snapshot-source/store/reach-store.ts';
 import { rulesOf, rulesText } from '../store/rule-flags.ts';
 import { sealOptionsOf, sealWish } from '../store/seal-wish.ts';
 import { cronEvery } from './every.ts';
@@ -108,12 +109,11 @@ export async function runScheduleSet(
  */
 export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWish): Promise<ScheduleWish> {
   if (!storeName.test(name))
-    throw new Failure({
+    throw wrongUsage({
       reason: 'bad-schedule-name',
       what: `${JSON.stringify(name)} is not a schedule name`,
       why: 'a name has lowercase letters, digits and dashes, at most 63',
       next: 'kubectl etcd schedule list shows the schedules',
-      exit: exitCode.usage,
     });
   const cron = cronOf(flags) ?? before?.cron;
   const { store = before?.store, timeZone = before?.timeZone, jitter, timeout } = flags;
@@ -186,7 +186,7 @@ function incrementsOf(text: SetFlags['increments'], before: Increments | undefin
   if (seconds % 60 === 0 && seconds <= 300) return { incrementMinutes: seconds / 60 };
   const short = incrementSeconds.find((each) => each === seconds);
   if (short !== undefined) return { incrementMinutes: 1, incrementSeconds: short };
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-time',
     what: `--increments takes 10s, 15s, 20s, 30s or whole minutes up to 5m, not "${text}"`,
     why:
@@ -194,7 +194,6 @@ function incrementsOf(text: SetFlags['increments'], before: Increments | undefin
         ? 'the API server removes history older than five minutes from etcd, so a later increment would miss deletions'
         : undefined,
     next: seconds < 60 ? '--increments 10s' : '--increments 5m',
-    exit: exitCode.usage,
   });
 }
 
@@ -202,28 +201,25 @@ function incrementsOf(text: SetFlags['increments'], before: Increments | undefin
 function freeOf(text: string): NonNullable<ScheduleWish['defrag']> {
   const [, percent = ''] = /^([1-9]\d?)\s?%?$/.exec(text) ?? [];
   if (percent !== '') return { freePercent: Number(percent) };
-  throw new Failure({
+  throw wrongUsage({
     reason: 'bad-share',
     what: `--defrag takes a percentage of the database file, not "${text}"`,
     next: '--defrag 50% defragments when half of it is free',
-    exit: exitCode.usage,
   });
 }
 
 function withoutTime(name: string): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'wrong-usage',
     what: `schedule ${name} does not exist, and a new one needs a time and a store`,
     next: `kubectl etcd schedule set ${name} --every 2h --store NAME`,
-    exit: exitCode.usage,
   });
 }
 
 function pkiInTheClear(): Failure {
-  return new Failure({
+  return wrongUsage({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',
     next: '--encrypt-to age1...; age-keygen -o key.txt creates a key and prints its public key',
-    exit: exitCode.usage,
   });
 }

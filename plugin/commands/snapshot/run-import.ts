@@ -1,6 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
+import { once } from '../../../core/once.ts';
 import { unknownEtcd } from '../../../core/snapshot/confirmed.ts';
 import { readSummary, type SnapshotSummary } from '../../../core/snapshot/file/summary.ts';
 import { manifestFormat, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -15,7 +16,7 @@ import type { IdentityFlags, SealFlags } from '../../snapshot-source/flags.ts';
 import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts, type SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
-import { findStore, once, reachStore, storeToWrite } from '../../snapshot-source/store/reach-store.ts';
+import { findStore, reachStore, storeToWrite } from '../../snapshot-source/store/reach-store.ts';
 import { clusterIfKnown } from '../../snapshot-source/stored-snapshot.ts';
 import type { Verdict } from '../../snapshot-source/trust.ts';
 import { sealOptionsOf, sealWish } from '../store/seal-wish.ts';

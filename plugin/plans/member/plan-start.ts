@@ -1,6 +1,6 @@
 /** Plans the start of a member that is down but has its data. Pure. */
 import { defined } from '../../../core/defined.ts';
-import { refusal, type Failure } from '../../../core/failure.ts';
+import { refusal, whatAndWhy, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
@@ -62,8 +62,7 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
   if (fencedBy !== undefined) return refuse(`it is fenced by ${fencedBy}`);
   if (status !== undefined || silent?.reason === 'etcd-wants-user') return refuse('its etcd is running, and answers');
   // On an empty directory, etcd would create a new cluster, or vote without its log.
-  if (raft === undefined)
-    return refuse('its data is not usable', [noRaft?.what, noRaft?.why].filter(Boolean).join(': '));
+  if (raft === undefined) return refuse('its data is not usable', whatAndWhy(noRaft));
   if (etcd?.initial?.forcesNewCluster === true && etcdFlagsFixed !== undefined)
     return refuse('it has --force-new-cluster, which must be removed by hand', etcdFlagsFixed);
   return [];

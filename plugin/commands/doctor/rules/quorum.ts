@@ -1,5 +1,5 @@
 /** Rules that decide whether etcd can write and, if not, whether to recover, restore or do neither. */
-import { Failure } from '../../../../core/failure.ts';
+import { Failure, whatAndWhy } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
 import { reachedNodes, factsOf, nameOf, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
@@ -209,7 +209,7 @@ function lostNodes(inspection: Inspection, facts: Facts): Lost[] {
       return { node, stopped: undefined, text: 'it is not on any node of the cluster', mending: [] };
     if (details instanceof Failure) {
       const { what, why, next } = details;
-      const text = [what, why].filter(Boolean).join(': ');
+      const text = whatAndWhy({ what, why });
       return { node, stopped: undefined, text, mending: next?.split('\n') ?? [] };
     }
     // A member that responds but belongs to another cluster has left this one.

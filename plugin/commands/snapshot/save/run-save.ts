@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { exitCode, type ExitCode } from '../../../../core/failure.ts';
+import { once } from '../../../../core/once.ts';
 import type { CommandInput } from '../../../connect/context.ts';
 import { findOutside } from '../../../inspect/choose-member.ts';
 import { glyphs } from '../../../report/glyphs.ts';
@@ -8,7 +9,7 @@ import { formatNames, formatValue, parseOutputFormat } from '../../../report/out
 import { Progress } from '../../../report/progress.ts';
 import { formatDuration, formatSize, formatStamp } from '../../../report/units.ts';
 import type { SaveFlags } from '../../../snapshot-source/flags.ts';
-import { once, type StoreParts } from '../../../snapshot-source/store/reach-store.ts';
+import type { StoreParts } from '../../../snapshot-source/store/reach-store.ts';
 import { sealWish } from '../../store/seal-wish.ts';
 import { saveFromDisk } from './from-disk.ts';
 import { fromSoundMember } from './from-sound-member.ts';

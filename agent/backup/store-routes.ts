@@ -1,0 +1,227 @@
+import type { BackupEvent } from '../../core/backup/messages.ts';
+import { storePath } from '../../core/backup/paths.ts';
+import { readBack } from '../../core/backup/read-back.ts';
+import type { Candidate } from '../../core/backup/retention/candidate.ts';
+import type { Decided } from '../../core/backup/retention/keep.ts';
+import {
+  deleteRequest,
+  pruneRequest,
+  readRequest,
+  storedFileRequest,
+  storeRequest,
+  type CatalogLine,
+  type DeleteReply,
+  type PruneReply,
+  type StoreTestReply,
+} from '../../core/backup/store-messages.ts';
+import { Failure, refusal } from '../../core/failure.ts';
+import { writeBlocks } from '../../core/protocol/block-writer.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
+import { eachSnapshot, readStoredManifest, type CatalogEntry } from '../../core/snapshot/catalog.ts';
+import { tryStore } from '../../core/store/try-store.ts';
+import { jsonLinesReply, type Routes } from '../serve/server.ts';
+import type { Backups } from './backups.ts';
+import { digestOf, noteIfDamaged } from './damage.ts';
+import { eventReply } from './event-stream.ts';
+import { askOthers, heldAnywhere } from './others.ts';
+import { ownOf } from './own.ts';
+import { assertStored, deleteSnapshot, retain } from './retain.ts';
+import { throttledProgress } from './take.ts';
+import { writeStored } from './write-stored.ts';
+
+const checksBeforeListingMs = 1_000;
+
+/** Routes for using stores through this node. */
+export function storeRoutes(backups: Backups): Routes {
+  const { node, stores, parts } = backups;
+  return {
+    [`POST ${storePath.test}`]: async (asked) => {
+      const { store } = await asked.json(storeRequest);
+      await using opened = await stores.open(store, asked.signal);
+      const { url, locality } = opened.store;
+      const json: StoreTestReply = { node, url, locality, ...(await tryStore(opened.store, asked.signal)) };
+      return { json };
+    },
+
+    [`POST ${storePath.list}`]: async (asked) => {
+      const { store } = await asked.json(storeRequest);
+      return jsonLinesReply(catalogLines(backups, store, asked.signal));
+    },
+
+    [`POST ${storePath.read}`]: async (asked) => {
+      const { store, name, offsetBytes, lengthBytes } = await asked.json(readRequest);
+      const opened = await stores.open(store, asked.signal);
+      // Report a missing file before the response starts.
+      await opened.store.stat(name, asked.signal).catch(async (thrown: unknown) => {
+        await opened.store.close();
+        throw thrown;
+      });
+      const hash = new DigestHash();
+      async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
+        await using open = opened;
+        using _held = stores.hold(open.store.url, name);
+        const range = { offsetBytes, ...(lengthBytes === undefined ? {} : { lengthBytes }) };
+        yield* observeChunks(open.store.read(name, range, asked.signal), (piece) => hash.update(piece));
+      }
+      return {
+        headers: {},
+        bytes: writeBlocks(bytes(), {
+          // Sealed data doesn't compress.
+          compression: 'none',
+          end: () => {
+            const { sizeBytes, sha256 } = hash.finish();
+            return { lengthBytes: sizeBytes, sha256 };
+          },
+          failure: (thrown) => failureToRecord(thrown, node),
+        }),
+      };
+    },
+
+    [`PUT ${storePath.write}`]: async (asked) => ({ json: await writeStored(asked, stores, node) }),
+
+    [`POST ${storePath.digest}`]: async (asked) => {
+      const { store, name } = await asked.json(storedFileRequest);
+      await using opened = await stores.open(store, asked.signal);
+      return { json: await digestOf(opened.store, name, asked.signal) };
+    },
+
+    [`POST ${storePath.verify}`]: async (asked) => {
+      const { store, name } = await asked.json(storedFileRequest);
+      return eventReply(asked.signal, async (tell: (event: BackupEvent) => void, signal) => {
+        const startedMs = performance.now();
+        const tookMs = () => Math.round(performance.now() - startedMs);
+        try {
+          await using opened = await stores.open(store, signal);
+          using _held = stores.hold(opened.store.url, name);
+          const manifest = await readStoredManifest(opened.store, name, signal);
+          const expected = manifest.stored ?? { sizeBytes: manifest.sizeBytes, sha256: manifest.sha256 };
+          const progress = throttledProgress('verify', tell);
+          const onBytes = (doneBytes: number) => progress(doneBytes, expected.sizeBytes);
+          await readBack({ store: opened.store, name, expected, alteredReason: 'backup-altered', signal, onBytes });
+          tell({
+            event: 'done',
+            name,
+            manifest,
+            storedBytes: expected.sizeBytes,
+            tookMs: tookMs(),
+            verifyMs: tookMs(),
+          });
+        } catch (thrown) {
+          tell({ event: 'failed', tookMs: tookMs(), failure: failureToRecord(thrown, node) });
+        }
+      });
+    },
+
+    [`POST ${storePath.recheck}`]: async (asked) => {
+      const { store, name } = await asked.json(storedFileRequest);
+      await using opened = await stores.open(store, asked.signal);
+      const manifest = await readStoredManifest(opened.store, name, asked.signal);
+      const isDamaged = await noteIfDamaged(opened.store, { name, manifest }, asked.signal);
+      if (isDamaged) backups.checks.onDamage();
+      return { json: { isDamaged } };
+    },
+
+    [`POST ${storePath.delete}`]: async (asked) => {
+      const { store, names, filesAlone } = await asked.json(deleteRequest);
+      await using opened = await stores.open(store, asked.signal);
+      if (filesAlone === true) {
+        for (const name of names) await opened.store.delete(name, asked.signal);
+        return { json: { deleted: names } satisfies DeleteReply };
+      }
+      const held = heldAnywhere(stores, await askOthers(parts.installation, asked.signal));
+      const deleted: string[] = [];
+      for (const name of names) {
+        if (held.has(`${opened.store.url} ${name}`)) throw beingRead(name, node);
+        await assertStored(opened.store, name, asked.signal);
+        await deleteSnapshot(opened.store, name, asked.signal);
+        deleted.push(name);
+      }
+      const json: DeleteReply = { deleted };
+      return { json };
+    },
+
+    [`POST ${storePath.prune}`]: async (asked) => {
+      const { store, rules, dryRun } = await asked.json(pruneRequest);
+      const others = await askOthers(parts.installation, asked.signal);
+      const open =
+        (await backups.openOperation()) ?? others.find(({ state }) => state.openOperation)?.state.openOperation;
+      if (open !== undefined && !dryRun) throw operationOpen(open, node);
+      await using opened = await stores.open(store, asked.signal);
+      const { keep, remove } = await retain({
+        store: opened.store,
+        rules,
+        dryRun,
+        own: ownOf(parts.installation, backups.cluster()),
+        signal: asked.signal,
+        held: heldAnywhere(stores, others),
+      });
+      const json: PruneReply = { node, dryRun, kept: keep.map(shown), removed: remove.map(shown) };
+      return { json };
+    },
+  };
+}
+
+async function* catalogLines(
+  backups: Backups,
+  choice: Parameters<Backups['stores']['open']>[0],
+  signal: AbortSignal,
+): AsyncGenerator<CatalogLine, void, undefined> {
+  try {
+    // Check first, so that a newly damaged file is listed as damaged.
+    const schedules = backups.schedules.filter(({ store }) => 'name' in choice && store === choice.name);
+    await backups.checks.refresh(schedules, checksBeforeListingMs);
+    await using opened = await backups.stores.open(choice, signal);
+    for await (const entry of eachSnapshot(opened.store, { signal })) yield lineOf(entry);
+    yield { line: 'end', isThere: (await opened.store.isThere?.(signal)) ?? true };
+  } catch (thrown) {
+    yield { line: 'failed', failure: failureToRecord(thrown, backups.node) };
+  }
+}
+
+function lineOf(entry: CatalogEntry): CatalogLine {
+  const { name, sizeBytes, modifiedAt } = entry;
+  if (entry.kind === 'snapshot') {
+    const { manifest } = entry;
+    const facts = { name, sizeBytes: entry.sizeBytes, modifiedAt: entry.modifiedAt.toISOString() };
+    if (manifest.increment === undefined) return { line: 'snapshot', ...facts, manifest };
+    return {
+      line: 'foreign',
+      ...facts,
+      why: 'it is an increment: a newer kubectl etcd restores it',
+      increment: manifest,
+    };
+  }
+  return {
+    line: entry.kind,
+    name,
+    why: entry.why,
+    ...(sizeBytes === undefined ? {} : { sizeBytes }),
+    ...(modifiedAt === undefined ? {} : { modifiedAt: modifiedAt.toISOString() }),
+  };
+}
+
+function shown({ snapshot, because }: Decided<Candidate>) {
+  const { name, storedBytes: sizeBytes, timeMs } = snapshot;
+  return { name, sizeBytes, time: new Date(timeMs).toISOString(), because: [...because] };
+}
+
+function beingRead(name: string, node: string): Failure {
+  return refusal({
+    reason: 'snapshot-in-use',
+    what: `${name} is being read right now`,
+    node,
+    why: 'by a restore, a drill or a copy',
+    next: 'wait until that is done',
+  });
+}
+
+function operationOpen(id: string, node: string): Failure {
+  return refusal({
+    reason: 'operation-open',
+    what: `nothing can be deleted while operation ${id} is open`,
+    node,
+    why: 'it may still need to read a snapshot',
+    next: `kubectl etcd operation show ${id}`,
+  });
+}
