@@ -47,7 +47,7 @@ export async function openIncrement(
       : 'etcd was restored, and is now another cluster';
   const anew = typeof before === 'string' ? before : await whyNot(before);
   let after = anew === undefined && typeof before !== 'string' ? before : undefined;
-  // Both must be in etcd's history. Otherwise the increments in between hold writes that this one lacks.
+  // Merge only if etcd still has the history since both backups. Otherwise the merged increment would miss writes.
   if (after !== undefined && merge?.since !== undefined && (await whyNot(merge.since)) === undefined)
     after = merge.since;
   const from = after?.manifest.revision ?? summary.revision;

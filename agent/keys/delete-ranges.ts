@@ -25,7 +25,7 @@ export async function deleteRanges(own: MemberEndpoint, node: string, { ranges, 
     range_end: after(Buffer.from(last, 'latin1')),
   }));
   try {
-    // Sent together, the transactions share etcd's writes to its log.
+    // Send the transactions concurrently, so that etcd can batch its log writes.
     const counts = await Promise.all(
       Array.from({ length: Math.ceil(wanted.length / rangesAtOnce) }, async (_, at) =>
         deleteSome(etcd, wanted.slice(at * rangesAtOnce, (at + 1) * rangesAtOnce), revision),

@@ -44,7 +44,7 @@ export class KeyRecordWriter {
     this.#filledBytes += keyValue.length;
   }
 
-  /** Adds a KeyValue message with another value. @param value latin1. */
+  /** Adds a KeyValue message with its value replaced. @param value the new value, in latin1. */
   addWithValue(
     { key, createRevision, modRevision, version }: LiveKey & { readonly version: number },
     value: string,
@@ -53,7 +53,7 @@ export class KeyRecordWriter {
     const lengthBytes = numbers.reduce((sum, each) => sum + 1 + numberBytes(each), key.length + value.length);
     this.#makeRoom(lengthBytes + longestNumberBytes);
     this.#number(lengthBytes);
-    // These are its fields 1 to 5.
+    // These numbers are fields 1 to 5 of the message.
     for (const [at, number] of numbers.entries()) {
       const text = at === 0 ? key : at === 4 ? value : undefined;
       this.#number(((at + 1) << 3) | (text === undefined ? 0 : 2));

@@ -20,7 +20,7 @@ interface Outcome {
 
 export interface Judged {
   readonly report: SalvageReport;
-  /** In no particular order. They are not kept in memory, because a doubt may cover every key. */
+  /** The keys that aren't exact, in no particular order. They are read on demand, because there may be millions. */
   readonly inexactKeys: () => Iterable<InexactKey>;
 }
 

@@ -23,7 +23,9 @@ export interface Remains {
   readonly log: WalFolder | undefined;
   /** The index of the member's newest raft snapshot. */
   readonly snapshotIndex?: number | undefined;
-  /** No other member's log is newer, so raft would commit this log's last entries if the member were elected. */
+  /**
+   * Set if no other member's log is newer. Raft would then commit this log's last entries if the member were elected.
+   */
   readonly hasNewestLog?: boolean | undefined;
   /** Backups and other members' databases. */
   readonly donors?: readonly RandomAccess[] | undefined;

@@ -126,7 +126,7 @@ export class Region {
       done += bytes.copy(this.blockAt(offset + done, true).bytes, (offset + done) % blockBytes, done);
   }
 
-  /** One character per byte. */
+  /** Decodes a range of bytes as latin1. */
   text(start: number, end: number): string {
     let text = '';
     for (let at = start; at < end; at = start + text.length)

@@ -108,7 +108,7 @@ const knownFields = v.object({
       after: v.optional(v.object({ name: fileName, sha256, time: v.pipe(v.string(), v.isoTimestamp()) })),
       /** Why it starts a new chain. */
       anew: v.optional(v.string()),
-      /** It repeats the schedule's other increments since `after`, which may then be deleted. */
+      /** Set if this increment repeats all of the schedule's increments since `after`. Those may then be deleted. */
       merged: v.optional(v.boolean()),
     }),
   ),

@@ -1,4 +1,4 @@
-/** Times `del` on a flood of custom resources: all of them, and the older half, which lies between the newer ones. */
+/** Times `del` on a flood of custom resources, deleting either all of them or only the older half. */
 import { createHash } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -21,7 +21,7 @@ export interface Disaster {
   readonly person?: RegExp;
   /** The machines that the user declares dead. */
   readonly dead?: readonly string[];
-  /** A remedy that must have run, where a healthy cluster alone proves too little. */
+  /** A remedy that must have run. Set if a healthy cluster at the end isn't proof enough. */
   readonly runs?: RegExp;
   readonly etcdTls?: true;
   readonly quotaBytes?: number;

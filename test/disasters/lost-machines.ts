@@ -1,4 +1,4 @@
-/** Losses that need a backup, or the word that a machine is dead. */
+/** Disasters that can only be repaired from a backup, or after the user declares a machine dead. */
 import type { Disaster } from './disaster.ts';
 
 const restores = 'Restores the newest verified backup (`restore latest`).';

@@ -4,7 +4,7 @@ import { until } from '../lab/command.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
-/** A join that got no further than `member add`. Nothing listens on port 1. */
+/** Adds a member that never starts, as a failed join does. Nothing listens on port 1. */
 async function addNobody(scene: Scene, ...flags: string[]): Promise<void> {
   // For five seconds after a start, etcd refuses new members.
   const isAdded = () =>

@@ -1,4 +1,4 @@
-/** A database at its quota, alone and on top of other trouble. */
+/** Disasters in which the database is at its quota, alone or combined with other faults. */
 import type { Disaster } from './disaster.ts';
 import { prefix, type Scene } from './scene.ts';
 

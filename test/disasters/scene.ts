@@ -73,7 +73,7 @@ export class Scene {
     return keys;
   }
 
-  /** Without TLS, this spares a process for each write. */
+  /** Writes a key. Without TLS it avoids starting a process for each write. */
   async #put(node: string, key: string, value: string): Promise<void> {
     const { clientUrl } = this.cluster.member(node);
     if (clientUrl.startsWith('https')) return void (await this.etcdctl(node, ['put', key], value));

@@ -36,7 +36,7 @@ const kubeadmConfig = () => stage.kubectl('get', 'configmap', 'kubeadm-config', 
 /** Runs `doctor --fix`, and checks that Kubernetes accepts a write afterwards. @returns the remedies that succeeded. */
 async function fix(): Promise<string[]> {
   const ran = await stage.plugin(['doctor', '--fix', '-o', 'json', ...consent]);
-  // The lab's slow disk is a warning.
+  // Tolerate exit code 3, because the lab's slow disk produces a warning.
   if (ran.code !== 3) done(ran);
   await stage.lab.untilHealthy({ timeoutMs: 150_000 });
   await stage.kubectl('annotate', '--overwrite', 'namespace', 'default', `fixed=${Date.now()}`);
@@ -111,7 +111,7 @@ testAll(
     const stdinFile = join(stage.work, 'ballast');
     await writeFile(stdinFile, 'x'.repeat(300_000));
     const ran: string[] = [];
-    // At first a defragmentation may free enough.
+    // Repeat, because in the first rounds a defragmentation may free enough space.
     for (let at = 0; ran.length < 3 && !ran.some((remedy) => remedy.startsWith('config')); ran.push(...(await fix())))
       while ((await stage.lab.etcdctl('cp1', ['put', `/ballast/${at}`], { stdinFile })).code === 0) at += 1;
     expect(ran.at(-1)).toMatch(/^config set quota-backend-bytes=3\dMiB$/);

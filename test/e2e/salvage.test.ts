@@ -128,7 +128,7 @@ async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) 
 const nothingLost = { report: { isExact: true }, wrong: [] };
 
 test(
-  'both meta pages',
+  'recovers after both meta pages are destroyed',
   async () => {
     expect(expectCode(await plugin('salvage', '--dry-run'), 5).stderr).toContain('etcd is running');
     const truth = await disaster(() => zeroPages([0, 1]));
@@ -144,7 +144,7 @@ test(
 );
 
 test(
-  'a damaged record in the log',
+  'recovers after a record in the log is damaged',
   async () => {
     const damage = () => {
       const folder = join(data, 'member/wal');
@@ -162,7 +162,7 @@ test(
 
 // From here on the log starts at a restore, so it can't stand in for the whole database.
 test(
-  '20 leaf pages, with a claim and an owner on them',
+  'recovers after 20 leaf pages are destroyed, including those of a claim and an owner',
   async () => {
     const lost = [`/registry/persistentvolumeclaims/${shop}/orders`, `/registry/configmaps/${shop}/owner-0`];
     const copy = join(stage.work, 'upgrade/kubeadm-backup-etcd-2026-11-21-10-15-02/etcd/member/snap/db');
@@ -190,7 +190,7 @@ test(
 );
 
 test(
-  'the root of the tree',
+  'recovers after the root page of the tree is destroyed',
   async () => {
     const damage = async () => {
       const opened = await Database.open(inMemory('db', readFileSync(database)));
@@ -207,7 +207,7 @@ test(
 );
 
 test(
-  'a stale database ("snapshot file doesn\'t exist")',
+  'recovers from a stale database ("snapshot file doesn\'t exist")',
   async () => {
     await stage.shell('cp1', 'kill -STOP $(pidof etcd)');
     const stale = readFileSync(database);

@@ -20,7 +20,7 @@ const transaction =
       .message(3, (operation) => operation.message(3, range));
 const numbers: Write = (message) => message.number(1, 1).number(2, 77).number(3, 1);
 
-/** One of each kind, by its field in etcdserverpb.InternalRaftRequest. */
+/** One valid request of each kind, by its field in etcdserverpb.InternalRaftRequest. */
 export const soundRequests = (
   [
     [4, put],

@@ -82,7 +82,7 @@ testAll.each([
 );
 
 testAll(
-  'after Ctrl-C in a remedy, it runs no other, and the next run finishes it',
+  'after Ctrl-C during a remedy, runs no further remedy, and the next run finishes the interrupted one',
   async () => {
     await scene.powerCut();
     await scene.start();

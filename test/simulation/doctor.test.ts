@@ -1,4 +1,4 @@
-/** The property of doctor's advice, on the clusters that random stories leave behind. */
+/** Tests doctor's advice on the clusters that random stories leave behind. */
 import { expect, test } from '@jest/globals';
 import { everything } from '../local/tier.ts';
 import { askDoctor, remediesSeen } from './doctor.ts';
@@ -7,7 +7,7 @@ import { asked, harmIn } from './stories.ts';
 const [first, last] = asked === null ? [1, everything ? 2_000 : 10] : [Number(asked[1]), Number(asked[2] ?? asked[1])];
 
 test(
-  'doctor recommends only what is accepted, loses nothing unasked, and never goes in a circle',
+  'doctor never recommends a refused command, never loses data without consent, and never loops',
   async () => {
     const seeds = Array.from({ length: last - first + 1 }, (_, at) => first + at);
     expect(await harmIn(seeds, askDoctor)).toBe('');

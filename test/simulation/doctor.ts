@@ -1,4 +1,4 @@
-/** Ends a story with nothing but the real `doctor --fix`, and judges its advice. */
+/** Repairs the cluster at the end of a story using only `doctor --fix`, and checks its advice. */
 import type * as certificates from '../../agent/host/control-plane-certificates.ts';
 import type * as addresses from '../../agent/inspect/addresses.ts';
 import { exitCode, Failure, refusal, type ExitCode } from '../../core/failure.ts';
@@ -26,14 +26,17 @@ standIn<typeof reading>('../../agent/host/read-certificates.ts', {
 const { inspectionRoutes } = await import('../../agent/inspect/routes.ts');
 const { runDoctor } = await import('../../plugin/commands/doctor/run-doctor.ts');
 
-/** The first two words of every remedy that has succeeded, to prove that the stories make doctor work. */
+/** The first two words of every remedy that has succeeded. Used to check that the stories exercise the remedies. */
 export const remediesSeen = new Set<string>();
 
 const settledAfterMs = 40_000;
-/** One run repairs, the next may prevent, and the last must find nothing to do. */
+/** The first run repairs, the second may apply preventive remedies, and the third must find nothing to do. */
 const mostRuns = 3;
 
-/** The ledger goes on checking that no write is lost without consent. @throws {Harm} */
+/**
+ * Runs `doctor --fix` until the cluster is healthy, while the ledger checks that no write is lost without consent.
+ * @throws {Harm}
+ */
 export async function askDoctor(world: World): Promise<void> {
   await world.sleep(settledAfterMs);
   await fix(world, false);

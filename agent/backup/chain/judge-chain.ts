@@ -33,7 +33,7 @@ export interface JudgedChain {
   readonly before: StoredSnapshot | string;
   /** The newest merged increment, if the next one can continue it. */
   readonly lastMerged: StoredSnapshot | undefined;
-  /** The backups that no failed drill has put in doubt. */
+  /** The backups that aren't suspect because of a failed drill. */
   readonly trusted: readonly StoredSnapshot[];
   /** Why a full backup is needed now. */
   readonly needsFull: string | undefined;

@@ -41,7 +41,7 @@ export async function takeIncrement(
   );
   if (plan.merges && record.result === 'done')
     await deleteMerged(backups, schedule, signal).catch((thrown: unknown) => {
-      // The next merge tries again, and retention reports a store that refuses deletions.
+      // Only log the error. The next merge tries again, and retention reports a store that refuses deletions.
       if (!signal.aborted) backups.parts.say(`schedule ${name}: cannot delete merged increments: ${messageOf(thrown)}`);
     });
   return record;

@@ -49,7 +49,7 @@ export class ScheduleRunner {
     const refresh = () => this.#refresh(signal);
     installation.onChange(refresh);
     this.#backups.records.onRun((run) => {
-      // A check lists the whole store, so increments that are seconds apart trigger only one a minute.
+      // A check lists the whole store, so run at most one a minute if increments are only seconds apart.
       if (run.kind === 'increment' && new Date(run.tick ?? 0).getUTCSeconds() !== 0) return;
       if (run.result !== 'failed' || run.drilled !== undefined)
         this.#running.get(run.drilled?.schedule ?? run.schedule ?? '')?.keeper.wake();

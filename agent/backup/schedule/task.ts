@@ -40,7 +40,7 @@ export function taskOf(
         ...usual,
         ticks: every((incrementsEverySeconds(schedule) ?? 60) * 1000),
         isSteady: true,
-        // A period of seconds is just long enough to give every node its turn.
+        // With a period of seconds there is no time for jitter, because every node needs its turn.
         jitterMs: schedule.incrementSeconds === undefined ? usual.jitterMs : 0,
       };
     case 'drill':

@@ -73,14 +73,14 @@ export async function refusalOf(remedy: Remedy, caller: Caller): Promise<Failure
   return outcome instanceof Failure ? outcome : undefined;
 }
 
-/** The remedies that `--fix` may run. It leaves notes alone, unless their remedy prevents a disaster. */
+/** The remedies that `--fix` may run. Informational findings are skipped, unless their remedy prevents a disaster. */
 export function runnable(findings: readonly Finding[]): Remedy[] {
   return findings.flatMap(({ severity, remedies = [] }) =>
     remedies.filter(({ prevents }) => severity !== 'info' || prevents === true),
   );
 }
 
-/** Advice that has a planner, is meant for now, and has nothing to fill in. */
+/** Matches advice that can be checked with `--dry-run`: a complete command that should be run now. */
 const plannedAdvice =
   /^(?:make sure that .* off, then: |or undo it: )?kubectl etcd ((?:member (?:add|rejoin|remove|start)|operation (?:resume|rollback)|recover|defrag|restore latest)(?: [a-z0-9.,-]+)*)$/;
 
@@ -95,10 +95,13 @@ function remedyIn(advice: string): Remedy[] {
  */
 const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
-/** Keeps the remedies and the advice that their planners accept, best first. For the rest it shows why, and their own advice. */
+/**
+ * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused one is
+ * replaced by the reason and its own advice.
+ */
 export async function checkRemedies(findings: readonly Finding[], caller: Caller): Promise<Finding[]> {
   const advised = findings.flatMap(({ severity, commands }) => (severity === 'info' ? [] : commands.flatMap(remedyIn)));
-  // The remedy of a note restarts members, so only `--fix` takes the time to plan it.
+  // Preventive remedies restart members and are slow to plan, so only `--fix` checks them.
   const proposed = [...advised, ...runnable(findings).filter(({ prevents }) => prevents !== true)];
   const distinct = new Map(proposed.map((remedy) => [commandLine(remedy), remedy]));
   const refusals = new Map<string, Failure>();
@@ -128,7 +131,7 @@ export async function checkRemedies(findings: readonly Finding[], caller: Caller
   });
 }
 
-/** Leaves out the advice to run doctor, which would lead in a circle. */
+/** A refused command's advice, without "run doctor", which would send the user in a circle. */
 function adviceOf({ next = '' }: Failure): string[] {
   return next
     .replaceAll('nothing was touched; ', '')

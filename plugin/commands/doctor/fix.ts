@@ -82,7 +82,7 @@ async function nextRemedy(findings: readonly Finding[], ran: readonly Ran[], cal
   // A remedy that failed gets another chance once a different one has changed something.
   const lastCure = ran.findLastIndex(({ args, failure }) => failure === undefined && args[0] !== 'operation');
   const tried = new Set(ran.filter(({ failure }, at) => failure === undefined || at > lastCure).map(commandLine));
-  // Prevention restarts healthy members, which can wait if the night has been bad enough.
+  // Preventive remedies restart healthy members, so run them only if the cluster needed no repair.
   const isQuiet = ran.length === 0 && findings.every(({ severity }) => severity !== 'critical');
   const proposed = runnable(findings).filter(({ prevents }) => isQuiet || prevents !== true);
   // Nothing else can run while an operation is open.

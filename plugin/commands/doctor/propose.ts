@@ -71,7 +71,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
     nodesAt(where, inspection)
       .filter(({ details }) => details.disk?.hasMember === true)
       .map(({ name }) => rejoin(name)),
-  // The commands accept --dead only for nodes that take part, so their planners choose between the two forms.
+  // `--dead` is accepted only for nodes that take part in the operation, so propose the command with and without it.
   'operation-open': (finding, inspection, dead) =>
     forOperation(finding, inspection).flatMap((remedy) =>
       dead.length === 0 ? [remedy] : [remedy, { ...remedy, args: [...remedy.args, '--dead', dead.join(',')] }],
@@ -108,7 +108,7 @@ function forQuorum({ where }: Finding, inspection: Inspection, dead: readonly st
   const withData = down.filter((node) => returnsWithData(whyDown(node)?.ailment ?? 'not-a-member'));
   if (alive + withData.length >= needed) return start(down);
   const isUndeclared = inspection.nodes.some(({ name, details }) => details instanceof Failure && !dead.includes(name));
-  // A log that tells of damage may be out of date, so members whose files look sound get one more start.
+  // Damage reported in etcd's log may be out of date, so try once more to start members whose files look sound.
   const starts = start(down);
   return [...(alive + starts.length >= needed ? starts : []), ...(isUndeclared ? [] : newCluster(inspection, dead))];
 }

@@ -21,7 +21,7 @@ const damage = new Set([
   'log-behind-database',
 ]);
 
-/** These come from the log or from silence, so the cause may be another, or fixed by now. */
+/** These diagnoses rest only on etcd's log or its silence, so they may be wrong or out of date. */
 const doubtful = new Set<Ailment>([
   'stopped',
   'silent',
@@ -48,7 +48,8 @@ export function whyDown({ name, details, state }: ReachedNode): Down | undefined
     return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
   }
   const listed = state?.members?.find(({ id }) => id === state.raft?.memberId);
-  // A renamed member keeps its data, so it is a copy only if this node's own member is in the list too.
+  // The data is another member's copy only if this node's own member is also listed. Otherwise the member was just
+  // renamed.
   const own = state?.members?.find((member) => member.name === details.etcd?.name);
   if (isOpenToDoubt && listed !== undefined && own !== undefined && own.name !== listed.name) {
     const found = { ailment: 'not-a-member', text: `${text}; its data is that of member ${listed.name}` } as const;

@@ -15,7 +15,7 @@ import { openDonor, type Parts } from './find-remains.ts';
 /** The kubelet keeps restarting etcd, and each start may write to the files. */
 const mostTries = 3;
 
-/** One member's files, with the databases of the `others` and kubeadm's copy as donors. */
+/** Fetches one member's files, plus the other members' databases and kubeadm's copy to fill gaps from. */
 export async function fetchRemains(
   { reach, node, others }: { readonly reach: Reach; readonly node: string; readonly others: readonly string[] },
   parts: Parts,

@@ -13,9 +13,9 @@ import { fetchRemains } from './fetch-remains.ts';
 import { openDonor, salvageWithProgress, type Parts } from './find-remains.ts';
 
 interface Asked {
-  /** Default: the node with the newest log. */
+  /** The node whose files to salvage. Default: the one with the newest log. */
   readonly node?: string | undefined;
-  /** Default: the newest backup, if it is needed. */
+  /** Older copies to fill gaps from. Default: the newest backup, if it is needed. */
   readonly donors?: readonly RandomAccess[] | undefined;
   /** Whether the result is going to replace the cluster's data. */
   readonly restore?: boolean | undefined;
@@ -71,7 +71,10 @@ function refuseIfServing(node: string, nodeStates: readonly NodeState[], isResto
     });
 }
 
-/** With its increments. A backup that can't be read is only a warning, because the salvage works without it. */
+/**
+ * Opens the newest backup with its increments. An unreadable backup only causes a warning, because salvage works
+ * without it.
+ */
 async function newestBackup(reach: Reach, given: Parts): Promise<RandomAccess | undefined> {
   const parts = { ...given, open: () => Promise.resolve(reach) };
   const { flags, held, progress, context } = parts;

@@ -57,7 +57,7 @@ export async function writeSalvaged(
     await writeManifest(file, manifest);
     return manifest;
   } catch (thrown) {
-    // Without its manifest, the file would pass for an ordinary snapshot.
+    // Delete the file, because without its manifest it would look like an ordinary snapshot.
     await rm(file, { force: true });
     throw thrown;
   }

@@ -31,8 +31,8 @@ export function hasNewestLog(node: string, nodeStates: readonly NodeState[]): bo
 }
 
 /**
- * For when `recover` would have to refuse in favour of a backup: finds a member that can't start, but whose log has
- * entries after that backup.
+ * Finds a member that can't start but whose log has entries after the newest backup. Without one, `recover` refuses and
+ * suggests that backup.
  */
 export function logAfterBackup(
   nodeStates: readonly NodeState[],

@@ -17,11 +17,11 @@ test.each([
   ['nothing in another format', '{"metadata":{"creationTimestamp":"1970-01-01T02:00:00+01:00"}}', undefined],
   ['nothing in a torn object', `{"metadata":{${own},"na`, undefined],
   ['what onlyCreated wrote', onlyCreated(1_700_000_000), 1_700_000_000],
-])('in JSON, finds %s', (_, text, seconds) => {
+])('finds the creation time in JSON: %s', (_, text, seconds) => {
   expect(createdSecondsOf(Buffer.from(`ab${text}}`), 2, 2 + text.length)).toBe(seconds);
 });
 
-test('a key whose value was replaced is a KeyValue message', () => {
+test('encodes a key with a replaced value as a valid KeyValue message', () => {
   const key = { key: '/ÿ', createRevision: 127, modRevision: 2 ** 40, version: 128 };
   const writer = new KeyRecordWriter();
   writer.addWithValue(key, 'short');

@@ -90,7 +90,7 @@ describe.each([
         expect({ injury, problems }).toEqual({ injury, problems: [] });
         const { exact, possiblyStale, possiblyDeleted } = report.counts;
         shares.add([ofDatabase, ofLog], { all: worked.truth.kvs.length, right, exact });
-        // Starting etcd is the slowest part.
+        // Skip this check for most cases, because starting etcd is slow.
         if (!everything && ofDatabase !== 'truncated database') continue;
         const hash = createHash('sha256').update(snapshot).digest('hex');
         served.set(hash, served.get(hash) ?? (await restoredKeyCount(version, snapshot, scratch)));

@@ -2,9 +2,9 @@ import { databaseInjuries, logInjuries } from './injuries.ts';
 
 interface Keys {
   readonly all: number;
-  /** Came back with etcd's last value. */
+  /** How many keys came back with etcd's last value. */
   readonly right: number;
-  /** Were reported as exact. */
+  /** How many keys were reported as exact. */
   readonly exact: number;
 }
 

@@ -22,7 +22,7 @@ export async function salvaged({ segments }: Worked, { database, log }: Files, d
     log: { name: 'wal', files: [...segments.keys()], open: () => Promise.resolve(inMemory('segment', log)) },
     donors: donors.map((donor) => inMemory('backup', donor)),
   };
-  // So little memory that even this small member needs the temporary file.
+  // Allow so little memory that even this small member needs the temporary file.
   using result = await salvage(remains, { residentBytes: 160 * 1024 });
   const snapshot = Buffer.concat(await Array.fromAsync((await result.write()).bytes));
   return { report: { ...result.report, keys: [...result.inexactKeys()] }, snapshot };

@@ -167,7 +167,7 @@ export async function restoredContent(version: EtcdVersion, snapshot: Buffer, sc
   return await onRestored({ version, snapshot, scratch }, contentOf);
 }
 
-/** Cheaper than `restoredContent`. */
+/** Counts the keys after a restore. Cheaper than `restoredContent`. */
 export async function restoredKeyCount(version: EtcdVersion, snapshot: Buffer, scratch: string): Promise<number> {
   const all = { key: coded('\0'), range_end: coded('\0'), count_only: true };
   return Number((await onRestored({ version, snapshot, scratch }, (etcd) => call(etcd, 'kv/range', all))).count ?? 0);

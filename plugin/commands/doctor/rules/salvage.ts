@@ -13,7 +13,8 @@ export const salvageable: Rule = (inspection) => {
   const emptied = nodes.filter((node) => whyDown(node)?.ailment === 'data-missing');
   if (damaged.length === 0 || damaged.length + emptied.length < nodes.length) return [];
   const where = damaged.map(({ name }) => name);
-  // Every acknowledged write is in the newest log of any quorum. Of a single member, the report itself tells.
+  // If a quorum of logs is readable, the newest has every acknowledged write. For a single member, the salvage report
+  // says what is lost.
   const logs = damaged.filter(({ state }) => state?.remains?.log !== undefined);
   const mayBeWhole = nodes.length === 1 || logs.length >= quorumOf(nodes.length);
   const args = ['salvage', '--restore'];

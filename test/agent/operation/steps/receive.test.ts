@@ -123,7 +123,7 @@ describe('the receive step', () => {
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
   });
 
-  test('keeps nothing of a file that changes on its way from another node', async () => {
+  test('keeps nothing if the file is altered on its way from another node', async () => {
     await expect(receiveStep.apply({ ...step, from: 'n2' }, context(flipped(snapshot)))).rejects.toMatchObject({
       reason: 'stream-damaged',
     });

@@ -24,11 +24,11 @@ test.each<[string, NodeState[], string | undefined]>([
   ['the log ends before the backup', [damaged('cp2', 7, 5500)], undefined],
   ['the log is from another cluster', [damaged('cp2', 7, 6500, 'beef')], undefined],
   ['a member has not been read yet', [unread('cp1', 'data-in-use'), damaged('cp2', 7, 6500)], undefined],
-])('the log that recover replays if %s', (_, nodeStates, node) => {
+])('chooses the log that recover replays if %s', (_, nodeStates, node) => {
   expect(logAfterBackup(nodeStates, [backup])?.node).toBe(node);
 });
 
-test('a later term beats a longer log', () => {
+test('prefers a later term to a longer log', () => {
   const nodeStates = [damaged('cp1', 6, 7000), damaged('cp2', 7, 6500), damaged('cp3', 7, 6500)];
   expect(bestToSalvage(nodeStates)?.node).toBe('cp2');
   expect(['cp1', 'cp2', 'cp3'].map((node) => hasNewestLog(node, nodeStates))).toEqual([false, true, true]);
