@@ -65,8 +65,8 @@ export function onlyCreated(seconds: number): string {
 }
 
 /**
- * The start of the content of the field with tag `head`; sets `at` to its end. -1 if it isn't found before an
- * unsupported wire type.
+ * Finds the protobuf field with the tag `head`, and sets `at` to its end.
+ * @returns where its content starts; -1 if it is missing or comes after an unsupported wire type.
  */
 function fieldIn(bytes: Uint8Array, start: number, end: number, head: number): number {
   at = start;

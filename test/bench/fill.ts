@@ -90,7 +90,7 @@ class Transactions {
     this.#writes = writes;
   }
 
-  /** A TxnRequest: RequestOp success = 2, in it PutRequest = 2 with key 1 and value 2. */
+  /** Encodes the next batch of puts as a protobuf TxnRequest. */
   next(): Buffer {
     const keys = new Set<string>();
     const earlier = this.#waiting;

@@ -41,7 +41,7 @@ import { freePort } from '../local/free-ports.ts';
 /** Allowance for starting the plugin and querying the healthy nodes. */
 const slackMs = 1_000;
 
-/** Three real members and their agents, reached over mutual TLS by the real plugin. */
+/** The working directory of three real members and their agents, which the real plugin reaches over mutual TLS. */
 let work: string;
 let home: string;
 let cluster: LocalCluster;

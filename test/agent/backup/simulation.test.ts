@@ -22,7 +22,7 @@ describe('over 200 days, misses no scheduled backup, leaves no duplicate and nev
     ['all together', { last: 3, hourly: 5, daily: 7, weekly: 4, monthly: 12 }, '0 */4 * * *', nodes],
     ['one node', { last: 3 }, '0 */4 * * *', ['cp1']],
     ['five nodes', { last: 3, daily: 7 }, '0 */4 * * *', [...nodes, 'cp4', 'cp5']],
-  ])('%s', (_, rules, cron, those) => {
+  ])('with the retention rule %s', (_, rules, cron, those) => {
     const found = simulate({
       seed: 20_261_121,
       days: 200,

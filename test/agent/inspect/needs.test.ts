@@ -64,7 +64,7 @@ async function unmet(need: Need, files: Readonly<Record<string, string>>, shown 
     ['is unknown in a pod with its own network', pod, { [file]: manifest({}) }, '', []],
     ['is unknown in a unit with its own network', unit, unitFile, 'NetworkNamespacePath=/run/netns/a\n', []],
     ['gives a warning if the unit is gone', unit, {}, '', ['could not check listeners: there is no unit etcd.service']],
-  ])('%s', async (_, etcd, files, shown, expected) => {
+  ])('is checked: %s', async (_, etcd, files, shown, expected) => {
     expect(await unmet({ need: 'listeners', etcd }, files, shown)).toEqual(expected);
   });
 });

@@ -78,7 +78,7 @@ describe('how many members may be lost', () => {
     ['a learner does not count', [well, well, well, learner], 1],
     ['a single member', [well], 0],
     ['five healthy members', [well, well, well, well, well], 2],
-  ])('%s', (_what, members, mayLose) => {
+  ])('is computed for: %s', (_what, members, mayLose) => {
     expect(clusterOf({ members, alarms: [] })?.mayLose).toBe(mayLose);
   });
 });

@@ -66,7 +66,7 @@ describe('choosing the cluster', () => {
     ['only a learner responds', 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
     ['nobody answers', 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
   ];
-  test.each(cases)('%s', (_, nodes, then) => {
+  test.each(cases)('picks the right one when: %s', (_, nodes, then) => {
     expect(inShort(clusterView(accounts(nodes)))).toBe(then);
   });
 
@@ -94,7 +94,7 @@ describe('quorum', () => {
     ['is leaderless during an election', 'abc:no-leader abc:no-leader abc:no-leader', 'leaderless'],
     ['is kept if the only responding member confirms a read', 'abc:leader silent-agent silent-agent', 'kept'],
   ];
-  test.each(cases)('%s', (_, nodes, then) => {
+  test.each(cases)("is judged from the members' reports: %s", (_, nodes, then) => {
     expect(clusterView(accounts(nodes)).quorum?.state).toBe(then);
   });
 });

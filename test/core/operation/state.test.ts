@@ -47,7 +47,7 @@ describe("an operation's state", () => {
       'in stop, undoing',
     ],
     ['undone on one node', `${built}, stop done, stop undone`, 'build done, stop done', 'in stop, touched, undoing'],
-  ])('%s', (_what, n1, n2, stands) => {
+  ])('is derived from the journals: %s', (_what, n1, n2, stands) => {
     const state = stateOf(plan, journalsOf(n2 === undefined ? { n1 } : { n1, n2 }));
     const closed = [...state.closed].map(([node, outcome]) => `${node} ${outcome}`);
     const words = [

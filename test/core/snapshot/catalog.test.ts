@@ -130,7 +130,7 @@ describe('the catalog of a store', () => {
       `incomplete: cannot understand the manifest ${a}.json: it is not JSON`,
       'both',
     ],
-  ])('%s', async (_, files, expected, there) => {
+  ])('flags %s', async (_, files, expected, there) => {
     expect(await kinds(storeOf(files))).toEqual([[a, expected]]);
     expect(await listSnapshots(storeOf(files), { signal })).toMatchObject([{ there }]);
   });

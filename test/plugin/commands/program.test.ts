@@ -167,7 +167,7 @@ describe('flags before the command, and help as a command', () => {
     ['--bogus status', '--bogus status'],
     ['-- status', '-- status'],
     ['snapshot get a.db pod x -n y', 'snapshot get a.db pod x -n y'],
-  ])('%s: %s', async (typed, meant) => {
+  ])('reads "%s" as "%s"', async (typed, meant) => {
     expect(inOrder((await said('--version')).program, typed.split(' ')).join(' ')).toBe(meant);
   });
 

@@ -60,7 +60,7 @@ describe('choosing the member to save from', () => {
     ['without quorum the one that has applied the most', ['cp1 lonely 80', 'cp2 lonely 81', 'cp3 silent'], 'cp2'],
     ['a voter without leader before a learner', ['cp1 lonely 80', 'cp2 learner 100'], 'cp1'],
     ['a learner as a last resort', ['cp1 silent', 'cp2 learner 100', 'cp3 unstarted'], 'cp2'],
-  ])('%s', (_what, members, expected) => {
+  ])('picks %s', (_what, members, expected) => {
     expect(choose(members)).toBe(expected);
   });
 

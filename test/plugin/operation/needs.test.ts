@@ -27,7 +27,7 @@ describe('space for a restore of 1 GiB over data of 1 GiB', () => {
       { oneFileSystem: false, freeBytes: data, stateFreeBytes: state - 1 },
       "the agent's state",
     ],
-  ])('%s', (_, places, tooSmall) => {
+  ])('is checked when %s', (_, places, tooSmall) => {
     const { unmet } = checkByNodeState(request, {
       ...nodeState,
       places: nodeState.places && { ...nodeState.places, ...places },

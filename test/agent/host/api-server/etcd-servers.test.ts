@@ -54,7 +54,7 @@ describe('replaces the list and nothing else', () => {
       (servers) => `[Service]\nExecStart=/usr/bin/kube-apiserver \\\n  --etcd-servers=${servers} \\\n  --v=2\n`,
     ],
     ['an environment file', unit, (servers) => `# ours\r\nSERVERS="${servers}"\r\nV=2`],
-  ])('%s', (_, workload, text) => {
+  ])('in this file: %s', (_, workload, text) => {
     const after = withEtcdServers(text(from), { from, to }, workload);
     expect(after).toBe(text(to));
     expect(withEtcdServers(after, { from, to }, workload)).toBe(after);

@@ -21,7 +21,7 @@ describe('recognises etcd', () => {
     ["kubeadm 1.36's", kubeadm136],
     ['with comments and Windows line ends', `# ours\n${kubeadm120}`.replaceAll('\n', '\r\n')],
     ['with a second document, which the kubelet ignores', `${kubeadm120}---\nkind: Pod\nmetadata: {name: x}\n`],
-  ])('%s', (_, text) => {
+  ])('in this manifest: %s', (_, text) => {
     const found = read(text);
     expect(flagsOf(found)).toMatchObject({ name: 'cp1', 'data-dir': '/var/lib/etcd', 'client-cert-auth': 'true' });
     expect(found).toMatchObject({ podName: 'etcd', namespace: 'kube-system', name: 'etcd' });
@@ -41,7 +41,7 @@ describe('recognises etcd', () => {
       }),
       { name: 'cp1', 'initial-cluster-token': '$(X)$(NOPE)' },
     ],
-  ])('%s', (_, text, flags) => {
+  ])('and reads its options from %s', (_, text, flags) => {
     expect(flagsOf(read(text))).toEqual(flags);
   });
 

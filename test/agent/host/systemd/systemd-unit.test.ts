@@ -35,7 +35,7 @@ describe('parsing ExecStart', () => {
     ['a second command', 'ExecStart=/bin/etcd a\\;b ; /bin/true', ['/bin/etcd', 'a\\;b']],
     ['the last of several', 'ExecStart=/bin/a\nExecStart=/bin/b', ['/bin/b']],
     ['a reset by an empty assignment', 'ExecStart=/bin/a\nExecStart=\nExecStart=/bin/b', ['/bin/b']],
-  ])('%s', (_, lines, argv) => {
+  ])('reads the command from: %s', (_, lines, argv) => {
     expect(run(lines)).toEqual(argv);
   });
 

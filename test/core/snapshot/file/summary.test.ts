@@ -15,7 +15,7 @@ const cases: readonly [what: string, record: string, confState: string | undefin
   ['a voter', '"name":"cp2"', '{"voters":[1,10]}', false],
   ['a learner of 3.4, which keeps no such state', '"isLearner":true', undefined, true],
 ];
-test.each(cases)('%s', async (_, record, confState, learner) => {
+test.each(cases)('tells whether a member is a learner: %s', async (_, record, confState, learner) => {
   const layout = { members: { a: `{"id":10,${record}}` }, meta: confState === undefined ? {} : { confState } };
   const { members } = await readSummary(inMemory(writeSnapshot(layout)));
   expect(members).toMatchObject([{ id: 'a', learner }]);

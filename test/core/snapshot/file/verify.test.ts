@@ -85,7 +85,7 @@ describe('bad input', () => {
       (snapshot) => resealed(flipped(snapshot, 4096 + 60)),
       /page 1, offset 0x1048: the meta's checksum/,
     ],
-  ])('%s', async (_what, change, text) => {
+  ])('is rejected with a clear reason: %s', async (_what, change, text) => {
     const verdict = await verify(change(await readFixture('etcd35')));
     expect(verdict.sound).toBe(false);
     expect(verdict.problems.map((problem) => problem.text).join('\n')).toMatch(text);

@@ -214,7 +214,7 @@ describe('advice', () => {
       1,
     ],
   ];
-  test.each(cases)('%s', (_, changes, first, commands, exit) => {
+  test.each(cases)('suggests the right commands: %s', (_, changes, first, commands, exit) => {
     const inspection = inspected(changes);
     expect(rulesIn(inspection)[0]).toBe(first);
     expect(diagnose(inspection).diagnosis.findings[0]?.commands.slice(0, commands.length)).toEqual(commands);

@@ -42,7 +42,7 @@ const lastWords: [string, string][] = [
   ['an unknown message', 'stopped'],
 ];
 
-test.each(lastWords)('%s', (words, ailment) => {
+test.each(lastWords)('finds the cause from the log line "%s"', (words, ailment) => {
   const stopped = whyStopped(details(0, exits(words)));
   expect(stopped).toMatchObject({ ailment });
   expect(stopped?.text).toContain(words);
@@ -112,7 +112,7 @@ test.each([
     details(0, { ...exits('x'), etcd: undefined, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
     'no-manifest',
   ],
-])('%s', (_, seen, ailment) => {
+])('finds why etcd is down: %s', (_, seen, ailment) => {
   const plain = JSON.parse(JSON.stringify(seen)) as typeof seen;
   expect(whyStopped(plain)?.ailment).toBe(ailment);
 });

@@ -43,7 +43,7 @@ describe('keys that the cluster needs', () => {
     ['/registry/persistentvolumes/disk', volume('stale', 'Delete'), /destroy its data/],
     ['/registry/persistentvolumes/disk', volume('1', 'Delete'), /^$/],
     ['/registry/persistentvolumes/disk', undefined, /^$/],
-  ])('%#: %s', async (key, value, why) => {
+  ])('case %#: warns only if needed before changing %s', async (key, value, why) => {
     expect((await dangersOf({ key, value, etcdPrefix: '/registry' }, reader)).join()).toMatch(why);
   });
 });
@@ -102,7 +102,9 @@ describe('values that the API server could not read', () => {
     ['example.com/widgets', widget({ apiVersion: 'example.com/v2' }), /apiVersion/],
     ['example.com/widgets', widget({ kind: 'Gadget' }), /is a Gadget/],
     ['example.com/widgets', widget({ metadata: { ...metadata, labels: { a: 1 } } }), /labels.a is not a string/],
-  ])('%#: %s', (path, value, expected) => expect(why(path, value)).toMatch(expected));
+  ])('case %#: warns only if needed before writing to %s', (path, value, expected) =>
+    expect(why(path, value)).toMatch(expected),
+  );
 
   const using = (...providers: EncryptionProvider[]) => ({
     encryption: { file: 'enc.yaml', resources: [{ resources: ['secrets'], providers }] },

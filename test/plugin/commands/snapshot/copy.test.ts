@@ -101,7 +101,7 @@ describe('copy', () => {
       { message: 'the connection broke' },
       [name, `${name}.json`, bundleName],
     ],
-  ])('%s', async (_what, store, reason, left) => {
+  ])('handles a fault in the destination: %s', async (_what, store, reason, left) => {
     await expect(copy(store)).rejects.toMatchObject(reason);
     expect(await store.names()).toEqual(left);
   });
@@ -117,7 +117,7 @@ describe('copy', () => {
   test.each<[what: string, as: SnapshotManifest]>([
     ['its manifest belongs to another snapshot', { ...manifest, stored: { ...stored, name: 'other.db' } }],
     ['its bundle is something else', { ...manifest, bundle: { ...besides, name: '../key' } }],
-  ])('%s', async (_what, as) => {
+  ])('refuses a snapshot if %s', async (_what, as) => {
     const store = spoilt({});
     await expect(copy(store, as)).rejects.toMatchObject({ reason: 'snapshot-altered' });
     expect(await store.names()).toEqual([]);
@@ -139,7 +139,7 @@ describe('save', () => {
       spoilt({ breaksAfter: '.json' }),
       { message: 'the connection broke' },
     ],
-  ])('%s', async (_what, store, reason) => {
+  ])('handles a fault in the store: %s', async (_what, store, reason) => {
     // A bundle from another snapshot taken in the same second.
     await store.write(bundleName, once(bundleBytes), {}, new AbortController().signal);
     const put = putIntoStore({

@@ -68,7 +68,7 @@ describe('what is lost', () => {
     ],
     ['keys that are not objects', ['.one', '.two', 'pods/shop/a'], '1 pod (shop/a), 2 keys outside Kubernetes'],
     ['a name that would move the cursor', ['pods/shop/\u001b[2Jx'], '1 pod (shop/x)'],
-  ])('%s', (_what, paths, text) => {
+  ])('is summarized for: %s', (_what, paths, text) => {
     expect(lost(...paths)).toBe(text);
   });
 });

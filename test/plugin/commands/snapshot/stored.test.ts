@@ -238,7 +238,7 @@ describe('signatures', () => {
     ['forged', { ...signed, sha256: '1'.repeat(64) }, known],
     ['unchecked', signed, { ...known, authority: undefined }],
     ['unsigned', manifestOf(prod), { ...known, authority: undefined }],
-  ])('%s', (verdict, manifest, grounds) => {
+  ])('are judged correctly: %s', (verdict, manifest, grounds) => {
     expect(verdictOf(manifest, grounds).verdict).toBe(verdict);
   });
 

@@ -70,7 +70,7 @@ describe.each<[string, InspectedAccess, string[], (string | null)[]]>([
     ['cp1'],
     ['cp1'],
   ],
-])('%s', (_name, inspected, controlPlane, named) => {
+])('access problems: %s', (_name, inspected, controlPlane, named) => {
   test(`reports ${named.length === 0 ? 'nothing' : named.map((each) => each ?? 'the file').join(', ')}`, () => {
     const view = accessView(inspected, controlPlane);
     expect(accessProblems(view, inspected, { nowMs, silent: ['down'] }).map((problem) => problem.node)).toEqual(named);

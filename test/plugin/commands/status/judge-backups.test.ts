@@ -85,7 +85,7 @@ describe('overdue', () => {
     ['the schedule is paused', '09:00', [state('cp1', [], { ...schedule, paused: true })], false],
     ['only another schedule has a backup', '09:00', [state('cp1', [run('08:00', { schedule: 'other' })])], true],
     ['a drill does not count as a backup', '09:00', [state('cp1', [run('08:00', { kind: 'drill' })])], true],
-  ])('%s', (_what, now, states, overdue) => {
+  ])('is decided correctly when %s', (_what, now, states, overdue) => {
     expect(judgeSchedules(states, Date.parse(at(now))).map((each) => each.overdue)).toEqual([overdue]);
   });
 });

@@ -29,7 +29,7 @@ test.each<[string, string, string, string | undefined]>([
   ['a node has joined', 'cp1 a', 'cp1 a; cp2 b', 'cp1 a; cp2 b'],
   ['a node has left', 'cp1 a; cp2 b', 'cp1 a', 'cp1 a'],
   ['ignores an empty node list', 'cp1 a', '', undefined],
-])('%s', (_, known, told, expected) => {
+])("updates the access file's node list if needed: %s", (_, known, told, expected) => {
   expect(followed(places(known), places(told))).toEqual(expected === undefined ? undefined : places(expected));
 });
 

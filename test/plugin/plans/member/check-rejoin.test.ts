@@ -54,7 +54,7 @@ describe('rejoining a node', () => {
       { views: { cp3: { etcdClusterId: 'dead', members: [memberOf('cp3')] } }, standings: { cp3: 'well' } },
       usual,
     ],
-  ])('%s', (_, cluster, phases) => {
+  ])('plans the right steps when %s', (_, cluster, phases) => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(phases);
   });
 

@@ -307,7 +307,7 @@ describe('obstacles on the survivor', () => {
       'certificate-expired',
     ],
     ['its agent is not enrolled', { enrolled: false }, 'not-enrolled'],
-  ])('%s', (_, more, wanted) => {
+  ])('refuses the recovery when %s', (_, more, wanted) => {
     expect(inspection(dead('cp2', 'cp3'), [live('cp1', more)])).toBe(wanted);
   });
 

@@ -96,7 +96,7 @@ describe('an explicit bump', () => {
     ['999999999999999', 999_999_999_999_999],
     ['0', undefined],
     ['00', undefined],
-  ])('%s', (flag, bump) => {
+  ])('parses --bump-revision %s', (flag, bump) => {
     const chosen = chooseBump(flag, snapshot, nodesAt(250_000_000));
     expect(chosen.bump).toBe(bump);
     // Expect a warning if the bumped revision stays below the cluster's current revision.

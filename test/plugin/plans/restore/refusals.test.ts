@@ -201,7 +201,7 @@ describe('individual refusals', () => {
       },
       /40 secrets: aescbc key1/,
     ],
-  ])('%s: %s', (reason, _what, looked, says) => {
+  ])('refuses with %s for %s', (reason, _what, looked, says) => {
     const refused = refusalOf(inspection(looked));
     expect(refused).toMatchObject({ reason, exit: 5 });
     expect(refused.message).toMatch(says);
@@ -305,7 +305,7 @@ describe("the snapshot's cluster", () => {
       'different-cluster',
     ],
     ['this cluster, but --different-cluster is given', prod, prod.uid, undefined, 'test7', 'not-a-different-cluster'],
-  ])('%s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
+  ])('is compared with this one: %s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
     const looked = inspection({ cluster, snapshot: snapshotWith({ clusterUid, manifest }), differentCluster });
     if (refused === undefined) expect(readyNodes(looked)).toHaveLength(3);
     else expect(refusalOf(looked)).toMatchObject({ reason: refused, exit: 5 });
