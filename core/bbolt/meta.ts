@@ -11,7 +11,7 @@ import {
 } from './format.ts';
 
 export interface Meta {
-  /** 0 or 1. */
+  /** Which of the two meta pages this is: 0 or 1. */
   readonly page: number;
   readonly pageBytes: number;
   /** The page of the root bucket. */

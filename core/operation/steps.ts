@@ -101,7 +101,7 @@ const start = v.object({
   /** Wait until this API server is ready. */
   apiServer: v.optional(apiServerPlace),
 });
-/** Restarts this node's etcd with all members in its initial cluster, since some joined after it. */
+/** Restarts this node's etcd with an --initial-cluster that also lists the members that joined later. */
 const listMembers = v.object({ kind: v.literal('list-members'), workloads: v.array(workload), etcdFlags });
 /** Checks for exactly the expected members, one cluster, no learners, equal hashes, and the snapshot's key count. */
 const check = v.object({

@@ -36,7 +36,7 @@ test('hides the progress display during the prompt, then restores it', async () 
 test.each([
   ['an empty line', '\r'],
   ['the end of the input', '\u0004'],
-])('returns undefined for %s', async (_what, typed) => {
+])('returns no secret if the user enters %s', async (_what, typed) => {
   const { stdin, asking } = context();
   const asked = askSecret('Passphrase: ', asking);
   stdin.write(typed);

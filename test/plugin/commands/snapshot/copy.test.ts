@@ -90,7 +90,7 @@ describe('copy', () => {
     ['the store alters the snapshot', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }, []],
     ['the store alters the bundle', spoilt({ alters: bundleSuffix }), { reason: 'snapshot-altered-by-store' }, []],
     [
-      'the manifest is there, and nobody was told',
+      'the manifest was stored, but the response was lost',
       spoilt({ breaksAfter: '.json' }),
       { message: 'the connection broke' },
       [],
@@ -135,7 +135,7 @@ describe('save', () => {
   test.each<[what: string, store: SpoiltStore, reason: object]>([
     ['the store alters it', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }],
     [
-      'the manifest is there, and nobody was told',
+      'the manifest was stored, but the response was lost',
       spoilt({ breaksAfter: '.json' }),
       { message: 'the connection broke' },
     ],

@@ -57,7 +57,7 @@ test.each<[string, Parameters<typeof followStores>[0], () => void]>([
   ],
   ['the file is read-only', through, () => chmodSync(path, 0o400)],
   ['the agents are processes of this machine', { cluster: through.cluster }, () => undefined],
-])("writes nothing and doesn't fail when %s", async (_why, reach, make) => {
+])("doesn't update the access file, and doesn't fail, when %s", async (_why, reach, make) => {
   make();
   expect(await followStores(reach, first, directory)).toBe(false);
   expect(inFile()).toEqual(access);
