@@ -9,7 +9,7 @@ import { Logins } from './ssh/logins.ts';
 
 const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
 const answersWithinMs = 20_000;
-/** A command that connects repeatedly, such as `doctor --fix`, logs in and asks for passwords only once. */
+/** Caches SSH logins, so a command that connects repeatedly (such as `doctor --fix`) asks for passwords only once. */
 const loginsOf = new WeakMap<CommandContext, Logins>();
 
 /**

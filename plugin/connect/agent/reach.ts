@@ -39,8 +39,8 @@ export interface Reach {
   /** Connects directly with an access file, when `open` goes through the API server. A firewall may block this. */
   readonly openDirect?: (node: NodeView, signal: AbortSignal) => Promise<Duplex>;
   /**
-   * Lets read-only commands connect before the API server has authorized them. Show no results unless `isLetIn` is
-   * true; otherwise `decide` returns the fallback connection.
+   * Lets read-only commands connect before the API server has authorized them. Callers must show no results unless
+   * `isLetIn` is true; if it isn't, `decide` returns the fallback connection.
    */
   readonly ahead?: {
     readonly open: Reach['open'];
