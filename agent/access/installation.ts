@@ -11,7 +11,7 @@ import {
   type Register,
 } from '../../core/access/register.ts';
 import type { DialCredentials } from '../../core/access/dial.ts';
-import { Failure, refusal } from '../../core/failure.ts';
+import { refusal, type Failure } from '../../core/failure.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import type { AgentAccess } from './access.ts';
 import type { PeerRequest, Peers } from './peers.ts';

@@ -1,4 +1,4 @@
-import { Failure, refusal } from '../../core/failure.ts';
+import { refusal, type Failure } from '../../core/failure.ts';
 
 /**
  * Tracks whether this agent may have missed revocations while it was down. The agent syncs with the others before it

@@ -8,7 +8,7 @@ import {
   type SealChoice,
 } from '../../core/backup/schedule.ts';
 import type { StoreChoice } from '../../core/backup/store-messages.ts';
-import { Failure, messageOf, refusal, wrongUsage } from '../../core/failure.ts';
+import { messageOf, refusal, wrongUsage, type Failure } from '../../core/failure.ts';
 import { parkedFolder } from '../../core/operation/paths.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';

@@ -15,7 +15,7 @@ import { shownSchedule } from '../../core/backup/notify-url.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { readSchedules, scheduleRecord, type ScheduleRecord, type ScheduleWish } from '../../core/backup/schedule.ts';
 import { defined } from '../../core/defined.ts';
-import { Failure, messageOf, refusal, wrongUsage } from '../../core/failure.ts';
+import { messageOf, refusal, wrongUsage, type Failure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { redactedDefinition, storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';

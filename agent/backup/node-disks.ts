@@ -1,7 +1,7 @@
 import { stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { presentDefinitions } from '../../core/access/register.ts';
-import { Failure, refusal, systemCode } from '../../core/failure.ts';
+import { refusal, systemCode, type Failure } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import type { Installation } from '../access/installation.ts';
 import { reservedBytes } from '../host/fs/disk.ts';

@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import { presentDefinitions } from '../../core/access/register.ts';
 import type { StoreChoice } from '../../core/backup/store-messages.ts';
-import { Failure, wrongUsage } from '../../core/failure.ts';
+import { wrongUsage, type Failure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
 import { storeDefinition, type StoreDefinition } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';

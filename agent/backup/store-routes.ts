@@ -14,7 +14,7 @@ import {
   type PruneReply,
   type StoreTestReply,
 } from '../../core/backup/store-messages.ts';
-import { Failure, refusal } from '../../core/failure.ts';
+import { refusal, type Failure } from '../../core/failure.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { DigestHash, observeChunks } from '../../core/seal/seal.ts';

@@ -1,4 +1,4 @@
-import { Failure, refusal } from '../failure.ts';
+import { refusal, type Failure } from '../failure.ts';
 import type { OpenableStore } from './definition.ts';
 import type { OpenOptions } from './open-options.ts';
 import { parseStoreUrl } from './parse-store-url.ts';

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import { Failure, wrongUsage } from '../failure.ts';
+import { wrongUsage, type Failure } from '../failure.ts';
 
 /** A parsed store URL. */
 export type StoreUrl =

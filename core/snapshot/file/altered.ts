@@ -1,4 +1,4 @@
-import { Failure, refusal } from '../../failure.ts';
+import { refusal, type Failure } from '../../failure.ts';
 
 /** The failure for downloaded data that doesn't match its manifest. */
 export function snapshotAltered(name: string, why: string): Failure {

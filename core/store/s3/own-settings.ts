@@ -1,5 +1,5 @@
 import { S3Client } from '@aws-sdk/client-s3';
-import { Failure, wrongUsage } from '../../failure.ts';
+import { wrongUsage, type Failure } from '../../failure.ts';
 import { endpointTrouble, shownEndpoint } from '../endpoint.ts';
 import type { S3Keys } from './s3-keys.ts';
 

@@ -1,7 +1,7 @@
 /** Host key verification. There is no trust on first use. */
 import { createHash, createHmac } from 'node:crypto';
 import type { ServerHostKeyAlgorithm } from 'ssh2';
-import { Failure, refusal, wrongUsage } from '../../failure.ts';
+import { refusal, wrongUsage, type Failure } from '../../failure.ts';
 
 /** A trusted host key or fingerprint, or a revoked key. */
 export interface KnownHostKey {

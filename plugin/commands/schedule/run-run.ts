@@ -1,6 +1,6 @@
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, wrongUsage, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';

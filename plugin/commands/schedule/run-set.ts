@@ -9,7 +9,7 @@ import {
   scheduleWish,
   type ScheduleWish,
 } from '../../../core/backup/schedule.ts';
-import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, wrongUsage, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';

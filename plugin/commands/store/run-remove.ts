@@ -1,7 +1,7 @@
 import { toldReply } from '../../../core/access/messages.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
-import { exitCode, Failure, refusal, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, refusal, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';

@@ -1,4 +1,4 @@
-import { Failure, wrongUsage } from '../../../core/failure.ts';
+import { wrongUsage, type Failure } from '../../../core/failure.ts';
 import type { StoreCredentials } from '../../../core/store/definition.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { askSecret } from '../../report/ask-secret.ts';

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { Failure, messageOf, wrongUsage } from '../../../core/failure.ts';
+import { messageOf, wrongUsage, type Failure } from '../../../core/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
 
 /** A system's whole CA bundle is about 250 KiB. */

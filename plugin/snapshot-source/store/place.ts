@@ -1,5 +1,5 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
-import { Failure, wrongUsage } from '../../../core/failure.ts';
+import { wrongUsage, type Failure } from '../../../core/failure.ts';
 import { parseDuration } from '../../report/time-flag.ts';
 
 /** A store, given by name or URL. `only` means that none was given, so exactly one must be defined. */

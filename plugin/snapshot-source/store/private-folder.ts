@@ -1,7 +1,7 @@
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { Failure, refusal } from '../../../core/failure.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
 import { isOurs } from '../../../core/files/owner.ts';
 import { requireRoom, roomAt } from '../../../core/files/room.ts';
 

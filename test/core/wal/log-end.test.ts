@@ -31,7 +31,7 @@ async function write(name: Name, count: number): Promise<void> {
 
 describe('a log', () => {
   let before: LogTail;
-  test('is recognised after it grows', async () => {
+  test('is still recognised as the same log after more entries are written', async () => {
     await write('n1', 30);
     before = await tail('n1');
     expect(before.last.index).toBeGreaterThan(30);
