@@ -9,6 +9,7 @@ RUN npm ci --no-audit --no-fund
 COPY . .
 RUN npm run build
 # The image's files in their places. The shared libraries are those the loader names, at the paths where it looks for them.
+# The agent copies them to the node. The build's notices cover those of Node.js; those of nsenter are added here.
 RUN set -eu; \
     mkdir -p /image/usr/bin /image/usr/local/bin /image/usr/local/lib/kubectl-etcd /image/tmp; \
     chmod 1777 /image/tmp; \
@@ -19,7 +20,12 @@ RUN set -eu; \
       mkdir -p "/image${library%/*}"; \
       cp -L "$library" "/image$library"; \
     done; \
-    cp -R dist/program/. /image/usr/local/lib/kubectl-etcd/
+    cp -R dist/program/. /image/usr/local/lib/kubectl-etcd/; \
+    rm -r /image/usr/local/lib/kubectl-etcd/lib-linux-*; \
+    for package in util-linux libselinux1 libpcre2-8-0; do \
+      dpkg-query --show "$package"; cat "/usr/share/doc/$package/copyright"; \
+    done >> /image/usr/local/lib/kubectl-etcd/THIRD-PARTY-NOTICES; \
+    cat /usr/share/common-licenses/GPL-2 >> /image/usr/local/lib/kubectl-etcd/THIRD-PARTY-NOTICES
 
 FROM scratch
 COPY --from=build /image /

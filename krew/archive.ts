@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { chmod, copyFile, mkdir } from 'node:fs/promises';
+import { chmod, copyFile, mkdir, readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { create } from 'tar';
-import { programFiles } from '../core/files/program-files.ts';
+import { isExecutable, libraryFolderFor, ownLibraryFolder, programFiles } from '../core/files/program-files.ts';
 import type { Platform } from './platforms.ts';
 
 /** Maps each path in the archive to its source file. */
@@ -19,6 +19,7 @@ export async function pluginContent(from: {
   readonly root: string;
   readonly dist: string;
   readonly os: Platform['os'];
+  readonly arch: Platform['arch'];
   /** The Node.js binary for the plugin's own platform. */
   readonly node: string;
   /** Node.js binaries for other node architectures, keyed by their names in the archive. */
@@ -27,7 +28,11 @@ export async function pluginContent(from: {
   const program = join(from.dist, 'program');
   const isWindows = from.os === 'windows';
   const launcher = isWindows ? join(from.root, 'packaging/launcher.cmd') : join(from.dist, 'kubectl-etcd');
-  const below = { ...from.nodesOfOthers, [isWindows ? 'node.exe' : 'node']: from.node };
+  const below = {
+    ...from.nodesOfOthers,
+    ...(await librariesIn(program, from)),
+    [isWindows ? 'node.exe' : 'node']: from.node,
+  };
   return {
     ...(isWindows
       ? { 'kubectl-etcd.cmd': launcher, 'kubectl_complete-etcd.cmd': launcher }
@@ -38,7 +43,17 @@ export async function pluginContent(from: {
   };
 }
 
-const executable = /(?:^|\/)(?:kubectl-etcd|kubectl_complete-etcd|kubectl-etcd-agent|node)$/;
+/** The libraries for all nodes. A Linux archive has those of its own architecture where the launcher looks for them. */
+async function librariesIn(program: string, { os, arch }: Pick<Platform, 'os' | 'arch'>): Promise<ArchiveContent> {
+  const content: Record<string, string> = {};
+  for (const architecture of ['x64', 'arm64']) {
+    const folder = libraryFolderFor(architecture);
+    const isOwn = os === 'linux' && architecture === (arch === 'amd64' ? 'x64' : arch);
+    for (const name of await readdir(join(program, folder)).catch(() => []))
+      content[`${isOwn ? ownLibraryFolder : folder}/${name}`] = join(program, folder, name);
+  }
+  return content;
+}
 
 /**
  * Writes a gzipped tar and returns its SHA-256 in hex. The output is reproducible: sorted names, no owners, no times,
@@ -55,7 +70,7 @@ export async function writeArchive(options: {
     const copy = join(options.scratch, name);
     await mkdir(dirname(copy), { recursive: true });
     await copyFile(options.content[name] ?? '', copy);
-    await chmod(copy, executable.test(name) ? 0o755 : 0o644);
+    await chmod(copy, isExecutable(name) ? 0o755 : 0o644);
   }
   await create({ file: options.file, cwd: options.scratch, gzip: true, portable: true, mtime: new Date(0) }, names);
   const hash = createHash('sha256');

@@ -4,6 +4,7 @@
  * into dist/krew. A release takes Node.js from nodejs.org (`--official-node`); local builds use the copies from the
  * lock file.
  */
+import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { tmpdir } from 'node:os';
@@ -12,6 +13,7 @@ import { parseDocument } from 'yaml';
 import type { Document } from 'yaml';
 import * as v from 'valibot';
 import { Failure, messageOf } from '../core/failure.ts';
+import { libraryFolderFor } from '../core/files/program-files.ts';
 import { programVersion } from '../core/version.ts';
 import { pluginContent, writeArchive } from './archive.ts';
 import { manifestProblems } from './manifest-rules.ts';
@@ -51,6 +53,13 @@ async function packageAll(only: string | undefined, isOfficial: boolean): Promis
       what: 'there is nothing in dist/ to put into an archive',
       next: 'npm run build',
     });
+  for (const architecture of isOfficial ? ['x64', 'arm64'] : [])
+    if (!existsSync(join(dist, 'program', libraryFolderFor(architecture))))
+      throw new Failure({
+        reason: 'not-built',
+        what: `dist/ has no libraries for old ${architecture} hosts, which a release needs`,
+        next: 'on Debian or Ubuntu: hack/release archives',
+      });
   await mkdir(output, { recursive: true });
   const scratch = await mkdtemp(join(tmpdir(), 'kubectl-etcd-krew-'));
   try {
@@ -78,6 +87,7 @@ async function write(platform: Platform, scratch: string, isOfficial: boolean): 
     root,
     dist,
     os,
+    arch,
     node: await nodeBinary({ root, name: node, scratch, isOfficial }),
     nodesOfOthers: Object.fromEntries(
       await Promise.all(others.map((name) => packedNode({ root, name, scratch, isOfficial }))),

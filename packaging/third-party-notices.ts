@@ -19,6 +19,8 @@ export async function thirdPartyNotices(options: {
   readonly root: string;
   readonly packages: readonly string[];
   readonly legalComments: readonly string[];
+  /** The notices of the shared libraries that come with Node.js. */
+  readonly ofLibraries: readonly string[];
 }): Promise<string> {
   const notices: string[] = [];
   for (const folder of options.packages) notices.push(await noticeOf(join(options.root, folder)));
@@ -28,6 +30,7 @@ export async function thirdPartyNotices(options: {
     'kubectl-etcd is under the Apache License 2.0 (LICENSE). It contains the following software of others.',
     ...[...new Set(notices)].sort(),
     ...comments,
+    ...options.ofLibraries,
   ]
     .join(`\n${rule}\n`)
     .concat('\n');

@@ -1,7 +1,8 @@
 import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { programFiles } from '../core/files/program-files.ts';
+import { isExecutable, programFiles } from '../core/files/program-files.ts';
 import { bundlePrograms } from './bundle.ts';
+import { nodeLibraries } from './node-libraries.ts';
 import { thirdPartyNotices } from './third-party-notices.ts';
 
 /**
@@ -12,6 +13,7 @@ import { thirdPartyNotices } from './third-party-notices.ts';
  *     program/NAME.cjs    the file that launchers, units and manifests start; released ones name it, so it can't be renamed
  *     program/modules/    the code
  *     program/proto/      etcd3's protocol definitions, which it reads from ../proto when it loads
+ *     program/lib-linux-ARCH/  the loader and libraries for Node.js on old hosts
  *     metafile.json       which source went into which module, for the tests
  *
  * @param options.entries each program's main module, relative to the checkout, by the program's name.
@@ -28,7 +30,9 @@ export async function writePrograms(options: {
   const { modules, packages, legalComments, metafile } = await bundlePrograms(root, entries);
   const launcher = await readFile(join(import.meta.dirname, 'launcher.sh'));
 
-  const files = new Map<string, string | Uint8Array>();
+  const libraries = await nodeLibraries();
+
+  const files = new Map<string, string | Uint8Array>(libraries.files);
   for (const [name, code] of modules) files.set(`modules/${name}`, code);
   const proto = join(root, 'node_modules/etcd3/proto');
   for (const name of await readdir(proto)) files.set(`proto/${name}`, await readFile(join(proto, name)));
@@ -38,10 +42,13 @@ export async function writePrograms(options: {
   }
   // Without it, Node searches every parent directory for a package.json.
   files.set('package.json', '{"type":"commonjs"}\n');
-  files.set('THIRD-PARTY-NOTICES', await thirdPartyNotices({ root, packages, legalComments }));
+  files.set(
+    'THIRD-PARTY-NOTICES',
+    await thirdPartyNotices({ root, packages, legalComments, ofLibraries: libraries.notices }),
+  );
 
   const program = join(into, 'program');
-  for (const [name, content] of files) await replace(join(program, name), content, name in entries ? 0o755 : 0o644);
+  for (const [name, content] of files) await replace(join(program, name), content, isExecutable(name) ? 0o755 : 0o644);
   for (const name of await programFiles(program)) if (!files.has(name)) await rm(join(program, name));
   // kubectl asks the second one for completions.
   for (const name of [command, command.replace('-', '_complete-')]) await replace(join(into, name), launcher, 0o755);

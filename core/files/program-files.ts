@@ -15,3 +15,16 @@ export async function programFiles(folder: string): Promise<string[]> {
     for (const name of await readdir(join(folder, subfolder))) files.push(`${subfolder}/${name}`);
   return files.sort();
 }
+
+/** Where the build puts the loader and libraries for an architecture, which is named as in Node.js. */
+export function libraryFolderFor(architecture: string): string {
+  return `lib-linux-${architecture}`;
+}
+
+/** Where they are on a node and in a Linux archive, for that machine's architecture. The launcher looks here. */
+export const ownLibraryFolder = 'lib';
+
+/** Whether the file at this relative path must be executable. */
+export function isExecutable(path: string): boolean {
+  return /(?:^|\/)(?:kubectl-etcd|kubectl_complete-etcd|kubectl-etcd-agent|node|ld-linux-[^/]*)$/.test(path);
+}

@@ -33,7 +33,14 @@ beforeAll(async () => {
   const file = join(directory, 'archive.tar.gz');
   await writeArchive({
     file,
-    content: await pluginContent({ root, dist, os: 'linux', node, nodesOfOthers: {} }),
+    content: await pluginContent({
+      root,
+      dist,
+      os: 'linux',
+      arch: process.arch === 'arm64' ? 'arm64' : 'amd64',
+      node,
+      nodesOfOthers: {},
+    }),
     scratch: join(directory, 'content'),
   });
   await rm(dist, { recursive: true });

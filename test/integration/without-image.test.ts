@@ -14,7 +14,11 @@ import * as v from 'valibot';
 import { installationObjects } from '../../plugin/commands/install/objects.ts';
 import { exitedWith } from '../../plugin/connect/agent/link-failure.ts';
 
-const onNodes = { image: 'registry.k8s.io/pause:3.10', program: '0.2.0-new', machines: ['amd64'] };
+const onNodes = {
+  image: 'registry.k8s.io/pause:3.10',
+  program: '0.2.0-new',
+  machines: [{ machine: 'amd64', system: 'Debian' }],
+};
 const container = v.object({
   command: v.array(v.string()),
   volumeMounts: v.array(v.object({ name: v.string(), mountPath: v.string(), readOnly: v.optional(v.boolean()) })),

@@ -70,9 +70,25 @@ test("an archive contains the platform's Node.js and launcher, and the files for
   await mkdir(join(program, 'modules'), { recursive: true });
   await writeFile(join(program, 'modules/chunk.mjs'), '');
   await writeFile(join(program, 'kubectl-etcd-agent.cjs'), '');
+  for (const folder of ['lib-linux-x64', 'lib-linux-arm64']) {
+    await mkdir(join(program, folder));
+    await writeFile(join(program, folder, 'libc.so.6'), '');
+  }
   const from = { root: 'r', dist: join(directory, 'dist'), node: 'n', nodesOfOthers: { 'node-linux-x64.gz': 'x' } };
-  const names = async (os: 'darwin' | 'windows') => Object.keys(await pluginContent({ ...from, os })).sort();
-  const both = ['LICENSE', 'program/kubectl-etcd-agent.cjs', 'program/modules/chunk.mjs', 'program/node-linux-x64.gz'];
+  const names = async (os: 'darwin' | 'linux' | 'windows') =>
+    Object.keys(await pluginContent({ ...from, os, arch: 'amd64' })).sort();
+  const both = [
+    'LICENSE',
+    'program/kubectl-etcd-agent.cjs',
+    'program/modules/chunk.mjs',
+    'program/node-linux-x64.gz',
+    'program/lib-linux-x64/libc.so.6',
+    'program/lib-linux-arm64/libc.so.6',
+  ];
+  expect((await names('linux')).filter((name) => name.endsWith('.so.6'))).toEqual([
+    'program/lib-linux-arm64/libc.so.6',
+    'program/lib/libc.so.6',
+  ]);
   expect(await names('darwin')).toEqual([...both, 'kubectl-etcd', 'kubectl_complete-etcd', 'program/node'].sort());
   expect(await names('windows')).toEqual(
     [...both, 'kubectl-etcd.cmd', 'kubectl_complete-etcd.cmd', 'program/node.exe'].sort(),

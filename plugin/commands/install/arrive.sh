@@ -12,8 +12,17 @@ trap 'exit 1' HUP INT TERM PIPE
 
 is() { echo "$2  $1" | sha256sum -c - > /dev/null 2>&1; }
 whole() { [ -d "$1" ] && (cd "$1" && is SHA256SUMS "$list" && sha256sum -c SHA256SUMS > /dev/null 2>&1); }
+# With the host's libraries, or else with ours, as the launcher does.
+starts() {
+  if "$1/node" --version > /dev/null 2>&1; then return; fi
+  for loader in "$1"/lib/ld-linux-*; do
+    if [ -f "$loader" ]; then "$loader" --library-path "$1/lib" "$1/node" --version > /dev/null; return; fi
+  done
+  echo 'Node.js does not start, and this plugin was built without libraries for older hosts; a release archive has them' >&2
+  "$1/node" --version > /dev/null
+}
 
-# What a transfer has left behind that was killed.
+# Clean up after transfers that were killed.
 for left in .arriving.*; do
   if [ -d "$left" ] && ! kill -0 "${left##*.}" 2> /dev/null; then rm -rf "$left"; fi
 done
@@ -33,7 +42,7 @@ else
   read -r bytes
   head -c "$bytes" | tar -xzf - -C "$arriving"
   whole "$arriving" || { echo 'it did not arrive as it was sent' >&2; exit 1; }
-  "$arriving/node" --version > /dev/null
+  starts "$arriving"
   rm -rf "$name"
   mv "$arriving" "$name"
   arriving=

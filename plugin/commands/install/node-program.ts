@@ -1,10 +1,10 @@
 /** The program for control-plane nodes: the files next to the plugin, plus Node.js for the node's architecture. */
 import { createHash } from 'node:crypto';
-import { access, readFile, realpath } from 'node:fs/promises';
+import { access, readdir, readFile, realpath } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { refusal } from '../../../core/failure.ts';
 import { fileBytes, gunzippedBytes } from '../../../core/files/file-bytes.ts';
-import { programFiles } from '../../../core/files/program-files.ts';
+import { libraryFolderFor, ownLibraryFolder, programFiles } from '../../../core/files/program-files.ts';
 import { programVersion } from '../../../core/version.ts';
 import { fetchNode } from './fetch-node.ts';
 import packages from './node-packages.json' with { type: 'json' };
@@ -84,6 +84,24 @@ export async function nodeBinaryFor(
     why: 'it runs on x86_64 and aarch64',
     next: 'kubectl etcd install --image REF, with an image you built for it',
   });
+}
+
+/**
+ * The loader and libraries for an architecture, under their names on the node. Empty if the plugin was built without them.
+ * @param machine as `uname -m` names it.
+ */
+export async function librariesFor(machine: string, folder: string): Promise<ProgramFile[]> {
+  const architecture = byMachine[machine] ?? machine;
+  const own = process.platform === 'linux' && process.arch === architecture ? [ownLibraryFolder] : [];
+  for (const from of [libraryFolderFor(architecture), ...own]) {
+    const names = await readdir(join(folder, from)).catch(() => []);
+    const read = async (name: string) => ({
+      name: `${ownLibraryFolder}/${name}`,
+      bytes: await readFile(join(folder, from, name)),
+    });
+    if (names.length > 0) return await Promise.all(names.sort().map(read));
+  }
+  return [];
 }
 
 async function measureProgram(path: string): Promise<NodeBinary> {

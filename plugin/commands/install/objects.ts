@@ -7,7 +7,13 @@ import daemonSetText from '../../../manifests/daemonset.yaml';
 import namespaceText from '../../../manifests/namespace.yaml';
 import rbacText from '../../../manifests/rbac.yaml';
 import type { KubernetesObject } from '../../connect/kubeconfig/client-node.ts';
-import { clusterNameAnnotation, programLabel, templateLabel, versionLabel } from '../../connect/kubeconfig/cluster.ts';
+import {
+  clusterNameAnnotation,
+  programLabel,
+  templateLabel,
+  versionLabel,
+  type NodeKind,
+} from '../../connect/kubeconfig/cluster.ts';
 import openShiftText from './openshift.yaml';
 import withoutImageText from './without-image.yaml';
 
@@ -66,8 +72,7 @@ export interface InstallationChoices {
 export interface ProgramOnNodes {
   readonly image: string;
   readonly program: string;
-  /** The nodes' architectures, as Go names them. */
-  readonly machines: readonly string[];
+  readonly machines: readonly Pick<NodeKind, 'machine' | 'system'>[];
 }
 
 /** The objects in manifests/ with the install choices applied, in creation order. */
@@ -101,12 +106,20 @@ function useProgramOnNodes(set: v.InferOutput<typeof daemonSet>, { program, mach
   const { metadata, spec } = set.spec.template;
   const [container] = spec.containers;
   const { command, args, volumeMounts, volumes } = v.parse(changes, parse(withoutImageText));
-  // Mount /lib64 only for amd64: the container runtime would create it where it is missing.
-  const has = ({ name }: { readonly name: string }) => name !== 'lib64' || machines.includes('amd64');
+  const has = ({ name }: { readonly name: string }) => name !== 'lib64' || machines.some(hasLib64);
   metadata.labels[programLabel] = program;
   container.env.push({ name: 'PROGRAM', value: program });
   Object.assign(container, { command, args, volumeMounts: [...container.volumeMounts, ...volumeMounts.filter(has)] });
   spec.volumes.push(...volumes.filter(has));
+}
+
+/**
+ * Where /lib64 exists, the node's shell needs it. Where it doesn't, it must not be created: Debian's base-files refuses
+ * to upgrade if /lib64 is a directory.
+ */
+function hasLib64({ machine, system }: ProgramOnNodes['machines'][number]): boolean {
+  if (/alpine/i.test(system)) return false;
+  return machine === 'amd64' || !/debian|ubuntu|raspbian|armbian/i.test(system);
 }
 
 /** A hash of the pod template. It is stable for equal choices, so reinstalling replaces no pods. */

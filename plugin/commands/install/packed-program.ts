@@ -6,13 +6,13 @@ import { pipeline } from 'node:stream/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import { fillerAfter, headOf, writeTar } from '../../../core/files/archive/write-tar.ts';
+import { isExecutable } from '../../../core/files/program-files.ts';
 import type { NodeBinary, NodeProgram } from './node-program.ts';
 
 const modifiedAt = new Date(0);
 const pieceBytes = 4 * 1024 * 1024;
 /** zlib runs in Node's thread pool, which has four threads. */
 const piecesAtOnce = 4;
-const executables = new Set(['kubectl-etcd', 'kubectl-etcd-agent']);
 /** Every node has gzip, and it accepts concatenated streams. */
 const pack = promisify(gzip);
 
@@ -44,7 +44,7 @@ export class PackedProgram {
     this.#node = node;
     this.#files = [...program.files, { name: 'SHA256SUMS', bytes: listBytes }].map(({ name, bytes }) => ({
       path: name,
-      mode: executables.has(name) ? 0o755 : 0o644,
+      mode: isExecutable(name) ? 0o755 : 0o644,
       bytes,
     }));
   }
@@ -80,7 +80,7 @@ export class PackedProgram {
   async #packRest(): Promise<Buffer> {
     const archive: Buffer[] = [];
     for await (const piece of writeTar(this.#each(), { modifiedAt })) archive.push(piece);
-    return await pack(Buffer.concat(archive));
+    return await pack(Buffer.concat(archive), { level: 1 });
   }
 
   // oxlint-disable-next-line typescript/require-await -- writeTar takes what may have to be waited for

@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { nodeBinaryFor, nodeProgramIn, ownFolder, type NodeProgram } from './node-program.ts';
+import { librariesFor, nodeBinaryFor, nodeProgramIn, ownFolder, type NodeProgram } from './node-program.ts';
 import { PackedProgram } from './packed-program.ts';
 
 /** Packs the program on demand, once per architecture. */
@@ -36,6 +36,8 @@ export class ProgramStock implements AsyncDisposable {
 
   async #pack(machine: string): Promise<PackedProgram> {
     const scratch = () => (this.#scratch ??= mkdtemp(join(tmpdir(), 'kubectl-etcd-install-')));
-    return new PackedProgram(this.program, await nodeBinaryFor(machine, { folder: this.#folder, scratch }), scratch);
+    const node = await nodeBinaryFor(machine, { folder: this.#folder, scratch });
+    const files = [...this.program.files, ...(await librariesFor(machine, this.#folder))];
+    return new PackedProgram({ ...this.program, files }, node, scratch);
   }
 }

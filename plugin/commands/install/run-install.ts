@@ -80,7 +80,7 @@ export async function runInstall(options: {
   const onNodes = stock && {
     image: sharedImage(kinds, present?.program === undefined ? undefined : present.image),
     program: stock.program.name,
-    machines: kinds.map(({ machine }) => machine),
+    machines: kinds,
   };
   const choices = { clusterName, image: flags.image, port, metrics, onNodes, isOpenShift };
   const install = async (installedAt: string) => {

@@ -10,7 +10,16 @@ command:
     use() {
       mkdir -p /usr/local/bin /usr/local/lib
       ln -sfn "$programs/$1" /usr/local/lib/kubectl-etcd
-      ln -sfn "$programs/$1/node" /usr/local/bin/node
+      own=$programs/$1
+      ln -sfn "$own/node" /usr/local/bin/node
+      "$own/node" --version > /dev/null 2>&1 && return
+      # The host's C library is too old, or is not glibc: use ours.
+      for loader in "$own"/lib/ld-linux-*; do
+        [ -f "$loader" ] || return
+        printf '#!/bin/sh\nexec %s --library-path %s/lib %s/node "$@"\n' "$loader" "$own" "$own" > /usr/local/bin/node.new
+        chmod 755 /usr/local/bin/node.new
+        mv -f /usr/local/bin/node.new /usr/local/bin/node
+      done
     }
     if [ ! -x "$programs/$PROGRAM/node" ]; then
       if [ -x "$programs/current/node" ]; then use current; else
@@ -35,6 +44,6 @@ volumes:
   - { name: usr, hostPath: { path: /usr, type: Directory } }
   - { name: bin, hostPath: { path: /bin, type: Directory } }
   - { name: lib, hostPath: { path: /lib, type: Directory } }
-  # Machines of ARM64 may have none, and need none.
+  # Left out if the nodes have none.
   - { name: lib64, hostPath: { path: /lib64, type: Directory } }
   - { name: local, emptyDir: {} }

@@ -45,6 +45,8 @@ export interface NodeKind {
   readonly name: string;
   /** The architecture, by its Go name: `amd64`. */
   readonly machine: string;
+  /** The distribution, as /etc/os-release names it. */
+  readonly system: string;
   /** All names of the images that the kubelet reports (the 50 largest). */
   readonly images: readonly string[];
   /** The images of the node's static pods, as named in their specs. */
@@ -120,6 +122,7 @@ export class Cluster extends KubernetesApi {
         return {
           name,
           machine: status?.nodeInfo?.architecture ?? '',
+          system: status?.nodeInfo?.osImage ?? '',
           images: status?.images?.flatMap(({ names = [] }) => names) ?? [],
           ofStaticPods: staticPods.flatMap(({ spec }) => spec?.containers.flatMap(({ image }) => image ?? []) ?? []),
         };

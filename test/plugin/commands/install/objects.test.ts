@@ -32,12 +32,12 @@ describe('installationObjects', () => {
   });
 
   describe('with an image that the nodes have', () => {
-    const onNodes = { image: 'registry.k8s.io/pause:3.10', program: '0.1.0-abc', machines: ['amd64', 'arm64'] };
-    const setFor = (machines: readonly string[]) =>
-      installationObjects({ clusterName: 'a', onNodes: { ...onNodes, machines } }).at(-1);
+    const onNodes = { image: 'registry.k8s.io/pause:3.10', program: '0.1.0-abc' };
+    const setFor = (machine: string, system: string) =>
+      installationObjects({ clusterName: 'a', onNodes: { ...onNodes, machines: [{ machine, system }] } }).at(-1);
 
     test('runs the program from the node, using only fields that Kubernetes knows', () => {
-      const set = setFor(['amd64']);
+      const set = setFor('amd64', 'Ubuntu 24.04.1 LTS');
       const text = JSON.stringify(set);
       expect(text).toContain('"image":"registry.k8s.io/pause:3.10"');
       expect(text).toContain('{"name":"PROGRAM","value":"0.1.0-abc"}');
@@ -46,9 +46,15 @@ describe('installationObjects', () => {
       expect(JSON.parse(JSON.stringify(loadYaml(JSON.stringify(set))))).toEqual(JSON.parse(text));
     });
 
-    test('mounts /lib64 only if there is an amd64 node', () => {
-      expect(JSON.stringify(setFor(['amd64', 'arm64']))).toContain('"/lib64"');
-      expect(JSON.stringify(setFor(['arm64']))).not.toContain('lib64');
+    test.each([
+      ['amd64', 'Debian GNU/Linux 12 (bookworm)', true],
+      ['arm64', 'Red Hat Enterprise Linux 8.10 (Ootpa)', true],
+      ['arm64', 'SUSE Linux Enterprise Server 15 SP6', true],
+      ['arm64', 'Debian GNU/Linux 12 (bookworm)', false],
+      ['arm64', 'Ubuntu 24.04.1 LTS', false],
+      ['amd64', 'Alpine Linux v3.21', false],
+    ])('mounts /lib64 on %s with %s: %s', (machine, system, isMounted) => {
+      expect(JSON.stringify(setFor(machine, system)).includes('"/lib64"')).toBe(isMounted);
     });
   });
 
