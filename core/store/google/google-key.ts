@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 
 /**
- * Self-contained keys only: a service account or a user login. Other types name files and token servers, which would
+ * Self-contained keys only: a service account or a user login. Other types name files, which would
  * let a store definition make a node send any of its files to any server.
  */
 const openingKey = v.variant('type', [
@@ -10,6 +10,7 @@ const openingKey = v.variant('type', [
     client_email: v.string(),
     private_key: v.string(),
     private_key_id: v.optional(v.string()),
+    token_uri: v.optional(v.pipe(v.string(), v.regex(/^https?:\/\//), v.url())),
     universe_domain: v.optional(v.string()),
   }),
   v.object({

@@ -1,9 +1,8 @@
-import { GoogleAuth, IdentityPoolClient, JWT, UserRefreshClient } from 'google-auth-library';
+import { GoogleAuth, IdentityPoolClient, UserRefreshClient } from 'google-auth-library';
 import type { AuthClient } from 'google-auth-library';
 import type { Agent, IncomingMessage } from 'node:http';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { messageOf } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
 import { sendRequest } from '../../http.ts';
 import { credentialsFile } from '../credentials-file.ts';
@@ -13,6 +12,7 @@ import { credentialsMissing } from '../store-failure.ts';
 import { addressOf, webAgent } from '../web-agent.ts';
 import { keyIn } from './google-key.ts';
 import type { OpeningKey } from './google-key.ts';
+import { noToken, serviceAccountClient } from './token-server.ts';
 
 const scope = 'https://www.googleapis.com/auth/devstorage.read_write';
 
@@ -42,9 +42,7 @@ export async function openGoogle(
     try {
       return (await (await client()).getRequestHeaders(endpoint)).get('authorization') ?? '';
     } catch (thrown) {
-      const next =
-        'gcloud auth application-default login, or GOOGLE_APPLICATION_CREDENTIALS; for the nodes: --credentials-file of store add';
-      throw credentialsMissing(url, messageOf(thrown).split('\n')[0] ?? '', next, thrown);
+      throw noToken({ url, bucket }, thrown);
     }
   };
   const agent = webAgent(endpoint, caBundle, own !== undefined);
@@ -84,11 +82,7 @@ function ofKey(key: OpeningKey): AuthClient {
     const { client_id: clientId, client_secret: clientSecret, refresh_token: refreshToken } = key;
     return new UserRefreshClient({ clientId, clientSecret, refreshToken });
   }
-  const { client_email: email, private_key: secret, private_key_id: keyId } = key;
-  const client = new JWT({ email, key: secret, scopes: [scope], ...(keyId === undefined ? {} : { keyId }) });
-  // Self-signed tokens, so that Google's token server need not be reachable.
-  client.useJWTAccessWithScope = true;
-  return client;
+  return serviceAccountClient(key, scope);
 }
 
 const vouchedForKey = v.looseObject({

@@ -9,8 +9,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import type { OpenableStore } from '../../../core/store/definition.ts';
 import { openStore } from '../../../core/store/open-store.ts';
+import { freePort } from '../../local/free-ports.ts';
 import { startHttpProxy } from '../../stores/fault-proxy.ts';
 import { startGoogleServer } from '../../stores/google-server.ts';
 import type { GoogleServer } from '../../stores/google-server.ts';
@@ -28,10 +30,10 @@ const credentials = {
   key: JSON.stringify({ ...account, private_key: privateKey.export({ type: 'pkcs8', format: 'pem' }) }),
 } as const;
 
-/** Accepts the service account's self-signed token, or the machine's token. */
+/** Accepts the service account's signature, or a token from one of the tests' token servers. */
 function isLetIn(authorization: string): boolean {
   const [head = '', claims = '', signature = ''] = authorization.replace('Bearer ', '').split('.');
-  if (head === 'of-the-machine') return true;
+  if (head === 'of-the-machine' || head === 'exchanged') return true;
   return verify('sha256', Buffer.from(`${head}.${claims}`), publicKey, Buffer.from(signature, 'base64url'));
 }
 
@@ -124,6 +126,43 @@ describe('credentials', () => {
     expect(await listed(store)).toEqual([]);
     await store.close();
   });
+
+  test("are exchanged for an access token at the key's token server", async () => {
+    const claims: unknown[] = [];
+    await using server = createServer((request, answer) => {
+      void text(request).then((body) => {
+        const assertion = new URLSearchParams(body).get('assertion') ?? '';
+        claims.push(JSON.parse(Buffer.from(assertion.split('.')[1] ?? '', 'base64url').toString()));
+        const [status, reply] = isLetIn(assertion)
+          ? [200, { access_token: 'exchanged', expires_in: 3600 }]
+          : [400, { error: 'invalid_grant', error_description: 'Invalid JWT Signature.' }];
+        answer
+          .writeHead(status, { 'content-type': 'application/json', connection: 'close' })
+          .end(JSON.stringify(reply));
+      });
+    }).listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const list = async (port: number, secret = privateKey) => {
+      const pem = secret.export({ type: 'pkcs8', format: 'pem' });
+      const key = JSON.stringify({ ...account, private_key: pem, token_uri: `http://127.0.0.1:${port}/token` });
+      const store = await open('exchange', { credentials: { kind: 'google', key } });
+      return await listed(store)
+        .then(() => listed(store))
+        .finally(() => store.close());
+    };
+    const { port } = server.address() as AddressInfo;
+    expect(await list(port)).toEqual([]);
+    expect(google.asked.at(-1)?.authorization).toBe('Bearer exchanged');
+    expect(claims).toMatchObject([{ iss: account.client_email, scope: expect.stringContaining('devstorage') }]);
+    await expect(list(port, generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey)).rejects.toMatchObject({
+      reason: 'store-credentials-refused',
+      why: expect.stringContaining('Invalid JWT Signature'),
+    });
+    await expect(list(await freePort())).rejects.toMatchObject({
+      reason: 'store-unreachable',
+      why: expect.stringContaining("Google's token server"),
+    });
+  }, 60_000);
 
   test('default to the identity of the machine or pod', async () => {
     const metadata = createServer((request, answer) => {

@@ -1,0 +1,49 @@
+import { JWT } from 'google-auth-library';
+import * as v from 'valibot';
+import { messageOf, type Failure } from '../../failure.ts';
+import { isBusy, refused } from '../objects/refusal.ts';
+import { credentialsMissing, storeUnreachable } from '../store-failure.ts';
+import { addressOf, silentMs, webAgent } from '../web-agent.ts';
+import type { OpeningKey } from './google-key.ts';
+
+/**
+ * Exchanges a signed JWT for an access token at the key's `token_uri`, as Google's C++ and Java clients do for Storage.
+ * The JWT itself is the token only where there is no token server: outside the public cloud, or if the key names none.
+ */
+export function serviceAccountClient(key: Extract<OpeningKey, { type: 'service_account' }>, scope: string): JWT {
+  const { client_email: email, private_key: secret, private_key_id: keyId, token_uri: tokenUrl } = key;
+  const client = new JWT({ email, key: secret, scopes: [scope], ...(keyId === undefined ? {} : { keyId }) });
+  if (tokenUrl === undefined || (key.universe_domain ?? 'googleapis.com') !== 'googleapis.com') {
+    client.useJWTAccessWithScope = true;
+    return client;
+  }
+  const agent = webAgent(tokenUrl, undefined, true);
+  // The library ignores token_uri, which Private Service Connect needs, and has no timeout.
+  client.transporter.interceptors.request.add({
+    resolved: (request) =>
+      Promise.resolve({ ...request, url: new URL(tokenUrl), agent, signal: AbortSignal.timeout(silentMs) }),
+  });
+  return client;
+}
+
+const tokenRequestError = v.object({ config: v.object({ url: v.unknown() }), status: v.optional(v.number()) });
+
+/** Explains why there is no access token. It has no cause, because the library's error contains the signed request. */
+export function noToken(place: { readonly url: string; readonly bucket: string }, thrown: unknown): Failure {
+  const { url } = place;
+  const why = messageOf(thrown).split('\n')[0] ?? '';
+  const asked = v.is(tokenRequestError, thrown) ? thrown : undefined;
+  const server = String(asked?.config.url);
+  if (asked !== undefined && URL.canParse(server)) {
+    const address = addressOf(server);
+    if (asked.status === undefined) return storeUnreachable(url, address, `Google's token server: ${why}`);
+    if (isBusy(asked.status) || asked.status === 400 || asked.status === 401) {
+      const status = asked.status === 400 ? 401 : asked.status;
+      const where = { ...place, address, hasTls: server.startsWith('https:') };
+      return refused(where, 'get a token for', { status, code: '', message: why }, { needs: '', cause: undefined });
+    }
+  }
+  const next =
+    'gcloud auth application-default login, or GOOGLE_APPLICATION_CREDENTIALS; for the nodes: --credentials-file of store add';
+  return credentialsMissing(url, why, next);
+}
