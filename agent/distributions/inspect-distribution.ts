@@ -5,9 +5,10 @@ import { posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
 import type { DistributionNode } from '../../core/protocol/distributions.ts';
 import type { FoundEtcd, Installer } from '../../core/protocol/messages.ts';
-import { rancherSetting } from '../host/distributions/rancher-folder.ts';
+import { rancherSetting, serverUnit } from '../host/distributions/rancher-folder.ts';
 import { diskOf } from '../host/fs/disk.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import { unitFlags } from './unit-flags.ts';
 
 type Found = Omit<DistributionNode, 'node' | 'installer' | 'freeBytes' | 'backups'> &
   Partial<Pick<DistributionNode, 'backups'>>;
@@ -19,8 +20,13 @@ export async function inspectDistribution(
   const found = await readHost[installer](etcd, root);
   const { folder } = found;
   const free = folder === undefined ? {} : { freeBytes: (await diskOf(await root.here(folder))).freeBytes };
-  return { node, installer, backups: [], ...found, ...free };
+  const unitName = units[installer];
+  const unit =
+    unitName === undefined ? undefined : await unitFlags(unitName, `${installer.toUpperCase()}_`, { root, node });
+  return { node, installer, backups: [], ...found, ...free, ...defined({ unit }) };
 }
+
+const units: Partial<Record<Installer, string>> = { ...serverUnit, k0s: 'k0scontroller.service' };
 
 const readHost: Readonly<Record<Installer, (etcd: FoundEtcd, root: HostRoot) => Promise<Found>>> = {
   k3s: async (etcd, root) => rancher('k3s', etcd, root),

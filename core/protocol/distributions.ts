@@ -24,6 +24,8 @@ export const distributionNode = v.object({
   joins: v.optional(v.object({ url: v.string(), file: v.string() })),
   /** k3s and RKE2: the name of their bootstrap data in etcd. It identifies the server token without revealing it. */
   tokenHash: v.optional(v.string()),
+  /** k3s, RKE2 and k0s: the unit's settings without its secrets, each as one word: `--node-ip=10.0.0.1`, `K3S_NODE_NAME=a`. */
+  unit: v.optional(v.object({ flags: v.array(v.string()), variables: v.array(v.string()) })),
   /** kOps: where etcd-manager keeps its backups. */
   backupStore: v.optional(v.string()),
   /** The installer's own complete backups, newest first. */

@@ -33,6 +33,7 @@ export const k0s: Guide = {
     }),
 };
 
+const token = '/root/k0s-token';
 const dataOf = ({ details }: Server) => details?.dataDir ?? '/var/lib/k0s';
 const dataFlag = (server: Server) => (dataOf(server) === '/var/lib/k0s' ? '' : shell` --data-dir=${dataOf(server)}`);
 
@@ -92,49 +93,69 @@ function restored({ path }: HandedSnapshot, situation: Situation): Instruction[]
 
 /** A controller with no data and no valid token would start its own empty cluster. */
 function joining(nodes: readonly Server[], through: Server, { stamp }: Situation, isNew = false): Instruction[] {
-  const [node = through] = nodes;
-  const data = dataOf(node);
-  const token = '/root/k0s-token';
+  const commandsOf = (node: Server) => {
+    if (isNew) return [installCommand(through, rolesOf(through)), 'k0s start'];
+    const data = dataOf(node);
+    const flags = node.details?.unit?.flags;
+    return [
+      'k0s stop',
+      shell`mv ${data}/etcd ${data}/etcd-old-${stamp}`,
+      ...(flags === undefined ? ['systemctl cat k0scontroller'] : []),
+      installCommand(node, flags ?? []),
+      'k0s start',
+    ];
+  };
+  const alike = [...Map.groupBy(nodes, (node) => commandsOf(node).join('\n')).values()];
   return [
     {
       does: 'Create a join token, valid for an hour, and copy it there',
       on: [through.name],
       run: [
-        `(umask 077; k0s token create --role=controller --expiry=1h > ${token})`,
+        `(umask 077; k0s token create --role=controller --expiry=1h${dataFlag(through)} > ${token})`,
         ...nodes.map(({ name, addresses }) => `scp -p ${token} ${addresses[0] ?? name}:${token}`),
       ],
     },
-    {
+    ...alike.map((group) => ({
       does: isNew
         ? 'Install the same version of k0s, and let it join'
         : 'Let it join without its old data, one controller at a time',
-      on: namesOf(nodes),
-      run: [
-        ...(isNew ? [] : ['k0s stop', shell`mv ${data}/etcd ${data}/etcd-old-${stamp}`, 'systemctl cat k0scontroller']),
-        `k0s install controller --force --token-file ${token} -c /etc/k0s/k0s.yaml`,
-        'k0s start',
-      ],
+      on: namesOf(group),
+      run: commandsOf(group[0] ?? through),
       expect: 'kubectl etcd member list shows it as a voter, before the next one',
-      otherwise: `k0s stop, then check the log: journalctl -u k0scontroller -n 50. ${isNew ? 'It needs the k0s.yaml of the others, with its own addresses' : 'Flags that its unit had, such as --enable-worker, belong in k0s install too'}`,
-    },
+      otherwise: `k0s stop, then check the log: journalctl -u k0scontroller -n 50. ${isNew ? 'It needs the k0s.yaml of the others, with its own addresses' : 'k0s install needs all flags that its unit had'}`,
+    })),
   ];
 }
 
+/** `k0s install` writes a new unit, so it has to repeat the old one's flags. */
+function installCommand(server: Server, ofUnit: readonly string[]): string {
+  const flags = ofUnit.filter((flag) => !/^--(?:token-file|data-dir)=/.test(flag));
+  const config = flags.some((flag) => /^(?:-c|--config)=/.test(flag)) ? [] : ['-c', '/etc/k0s/k0s.yaml'];
+  return shell`k0s install controller --force --token-file ${token} ${[...config, ...flags]}` + dataFlag(server);
+}
+
+/** The flags that a new controller takes from an existing one. Others may contain that one's name or address. */
+function rolesOf({ details }: Server): string[] {
+  const shared = /^--(?:enable-worker|no-taints|enable-dynamic-config|disable-components)(?:=|$)/;
+  return details?.unit?.flags.filter((flag) => shared.test(flag)) ?? [];
+}
+
 function removal({ name, peerHost }: Server, situation: Situation): Instruction {
+  const other = serverToJoin({ name, addresses: [] }, situation);
   return {
     does: `Remove the member of ${name}`,
-    on: [serverToJoin({ name, addresses: [] }, situation).name],
-    run: [`k0s etcd leave --peer-address ${peerHost ?? 'ADDRESS'}`],
+    on: [other.name],
+    run: [`k0s etcd leave --peer-address ${peerHost ?? 'ADDRESS'}${dataFlag(other)}`],
     expect: `k0s etcd member-list no longer shows ${name}`,
     otherwise: 'stop here: it cannot join again until then',
   };
 }
 
-function reset({ name }: Server): Instruction {
+function reset(server: Server): Instruction {
   return {
     does: 'Remove k0s from it: this deletes its data there',
-    on: [name],
-    run: ['k0s stop', 'k0s reset', 'reboot'],
+    on: [server.name],
+    run: ['k0s stop', `k0s reset${dataFlag(server)}`, 'reboot'],
     expect: 'nothing, if the machine is gone',
   };
 }

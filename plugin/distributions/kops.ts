@@ -26,7 +26,7 @@ export const kops: Guide = {
       {
         does: `Add an instance group for ${by.name}, and a member for it under etcdClusters, to main and to events`,
         on: [],
-        run: ['kops create instance-group NAME --role control-plane --subnet SUBNET', 'kops edit cluster'],
+        run: ['kops create instancegroup NAME --role control-plane --subnet SUBNET', 'kops edit cluster'],
       },
       roll,
     ),
@@ -35,7 +35,7 @@ export const kops: Guide = {
       {
         does: `Take the member of ${node.name} out of etcdClusters, of main and of events, then its instance group`,
         on: [],
-        run: ['kops edit cluster', 'kops delete instance-group NAME'],
+        run: ['kops edit cluster', 'kops delete instancegroup NAME --yes'],
       },
       roll,
     ),

@@ -55,12 +55,24 @@ export function rancherGuide(rancher: Rancher): Guide {
 
 const dataOf = ({ details }: Server, { program }: Rancher) => details?.dataDir ?? `/var/lib/rancher/${program}`;
 
+/** A reset refuses to run with a server to join, and must not look for the snapshot in S3. */
+const notForReset = /^(?:--server|-s|--data-dir|-d|--cluster-reset[\w-]*|--etcd-s3[\w-]*|\w+_URL)(?:=|$)/;
+
 /**
- * A command run by hand reads the configuration files but not the unit's flags, so pass the data directory explicitly.
+ * A command run by hand reads the configuration files, but not the unit. Without the unit's `--node-ip` or
+ * `--node-name`, the new cluster's only member would get another address or name than the server has.
  */
-function dataFlag(server: Server, rancher: Rancher): string {
+function resetCommand(server: Server, rancher: Rancher): string {
+  const { flags = [], variables = [] } = server.details?.unit ?? {};
+  const kept = (words: readonly string[]) => words.filter((word) => !notForReset.test(word));
+  const environment = kept(variables).length === 0 ? [] : ['env', ...kept(variables)];
+  const words = [...environment, rancher.program, 'server', '--cluster-reset', ...kept(flags)];
+  return shell`${[...words, ...dataFlag(server, rancher)]}`;
+}
+
+function dataFlag(server: Server, rancher: Rancher): string[] {
   const dataDir = dataOf(server, rancher);
-  return dataDir === `/var/lib/rancher/${rancher.program}` ? '' : shell` --data-dir=${dataDir}`;
+  return dataDir === `/var/lib/rancher/${rancher.program}` ? [] : [`--data-dir=${dataDir}`];
 }
 
 /**
@@ -95,11 +107,11 @@ function reset(situation: Situation, rancher: Rancher, path: string): Instructio
       otherwise: `${shell`systemctl start ${unit}`} on each server restores the previous state of the cluster`,
     },
     {
-      does: path === '' ? 'Turn its data into a one-member cluster' : 'Restore the snapshot',
+      does: `${path === '' ? 'Turn its data into a one-member cluster' : 'Restore the snapshot'}${first.details?.unit === undefined ? `; add the flags that systemctl cat ${unit} shows, except --server` : ''}`,
       on: [first.name],
       run: [
         ...(file === undefined ? [] : [`sed -i.before-reset -E 's/^"?server"?:/# &/' ${file}`]),
-        `${program} server --cluster-reset${dataFlag(first, rancher)}${path}`,
+        `${resetCommand(first, rancher)}${path}`,
         ...(file === undefined ? [] : [shell`mv ${file}.before-reset ${file}`]),
       ],
       expect: 'it ends with "Managed etcd cluster membership has been reset, restart without --cluster-reset flag now"',

@@ -95,3 +95,15 @@ test('k0s: finds its backup archives', async () => {
     backups: [{ path: '/root/k0s_backup_2026-11-20T00_00_00_000Z.tar.gz' }],
   });
 });
+
+test("reports the unit's flags and variables, but no secrets", async () => {
+  const flags = "'--node-ip' '10.1.0.1' --cluster-init -t hush --agent-token=hush --token-file /t --kubelet-arg --v=2";
+  write({
+    '/etc/systemd/system/k3s.service': `[Service]\nEnvironmentFile=/k3s.env\nExecStart=/usr/local/bin/k3s \\\n server ${flags} --etcd-s3-secret-key -hush\n`,
+    '/k3s.env': "K3S_TOKEN='hush'\nK3S_NODE_NAME='one'\nHTTPS_PROXY=http://a:hush@proxy\n",
+  });
+  expect((await inspect('k3s')).unit).toEqual({
+    flags: ['--node-ip=10.1.0.1', '--cluster-init', '--token-file=/t', '--kubelet-arg=--v=2'],
+    variables: ['K3S_NODE_NAME=one'],
+  });
+});

@@ -141,6 +141,37 @@ describe('K3s and RKE2: known causes of a failed restore', () => {
   });
 });
 
+describe("the unit's flags", () => {
+  test('K3s: the reset repeats them, except the server to join and S3', () => {
+    const flags = ['--node-ip=10.1.0.1', '--server=https://cp2:6443', '--etcd-s3', '--node-label=a=b c'];
+    const unit = { flags, variables: ['K3S_URL=https://cp2:6443', 'K3S_NODE_NAME=one'] };
+    const situation = { ...situationOf('k3s', 1), first: serverOfTest('k3s', 1, { unit }) };
+    expect(typed(guides.k3s.recover(situation))).toContain(
+      "cp1: env K3S_NODE_NAME=one k3s server --cluster-reset --node-ip=10.1.0.1 '--node-label=a=b c'",
+    );
+  });
+
+  test('k0s: each controller joins with its own, and a new one takes only the roles', () => {
+    const [first = serverOfTest('k0s', 1), ...others] = [1, 2, 3].map((number) => {
+      const own = `--kubelet-extra-args=--node-ip=10.1.0.${number}`;
+      const flags = ['--config=/srv/k0s.yaml', '--data-dir=/srv/k0s', '--enable-worker=true', '--token-file=/old', own];
+      return serverOfTest('k0s', number, { dataDir: '/srv/k0s', unit: { flags, variables: [] } });
+    });
+    const situation = { ...situationOf('k0s'), first, others };
+    const install = 'k0s install controller --force --token-file /root/k0s-token';
+    const restored = typed(guides.k0s.restore({ ...situation, snapshot: snapshotFor('k0s') }));
+    expect(restored.filter((line) => line.includes(install))).toEqual(
+      [2, 3].map(
+        (number) =>
+          `cp${number}: ${install} --config=/srv/k0s.yaml --enable-worker=true --kubelet-extra-args=--node-ip=10.1.0.${number} --data-dir=/srv/k0s`,
+      ),
+    );
+    const added = typed(guides.k0s.add({ ...situation, node: first, by: { name: 'cp4', addresses: [] } }));
+    expect(added).toContain(`cp4: ${install} -c /etc/k0s/k0s.yaml --enable-worker=true --data-dir=/srv/k0s`);
+    expect(added[0]).toContain('--expiry=1h --data-dir=/srv/k0s >');
+  });
+});
+
 describe('members and certificates', () => {
   const lines: readonly (readonly [
     Installer,
@@ -177,8 +208,8 @@ describe('members and certificates', () => {
     ['k0s', 'renew', 'cp1 cp2 cp3: systemctl restart k0scontroller'],
     ['kops', 'recover', 'here: kubectl etcd restore prod-20261121T101502Z.db'],
     ['kops', 'rejoin', 'here: kops update cluster --yes'],
-    ['kops', 'add', 'here: kops create instance-group NAME --role control-plane --subnet SUBNET'],
-    ['kops', 'remove', 'here: kops delete instance-group NAME'],
+    ['kops', 'add', 'here: kops create instancegroup NAME --role control-plane --subnet SUBNET'],
+    ['kops', 'remove', 'here: kops delete instancegroup NAME --yes'],
     ['kops', 'renew', 'here: kops rolling-update cluster --instance-group-roles=control-plane --force --yes'],
     ['rke1', 'recover', 'here: kubectl etcd restore prod-20261121T101502Z.db'],
     ['rke1', 'rejoin', 'here: rke up --config cluster.yml'],

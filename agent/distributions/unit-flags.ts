@@ -1,0 +1,32 @@
+import type { DistributionNode } from '../../core/protocol/distributions.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { findUnit, readService } from '../host/systemd/service.ts';
+
+/** Matches the names of flags and variables, and of settings passed on as in `--kubelet-arg=NAME=VALUE`. */
+const secret = /(?:^-t|token|secret|password|(?:secret|access)[-_]key|vpn[-_]auth|datastore[-_]endpoint)(?:=|$)/i;
+
+/**
+ * The flags and variables that a unit gives to k3s, RKE2 or k0s, which a command run by hand would lack. Secrets stay
+ * on the node. Undefined if the unit is missing or unreadable.
+ * @param prefix of the program's variables, such as `K3S_`.
+ */
+export async function unitFlags(name: string, prefix: string, on: HostNode): Promise<DistributionNode['unit']> {
+  const file = await findUnit(on.root, name).catch(() => undefined);
+  const service = file === undefined ? undefined : await readService(file, on).catch(() => undefined);
+  if (service === undefined) return undefined;
+  const flags: string[] = [];
+  for (const word of service.argv)
+    if (word.startsWith('-') && !takesArgument(flags.at(-1))) flags.push(word);
+    else if (flags.at(-1)?.includes('=') === false) flags.push(`${flags.pop() ?? ''}=${word}`);
+  const variables = Object.entries(service.environment).map(([variable, value]) => `${variable}=${value}`);
+  const isPublic = (setting: string) => !secret.test(setting);
+  return {
+    flags: flags.filter(isPublic),
+    variables: variables.filter((variable) => variable.startsWith(prefix)).filter(isPublic),
+  };
+}
+
+/** The value of `--kubelet-extra-args` and its like may begin with a dash, and so may a secret. */
+function takesArgument(flag = ''): boolean {
+  return !flag.includes('=') && (/-args?$/.test(flag) || secret.test(flag));
+}
