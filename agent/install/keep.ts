@@ -7,8 +7,10 @@ import { programVersion } from '../../core/version.ts';
 import type { Configuration } from '../configuration.ts';
 import { isThere } from '../host/fs/durable.ts';
 import { listens } from '../host/runtime/socket.ts';
+import { readEnvironmentFile } from '../host/systemd/environment-file.ts';
 import { nodeName } from './node-name.ts';
-import { installedFile, unitName } from './places.ts';
+import { environmentFile, installedFile, unitName } from './places.ts';
+import { copyIdentity, identityFolder, identityVariables } from './pod-identity.ts';
 import { isInPlace, leaveProgram, linkCommand, type ProgramSource } from './program.ts';
 import { chooseResidence, type Residence } from './residence.ts';
 import { takeOver, whyNotTakenOver } from './take-over.ts';
@@ -20,6 +22,8 @@ const silentLooks = 3;
 /** How long to leave a removed agent alone. The uninstall is about to delete this keeper too. */
 const leavingMs = 60_000;
 
+/** As in manifests/daemonset.yaml. */
+const usualMetrics = '127.0.0.1:2382';
 const lingerMs = 25_000;
 
 /**
@@ -43,7 +47,9 @@ export async function keep(configuration: Configuration, serveHere: (why: string
   let residence: Residence;
   let stays: string | undefined;
   try {
-    residence = await chooseResidence(configuration);
+    await renewIdentity(socketPath);
+    const variables = { ...configuration.variables, ...identityVariables(process.env, identityFolder(socketPath)) };
+    residence = await chooseResidence({ ...configuration, variables });
     stays = await bring(configuration, residence, !(await listens(socketPath)));
     await waitForAgent(socketPath);
   } catch (thrown) {
@@ -58,13 +64,21 @@ export async function keep(configuration: Configuration, serveHere: (why: string
   );
   await watch(configuration, { residence, stays }, told.signal);
   await bridgesDone();
+  if (await isLeaving(socketPath)) await rm(identityFolder(socketPath), { recursive: true, force: true });
   await rm(leavingMark(socketPath), { force: true });
   return 0;
 }
 
 /** Installs the agent on this node by hand, for machines that no DaemonSet reaches. @returns the exit code. */
 export async function installByHand(configuration: Configuration): Promise<number> {
-  const { hostRoot, stateDirectory, socketPath, variables } = configuration;
+  const { hostRoot, stateDirectory, socketPath } = configuration;
+  // Keep what an earlier installation has set, such as the port, a proxy or the pod's identity.
+  const before = readEnvironmentFile(await readFile(join(stateDirectory, environmentFile), 'utf8').catch(() => ''));
+  const variables: Record<string, string> = {
+    KUBECTL_ETCD_METRICS: usualMetrics,
+    ...before,
+    ...configuration.variables,
+  };
   const node = variables['NODE_NAME'] ?? (await nodeName(hostRoot));
   try {
     const stays = await whyNotTakenOver({ ...configuration, installedAt: undefined });
@@ -126,6 +140,7 @@ async function watch(
   for (let silentFor = 0; ;) {
     await sleep(pollEveryMs, undefined, { signal: told }).catch(() => undefined);
     if (told.aborted) return;
+    await renewIdentity(socketPath);
     silentFor = (await listens(socketPath)) ? 0 : silentFor + 1;
     // The operation that blocked the update may have ended.
     const mayFollow = stays !== undefined && (await whyNotTakenOver(configuration)) === undefined;
@@ -145,6 +160,13 @@ async function watch(
       silentFor = 0;
     }
   }
+}
+
+/** A missing token must not keep the agent from running: only stores need it, and they report it. */
+async function renewIdentity(socketPath: string): Promise<void> {
+  await copyIdentity(process.env, identityFolder(socketPath)).catch((thrown: unknown) =>
+    say(`cannot pass this pod's cloud identity to the agent: ${messageOf(thrown)}`),
+  );
 }
 
 /** Gives exec streams through this container time to finish; the kubelet waits 30 s. */

@@ -2,6 +2,7 @@ import { S3Client } from '@aws-sdk/client-s3';
 import { join } from 'node:path';
 import { pathOnHost } from '../../files/host-path.ts';
 import type { Setting } from '../settings/setting.ts';
+import { webAgent } from '../web-agent.ts';
 import type { KeysNow } from './s3-keys.ts';
 
 const nowhere = '/dev/null';
@@ -23,7 +24,9 @@ export function webIdentityIn(settings: readonly Setting[], hostRoot: string): K
     endpoint_url: endpoint,
   } = Object.fromEntries(settings.filter(({ value }) => value !== '').map(({ name, value }) => [name, value]));
   if (roleArn === undefined || tokenFile === undefined) return undefined;
-  const clientConfig = { region, ...(endpoint === undefined ? {} : { endpoint }) };
+  const agent = webAgent(endpoint ?? 'https://sts.amazonaws.com', undefined, endpoint !== undefined);
+  const requestHandler = /^http:/i.test(endpoint ?? '') ? { httpAgent: agent } : { httpsAgent: agent };
+  const clientConfig = { region, requestHandler, ...(endpoint === undefined ? {} : { endpoint }) };
   return async () => {
     const webIdentityTokenFile = join(hostRoot, await pathOnHost(hostRoot, tokenFile));
     // Empty config files, so that other AWS settings on this machine are ignored.

@@ -1,0 +1,69 @@
+/**
+ * A cloud gives its identity to the keeper's pod, as variables and token files. The agent runs outside that pod, so the
+ * keeper passes on the variables and keeps copies of the files.
+ */
+import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import * as v from 'valibot';
+
+/** These hold no secrets: they may end up in the manifest of a static pod. */
+const settings = [
+  'AWS_ROLE_ARN',
+  'AWS_ROLE_SESSION_NAME',
+  'AWS_REGION',
+  'AWS_DEFAULT_REGION',
+  'AWS_STS_REGIONAL_ENDPOINTS',
+  'AWS_ENDPOINT_URL_STS',
+  'AWS_CONTAINER_CREDENTIALS_FULL_URI',
+  'AZURE_CLIENT_ID',
+  'AZURE_TENANT_ID',
+  'AZURE_AUTHORITY_HOST',
+];
+const files = [
+  'AWS_WEB_IDENTITY_TOKEN_FILE',
+  'AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE',
+  'AZURE_FEDERATED_TOKEN_FILE',
+  'GOOGLE_APPLICATION_CREDENTIALS',
+];
+/** Google's file for a federated identity, which names the token's file. */
+const federation = v.pipe(
+  v.string(),
+  v.parseJson(),
+  v.looseObject({ credential_source: v.looseObject({ file: v.string() }) }),
+);
+
+/** Beside the socket: the pod and the host see that directory at the same path, and it is not on a disk. */
+export function identityFolder(socketPath: string): string {
+  return join(dirname(socketPath), 'identity');
+}
+
+/** The variables that give the agent the pod's identity. */
+export function identityVariables(environment: NodeJS.ProcessEnv, folder: string): Record<string, string> {
+  const given = (names: readonly string[]) => names.filter((name) => (environment[name] ?? '') !== '');
+  return Object.fromEntries([
+    ...given(settings).map((name) => [name, environment[name] ?? ''] as const),
+    ...given(files).map((name) => [name, join(folder, name)] as const),
+  ]);
+}
+
+/** Updates the copies. Call it regularly: the kubelet renews tokens long before they expire. */
+export async function copyIdentity(environment: NodeJS.ProcessEnv, folder: string): Promise<void> {
+  for (const name of files) {
+    const [from = '', copy] = [environment[name], join(folder, name)];
+    if (from === '') {
+      for (const path of [copy, `${copy}.token`]) await rm(path, { force: true });
+      continue;
+    }
+    const text = await readFile(from, 'utf8');
+    const { success, output } = v.safeParse(federation, text);
+    if (success) await replace(`${copy}.token`, await readFile(output.credential_source.file, 'utf8'));
+    const source = success && { ...output.credential_source, file: `${copy}.token` };
+    await replace(copy, success ? JSON.stringify({ ...output, credential_source: source }) : text);
+  }
+}
+
+async function replace(path: string, text: string): Promise<void> {
+  await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+  await writeFile(`${path}.part`, text, { mode: 0o600 });
+  await rename(`${path}.part`, path);
+}
