@@ -25,6 +25,7 @@ import { removeLearned } from './install/remove.ts';
 import { residentRoutes } from './install/routes.ts';
 import { bulkRoutes } from './keys/bulk-routes.ts';
 import { keyRoutes } from './keys/routes.ts';
+import { keepRenewing } from './maintenance/auto-renewal.ts';
 import { maintenanceRoutes } from './maintenance/routes.ts';
 import { ScheduledDefrag } from './maintenance/scheduled-defrag.ts';
 import { openMetrics } from './metrics/open-metrics.ts';
@@ -72,6 +73,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       void drills.sweep();
       void scratch.keep();
       void defrag.finish(ended.signal);
+      void keepRenewing({ node, socketPath, installation, operations, say }, ended.signal);
       void runner.keep(ended.signal);
       void keepChecking(backups, ended.signal);
       void new Notifier(backups).keep(ended.signal);

@@ -1,4 +1,5 @@
 import * as v from 'valibot';
+import { autoRenewalPath, autoRenewalRequest } from '../../core/access/auto-renewal.ts';
 import {
   authorityMessage,
   certificateRequest,
@@ -102,6 +103,15 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
       await access.merge(withMovedNodes(access.register, moved));
       await parts.announce();
       return { json: { authority: access.authority().certificate } };
+    },
+
+    [`PUT ${autoRenewalPath}`]: async (asked) => {
+      const { enabled } = await asked.json(autoRenewalRequest);
+      // Sync first, so that the change builds on any made through other agents.
+      await spread(parts, asked.signal);
+      const version = (access.register.autoRenewal?.version ?? 0) + 1;
+      await access.merge({ ...access.register, autoRenewal: { version, enabled } });
+      return { json: await spread(parts, asked.signal) };
     },
 
     [`POST ${accessPath.pass}`]: async (asked) => {

@@ -99,6 +99,8 @@ export const register = v.object({
   /** Contains credentials, so only agents may see it; see `shownRegister`. */
   stores: v.optional(v.pipe(v.array(definitionRecord), v.maxLength(1_000))),
   schedules: v.optional(v.pipe(v.array(definitionRecord), v.maxLength(1_000))),
+  /** Whether the agents renew the control plane's certificates. Absent means that they don't. */
+  autoRenewal: v.optional(v.object({ version, enabled: v.boolean() })),
 });
 export type Register = v.InferOutput<typeof register>;
 
@@ -121,6 +123,8 @@ export function mergeRegisters(one: Register, other: Register): Register {
   const fences = mergeRecords([...(one.fences ?? []), ...(other.fences ?? [])], fenceKey, lifted);
   const stores = mergeRecords([...(one.stores ?? []), ...(other.stores ?? [])], ({ name }) => name, newer);
   const schedules = mergeRecords([...(one.schedules ?? []), ...(other.schedules ?? [])], ({ name }) => name, newer);
+  const renewals = [one.autoRenewal, other.autoRenewal].filter((record) => record !== undefined);
+  const autoRenewal = mergeRecords(renewals, () => '', newer)[0];
   return {
     ...(cluster === undefined ? {} : { cluster }),
     nodes: mergeRecords([...one.nodes, ...other.nodes], ({ name }) => name, newer),
@@ -133,6 +137,7 @@ export function mergeRegisters(one: Register, other: Register): Register {
     ...(fences.length === 0 ? {} : { fences }),
     ...(stores.length === 0 ? {} : { stores }),
     ...(schedules.length === 0 ? {} : { schedules }),
+    ...(autoRenewal === undefined ? {} : { autoRenewal }),
   };
 }
 

@@ -97,7 +97,7 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
       for (const [term, about] of Object.entries(text.flags ?? {})) addFlag(command, term, about);
       if (text.overSsh === true)
         for (const [term, about] of Object.entries(
-          sshFlag('Reach the agents through SSH to these control-plane machines'),
+          sshFlag('Use SSH to reach these control-plane nodes or workers, as [USER@]HOST[:PORT]'),
         ))
           addFlag(command, term, about);
       // commander passes two more values after the arguments, which `run` ignores.
@@ -107,7 +107,10 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
           if (context.open !== undefined) return await context.open();
           const machines = text.overSsh === true ? (command.opts<{ ssh?: string[] }>().ssh ?? []) : [];
           if (machines.length === 0) return withEtcd(await connectBy(connect, flags, context), flags);
-          return withEtcd(await (await import('../connect/reach-by-ssh.ts')).reachBySsh(machines, context), flags);
+          // `doctor` hands this connection to remedies that stop the API server.
+          const usual = () => connectBy(connect ?? 'direct', flags, context);
+          const { reachBySsh } = await import('../connect/reach-by-ssh.ts');
+          return withEtcd(await reachBySsh(machines, context, usual), flags);
         };
         const isDefault = (field: string) => command.getOptionValueSource(field) === 'default';
         await context.run(() => run({ flags, context, open, isDefault }, ...operands));

@@ -8,6 +8,7 @@ import type { CommandContext } from './context.ts';
 import { Logins } from './ssh/logins.ts';
 
 const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
+const isWorker = 'dir=/etc/kubernetes; [ -e $dir/kubelet.conf ] && [ ! -e $dir/manifests/kube-apiserver.yaml ]';
 const answersWithinMs = 20_000;
 /** Caches SSH logins, so a command that connects repeatedly (such as `doctor --fix`) asks for passwords only once. */
 const loginsOf = new WeakMap<CommandContext, Logins>();
@@ -15,30 +16,40 @@ const loginsOf = new WeakMap<CommandContext, Logins>();
 /**
  * Reaches the agents on these machines through SSH, and the cluster's other agents at their recorded addresses. Needs no
  * access file. The connections stay open until the program ends.
+ * @param usual the connection to use if all the machines are workers.
  * @throws {Failure} `no-agent`, `two-clusters`, or why a login failed.
  */
-export async function reachBySsh(destinations: readonly string[], context: CommandContext): Promise<Reach> {
+export async function reachBySsh(
+  destinations: readonly string[],
+  context: CommandContext,
+  usual: () => Promise<Reach>,
+): Promise<Reach> {
   const { signal } = context;
   const logins = loginsOf.get(context) ?? new Logins(context);
   loginsOf.set(context, logins);
-  const machines = await Promise.all(
-    destinations.map(async (destination) => {
+  const found = await Promise.all(
+    [...new Set(destinations)].map(async (destination) => {
       const { host, root } = await logins.to(destination);
-      if ((await root.run(['test', '-x', agentProgram])).code !== 0)
+      if ((await root.run(['test', '-x', agentProgram])).code !== 0) {
+        if ((await root.run(['/bin/sh', '-c', isWorker])).code === 0) return { machine: destination, host, root };
         throw refusal({
           reason: 'no-agent',
-          what: 'there is no agent',
+          what: 'there is no agent, and it is not a worker',
           node: destination,
-          next: '--ssh takes control-plane nodes; to install an agent: kubectl etcd install --ssh MACHINES',
+          next: 'to install an agent on a control-plane node: kubectl etcd install --ssh MACHINES',
         });
+      }
       const open = () => root.open([agentProgram, 'bridge']);
       using session = new AgentSession(await open(), host);
       const state = await session.get(accessPath.state, accessState, { timeoutMs: answersWithinMs, signal });
       return { destination, open, state };
     }),
   );
+  const machines = found.filter((each) => each.state !== undefined);
+  const workers = found.filter((each) => each.state === undefined);
+  const ssh = { nodes: machines.map(({ destination }) => destination), workers };
   const [first] = machines;
-  if (first === undefined) throw new Error('there is no machine');
+  if (first === undefined) return { ...(await usual()), ssh };
   const stranger = machines.find(({ state }) => state.authority?.fingerprint !== first.state.authority?.fingerprint);
   if (stranger !== undefined)
     throw refusal({
@@ -49,6 +60,7 @@ export async function reachBySsh(destinations: readonly string[], context: Comma
   const reach = await reachThroughAgent(first.state, first.open, signal);
   return {
     ...reach,
+    ssh,
     open: (node, stop) => machines.find(({ state }) => state.node === node.name)?.open() ?? reach.open(node, stop),
   };
 }

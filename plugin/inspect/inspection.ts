@@ -2,10 +2,12 @@ import type { AccessState } from '../../core/access/messages.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
 import type { StoresReply } from '../../core/backup/store-messages.ts';
 import type { Failure } from '../../core/failure.ts';
+import type { AddressMoves } from '../../core/operation/address-moves.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
+import type { InspectedWorker } from './inspect-workers.ts';
 
 /** How far a node's clock is ahead of ours, with an uncertainty of half the round trip. */
 export interface ClockOffset {
@@ -48,6 +50,14 @@ export interface Inspection {
   readonly later?: MembersReply | undefined;
   /** Absent if the objects were not read. */
   readonly unreadable?: UnreadableObjects | undefined;
+  /** Set by `doctor` if --ssh names workers. */
+  readonly ssh?: {
+    /** The control-plane machines in --ssh. */
+    readonly nodes: readonly string[];
+    readonly workers: readonly InspectedWorker[];
+    /** The addresses that `readdress` has moved the control plane away from. */
+    readonly abandonedAddresses: AddressMoves;
+  };
   /** The access file in use, if any. */
   readonly accessFile?: Reach['access'];
   /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */

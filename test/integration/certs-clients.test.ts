@@ -31,6 +31,7 @@ beforeAll(async () => {
   const ca = writeKubeadmPki(join(work, 'cp1'), 'w1', 'none', (api.address() as AddressInfo).port);
   api.setSecureContext({ cert: ca.certificate, key: ca.key });
   cpSync(join(work, 'cp1'), join(work, 'worker'), { recursive: true, verbatimSymlinks: true });
+  rmSync(join(work, 'worker/etc/kubernetes/manifests'), { recursive: true });
   writeFileSync(
     join(work, 'worker', kubeletPem),
     expired(read(`worker${kubeletPem}`), [ca], () => true),

@@ -4,8 +4,13 @@ import { once } from 'node:events';
 import { pluginProgram } from './local-cluster.ts';
 
 /** Runs an operation with the built plugin, and kills the plugin as soon as it reports progress in a phase. */
-export async function killInPhase(phase: string, argv: readonly string[], env: NodeJS.ProcessEnv): Promise<void> {
-  const child = spawn(pluginProgram, argv, { env, stdio: ['ignore', 'ignore', 'pipe'] });
+export async function killInPhase(
+  phase: string,
+  argv: readonly string[],
+  env: NodeJS.ProcessEnv,
+  cwd?: string,
+): Promise<void> {
+  const child = spawn(pluginProgram, argv, { env, cwd, stdio: ['ignore', 'ignore', 'pipe'] });
   let said = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     said += text;

@@ -26,8 +26,17 @@ export function apiFor({ apiServer }: { readonly apiServer: ApiServerPlace }, co
   };
 }
 
-/** kube-proxy reads its kubeconfig only at start. Restarts its pods once per operation, like `kubectl rollout restart`. */
+/** kube-proxy reads its kubeconfig only at start. */
 export async function restartKubeProxy(api: ReturnType<typeof apiFor>, operation: string): Promise<void> {
+  await restartSystemPods(api, 'daemonsets/kube-proxy', operation);
+}
+
+/** Restarts a workload in kube-system once per operation, like `kubectl rollout restart`. */
+export async function restartSystemPods(
+  api: ReturnType<typeof apiFor>,
+  workload: `${'daemonsets' | 'deployments'}/${string}`,
+  operation: string,
+): Promise<void> {
   const template = { metadata: { annotations: { 'kubectl-etcd/restarted-by': operation } } };
-  await api.patch('/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy', { spec: { template } });
+  await api.patch(`/apis/apps/v1/namespaces/kube-system/${workload}`, { spec: { template } });
 }

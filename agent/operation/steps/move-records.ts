@@ -30,7 +30,8 @@ export const moveRecordsStep: OneWayStep<'move-records'> = {
         if (JSON.stringify(data) === JSON.stringify(before)) continue;
         await api.patch(path, { metadata: { annotations: { [mark]: context.operation } }, data });
       }
-      if (place.endsWith('/kube-proxy')) await restartKubeProxy(api, context.operation);
     }
+    // Even if its ConfigMap names a host: each pod has a copy of its node's old /etc/hosts.
+    await restartKubeProxy(api, context.operation);
   },
 };

@@ -1,26 +1,35 @@
 import * as v from 'valibot';
 import { withExtended } from '../../../core/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
-import { apiFor } from './cluster-records.ts';
+import { apiFor, restartKubeProxy, restartSystemPods } from './cluster-records.ts';
 import type { OneWayStep } from './step.ts';
 
-const path = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
+const clusterInfoPath = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
 const clusterInfo = v.object({ data: v.object({ kubeconfig: v.string() }) });
+const rootCaPath = '/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt';
+const rootCa = v.object({ data: v.object({ 'ca.crt': v.string() }) });
 
-/**
- * Writes the extended CA to cluster-info, where joining nodes read it. The controller-manager then re-signs
- * cluster-info and updates kube-root-ca.crt in every namespace.
- */
+/** Gives the extended CA to joining nodes, and to the pods that every Service depends on. They read it only at start. */
 export const publishAuthorityStep: OneWayStep<'publish-authority'> = {
   apply: async (step, context) => {
     const api = apiFor(step, context);
-    const found = v.safeParse(clusterInfo, await api.get(path));
-    // Only kubeadm creates this ConfigMap.
-    if (!found.success) return;
-    const old = found.output.data.kubeconfig;
-    const { authority } = readKubeconfig(old, 'cluster-info');
-    if (authority === undefined) return;
-    const kubeconfig = editKubeconfig(old, 'cluster-info', { authority: withExtended(authority, step.certificate) });
-    await api.patch(path, { data: { kubeconfig } });
+    await updateClusterInfo(api, step.certificate);
+    // The controller-manager updates this in every namespace, but perhaps only after the pods have restarted.
+    const old = v.safeParse(rootCa, await api.get(rootCaPath));
+    if (old.success)
+      await api.patch(rootCaPath, { data: { 'ca.crt': withExtended(old.output.data['ca.crt'], step.certificate) } });
+    await restartKubeProxy(api, context.operation);
+    await restartSystemPods(api, 'deployments/coredns', context.operation);
   },
 };
+
+/** Only kubeadm creates cluster-info. The controller-manager signs it again. */
+async function updateClusterInfo(api: ReturnType<typeof apiFor>, certificate: string): Promise<void> {
+  const found = v.safeParse(clusterInfo, await api.get(clusterInfoPath));
+  if (!found.success) return;
+  const old = found.output.data.kubeconfig;
+  const { authority } = readKubeconfig(old, 'cluster-info');
+  if (authority === undefined) return;
+  const kubeconfig = editKubeconfig(old, 'cluster-info', { authority: withExtended(authority, certificate) });
+  await api.patch(clusterInfoPath, { data: { kubeconfig } });
+}

@@ -1,4 +1,5 @@
 import { defineGroup } from '../command.ts';
+import { auto } from './auto.command.ts';
 import { check } from './check.command.ts';
 import { kubeconfig } from './kubeconfig.command.ts';
 import { renew } from './renew.command.ts';
@@ -9,5 +10,5 @@ export const certs = defineGroup({
   summary: 'Check and renew the certificates of etcd and the control plane',
   details: 'When they expire, etcd, the API servers and the kubelets no longer accept each other.',
   examples: { 'Check how long the certificates are valid': 'kubectl etcd certs check' },
-  commands: [check, renew, kubeconfig, workers],
+  commands: [check, renew, auto, kubeconfig, workers],
 });

@@ -12,10 +12,11 @@ export const check = defineCommand({
     'Print how many days are left': "kubectl etcd certs check -o json | jq '[.certificates[].daysLeft] | min'",
   },
   anyRole: true,
+  overSsh: true,
   exits: {
     done: 'all certificates are valid',
     failed: 'one has expired, is missing, or does not match its key or authority',
     degraded: 'one expires within 30 days (an authority: 180), or a node could not be reached',
   },
-  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-certs.ts')).runCheck(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-check.ts')).runCheck(given),
 });

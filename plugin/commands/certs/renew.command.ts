@@ -1,19 +1,20 @@
 import { defineCommand, type Given } from '../command.ts';
 import { operationExits } from '../exits.ts';
-import { consentFlags, dryRunFlag, outputFlag, sshFlag } from '../flags.ts';
-import type { RenewFlags } from './run-certs.ts';
+import { consentFlags, dryRunFlag, outputFlag } from '../flags.ts';
+import type { RenewFlags } from './run-renew.ts';
 
 export const renew = defineCommand({
   name: 'renew',
   summary: "Renew etcd's certificates, or all of the control plane's",
   details:
-    'Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server one node at a time, or on all at once if there is no quorum. An expired CA is first signed again with the same key.\n\nWorks with the API server down.',
+    'Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server one node at a time, or on all at once if there is no quorum. An expired CA is first signed again with the same key.\n\nWorks with the API server down. With --all, it ends by renewing the workers named in --ssh.',
   arguments: { '[node]': 'Only this node; default: all' },
   connect: 'direct',
+  overSsh: true,
   flags: {
     '--all': "Also renew the API server's certificates, the kubeconfigs in /etc/kubernetes and the kubelet's",
     '--extend-ca': "Extend etcd's CA to ten years although it has not expired; with --all, all three CAs",
-    ...sshFlag('With --all: afterwards renew the kubelets of these workers, as [USER@]HOST[:PORT]'),
+    '--automatic': { text: 'For the agents: renew only if it is due, and the cluster is healthy', hidden: true },
     ...consentFlags,
     ...dryRunFlag,
     ...outputFlag('json or yaml'),
@@ -25,5 +26,5 @@ export const renew = defineCommand({
     'Run it in a script': 'kubectl etcd certs renew cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'renewed', ...operationExits },
-  run: async (given: Given<RenewFlags>, node?: string) => (await import('./run-certs.ts')).runRenew({ ...given, node }),
+  run: async (given: Given<RenewFlags>, node?: string) => (await import('./run-renew.ts')).runRenew(node, given),
 });

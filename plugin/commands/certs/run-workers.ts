@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import { exitCode, Failure, orFailure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { nodeName } from '../../../core/protocol/names.ts';
 import { shell } from '../../../core/shell.ts';
-import type { Reach } from '../../connect/agent/reach.ts';
+import type { Reach, SshWorker } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -24,11 +24,20 @@ export async function runWorkers({ flags, context, open }: CommandInput<WorkersF
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   if (flags.script !== undefined) {
     assertScriptUsable(flags.script, flags, context);
-    terminal.print(workerScript(flags.script, await issueClient(await open(), flags.script, signal)));
+    const reach = await open();
+    if ((reach.ssh?.workers.length ?? 0) > 0)
+      throw wrongUsage({
+        reason: 'wrong-usage',
+        what: 'with --script, --ssh takes only control-plane nodes',
+        next: 'omit --script to renew these workers',
+      });
+    terminal.print(workerScript(flags.script, await issueClient(reach, flags.script, signal)));
     return exitCode.done;
   }
   const reach = await open();
-  const renewed = await renewOverSsh(flags.ssh ?? [], reach, context);
+  // Under `doctor --fix`, the connection also has the workers that need no renewal.
+  const named = (reach.ssh?.workers ?? []).filter(({ machine }) => flags.ssh?.includes(machine));
+  const renewed = await renewOverSsh(named, reach, context);
   const workers = await (renewed.length === 0 ? listWorkers(reach, signal) : afterWaiting(reach, context));
   const silent = workers.filter(({ command }) => command !== null);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ workers, renewed }, format));
@@ -40,8 +49,8 @@ export async function runWorkers({ flags, context, open }: CommandInput<WorkersF
 }
 
 /** The last part of `certs renew --all`. Prints only notes, because standard output is for the operation's report. */
-export async function mendWorkers(machines: readonly string[], reach: Reach, context: CommandContext): Promise<void> {
-  await renewOverSsh(machines, reach, context);
+export async function mendWorkers(reach: Reach, context: CommandContext): Promise<void> {
+  await renewOverSsh(reach.ssh?.workers ?? [], reach, context);
   const workers = await orFailure(afterWaiting(reach, context));
   context.signal.throwIfAborted();
   const lines =
@@ -57,8 +66,8 @@ async function afterWaiting(reach: Reach, { terminal, signal }: CommandContext):
 }
 
 /** @returns the renewed nodes. @throws {Failure} after trying all machines, if any failed. */
-async function renewOverSsh(machines: readonly string[], reach: Reach, context: CommandContext): Promise<string[]> {
-  const outcomes = [...(await renewWorkers(machines, reach, context))];
+async function renewOverSsh(workers: readonly SshWorker[], reach: Reach, context: CommandContext): Promise<string[]> {
+  const outcomes = [...(await renewWorkers(workers, reach, context.signal))];
   const renewed = outcomes.flatMap(([, outcome]) => (outcome instanceof Failure ? [] : [outcome]));
   for (const node of renewed) context.terminal.note(`${node}: renewed the kubelet's certificate, and restarted it`);
   const failed = outcomes.flatMap(([machine, outcome]) => (outcome instanceof Failure ? [{ machine, outcome }] : []));
@@ -71,7 +80,7 @@ async function renewOverSsh(machines: readonly string[], reach: Reach, context: 
       ...new Set(
         failed.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.next ?? []))),
       ),
-      shell`to try again: kubectl etcd certs workers --ssh ${failed.map(({ machine }) => machine).join()}`,
+      shell`to try again: kubectl etcd certs workers --ssh ${[...(reach.ssh?.nodes.slice(0, 1) ?? []), ...failed.map(({ machine }) => machine)].join()}`,
     ].join('\n'),
   });
 }
@@ -83,10 +92,10 @@ function advice(silent: readonly Worker[]): string[] {
   ]);
 }
 
-function assertScriptUsable(node: string, { ssh = [], output }: WorkersFlags, { terminal }: CommandContext): void {
+function assertScriptUsable(node: string, { output }: WorkersFlags, { terminal }: CommandContext): void {
   const next = 'kubectl etcd certs workers --script NODE | ssh root@NODE sh';
   const wrong = (what: string) => wrongUsage({ reason: 'wrong-usage', what, next });
-  if (ssh.length > 0 || output !== undefined) throw wrong('--script cannot be combined with --ssh or --output');
+  if (output !== undefined) throw wrong('--script cannot be combined with --output');
   if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);
   if (terminal.isTerminal) throw wrong('the script contains a private key, so it is not printed to a terminal');
 }

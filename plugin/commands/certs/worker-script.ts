@@ -2,14 +2,7 @@
 import { parseCertificates } from '../../../core/certificates/authority.ts';
 import type { ClientReply } from '../../../core/protocol/certificates.ts';
 import { shell } from '../../../core/shell.ts';
-
-const files = `conf=/etc/kubernetes/kubelet.conf ca=/etc/kubernetes/pki/ca.crt
-current=/var/lib/kubelet/pki/kubelet-client-current.pem`;
-
-/** Prints the kubelet's client certificates, without their keys. */
-export const printOldCertificates = `${files}
-sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$current" 2>/dev/null || true
-sed -n 's/^ *client-certificate-data: *//p' "$conf" | base64 -d`;
+import { printClientCertificates, workerFiles } from '../../inspect/inspect-workers.ts';
 
 /**
  * Needs only a POSIX shell and coreutils, and contains a private key. It changes nothing on a machine of another
@@ -30,9 +23,9 @@ ${shell`node=${node}`}
 fail() { echo "$1; nothing was changed" >&2; exit 1; }
 hex() { sed '/-----/d' | base64 -d | od -An -v -tx1 | tr -d ' \\n'; }
 old_certificates() {
-${printOldCertificates}
+${printClientCertificates}
 }
-${files}
+${workerFiles}
 [ -w "$conf" ] || fail "cannot write $conf: run this as root on $node"
 hex <"$ca" | grep -qF ${keysHex.map((each) => `-e ${each}`).join(' ')} || fail "this machine belongs to another cluster"
 old=$(old_certificates | hex)

@@ -1,15 +1,15 @@
 import { defineCommand, type Given } from '../command.ts';
-import { outputFlag, sshFlag } from '../flags.ts';
+import { outputFlag } from '../flags.ts';
 import type { WorkersFlags } from './run-workers.ts';
 
 export const workers = defineCommand({
   name: 'workers',
   summary: "Renew the certificates of the workers' kubelets",
   details:
-    'A kubelet renews its own certificate, unless the cluster was off when it was due. Without flags, lists the workers that have stopped reporting, with a command for each.\n\nA renewal also installs the current CA, keeps the old files, and restarts the kubelet. Pods keep running.',
+    'A kubelet renews its own certificate, unless the cluster was off when it was due. Without flags, lists the workers that have stopped reporting, with a command for each.\n\nRenews the workers named in --ssh. A renewal also installs the current CA, keeps the old files, and restarts the kubelet. Pods keep running.',
   connect: 'prefer-direct',
+  overSsh: true,
   flags: {
-    ...sshFlag('Renew on these workers, as [USER@]HOST[:PORT]'),
     '--script <node>': 'Print a shell script that renews this worker; it contains a private key',
     ...outputFlag('json or yaml'),
   },

@@ -1,16 +1,14 @@
 /** Finds workers that have stopped reporting, and renews their kubelets' certificates. */
 import { Readable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseCertificates } from '../../../core/certificates/authority.ts';
 import { type Failure, orFailure, refusal } from '../../../core/failure.ts';
 import { certificatesPath, kubeletsReply } from '../../../core/protocol/certificates.ts';
 import { shell } from '../../../core/shell.ts';
-import type { Reach } from '../../connect/agent/reach.ts';
-import type { CommandContext } from '../../connect/context.ts';
-import { Logins, type LoggedIn } from '../../connect/ssh/logins.ts';
+import type { Reach, SshWorker } from '../../connect/agent/reach.ts';
 import { sendScript } from '../../connect/ssh/send-script.ts';
+import { inspectWorker } from '../../inspect/inspect-workers.ts';
 import { askFirstAble, issueClient } from './issue-client.ts';
-import { printOldCertificates, workerScript } from './worker-script.ts';
+import { workerScript } from './worker-script.ts';
 
 /** A contract with scripts: fields are only added. */
 export interface Worker {
@@ -50,40 +48,29 @@ export async function settledWorkers(reach: Reach, signal: AbortSignal): Promise
 
 /** Renews each machine's kubelet certificate. One failure doesn't stop the others. @returns each machine's node name. */
 export async function renewWorkers(
-  machines: readonly string[],
+  workers: readonly SshWorker[],
   reach: Reach,
-  context: CommandContext,
+  signal: AbortSignal,
 ): Promise<Map<string, string | Failure>> {
-  using logins = new Logins(context);
-  const renew = async (machine: string): Promise<string> => {
-    const login = await logins.to(machine);
-    const node = await nodeNameOf(login);
-    const script = workerScript(node, await issueClient(reach, node, context.signal));
+  const renew = async (worker: SshWorker): Promise<string> => {
+    const { node } = await inspectWorker(worker);
+    if (node === undefined) throw nameless(worker.host);
+    const script = workerScript(node, await issueClient(reach, node, signal));
     // The key travels on standard input, so that it never shows up in a process list.
     const input = Readable.from([Buffer.from(script)]);
-    await sendScript(login, { script: 'exec sh', argv: [], input, what: "cannot renew the kubelet's certificate" });
+    await sendScript(worker, { script: 'exec sh', argv: [], input, what: "cannot renew the kubelet's certificate" });
     return node;
   };
   const outcomes = new Map<string, string | Failure>();
-  for (const machine of new Set(machines)) {
-    outcomes.set(machine, await orFailure(renew(machine)));
-    context.signal.throwIfAborted();
+  for (const worker of workers) {
+    outcomes.set(worker.machine, await orFailure(renew(worker)));
+    signal.throwIfAborted();
   }
   return outcomes;
 }
 
-/** Reads the name from the old certificate, because a node's name need not be its host name. */
-async function nodeNameOf({ host, root }: LoggedIn): Promise<string> {
-  const { stdout } = await root.run(['/bin/sh', '-c', printOldCertificates]);
-  let subjects: string[] = [];
-  try {
-    subjects = parseCertificates(stdout).map(({ subject }) => subject);
-  } catch {
-    // Treat a damaged certificate as missing.
-  }
-  const node = /^CN=system:node:(.+)$/m.exec(subjects.join('\n'))?.[1];
-  if (node !== undefined) return node;
-  throw refusal({
+function nameless(host: string): Failure {
+  return refusal({
     reason: 'certificate-not-renewable',
     what: 'cannot tell which node this is',
     node: host,

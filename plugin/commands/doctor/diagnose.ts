@@ -42,6 +42,7 @@ import { memberSetBack } from './rules/set-back.ts';
 import { clocksDiffer, slowDisk } from './rules/speed.ts';
 import { access, agentSilent, agentWarnings, fenced, operationOpen, otherVersions } from './rules/upkeep.ts';
 import { beforeEtcd37, restartTrap, upgradeTrap } from './rules/versions.ts';
+import { workersCutOff } from './rules/workers.ts';
 
 /** What `kubectl etcd doctor -o json` prints. Fields are only ever added. */
 export interface Diagnosis {
@@ -96,6 +97,7 @@ const rules: readonly Rule[] = [
   readsUnconfirmed,
   cutOff,
   apiServerNotReady,
+  workersCutOff,
   objectsUnreadable,
   openToNetwork,
   readableByAll,

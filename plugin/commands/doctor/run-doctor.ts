@@ -1,11 +1,14 @@
 import { Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
-import { nodeNamed } from '../../connect/agent/reach.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { factsOf } from '../../inspect/facts.ts';
 import { inspectNodes } from '../../inspect/inspect-nodes.ts';
+import { inspectWorkers } from '../../inspect/inspect-workers.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import { withUnreadableObjects } from '../../inspect/unreadable-objects.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
+import { earlierMoves } from '../../plans/readdress/earlier-moves.ts';
+import { abandonedAddresses } from '../../plans/readdress/worker-moves.ts';
 import { inspectUntilRead } from '../../plans/recover/unread.ts';
 import { checkConsentFlags, type ConsentFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
@@ -79,7 +82,8 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
     });
   for (const node of flags.dead ?? []) nodeNamed(reach, node);
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const inspection = await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
+  const ofNodes = await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
+  const inspection = await withWorkers(ofNodes, reach, signal);
   // Add what the planners see, which includes the files of members that are down. Without quorum, compare all members.
   const isKept = factsOf(inspection).quorum === 'kept';
   const wanted = inspection.nodes.filter(
@@ -95,4 +99,10 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
   });
   const stateOf = (name: string) => nodeStates.find(({ node }) => node === name);
   return { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };
+}
+
+async function withWorkers(inspection: Inspection, reach: Reach, signal: AbortSignal): Promise<Inspection> {
+  if (reach.ssh === undefined || reach.ssh.workers.length === 0) return inspection;
+  const [workers, plans] = await Promise.all([inspectWorkers(reach), earlierMoves(reach, signal)]);
+  return { ...inspection, ssh: { nodes: reach.ssh.nodes, workers, abandonedAddresses: abandonedAddresses(plans) } };
 }

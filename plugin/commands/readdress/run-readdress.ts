@@ -8,6 +8,7 @@ import { askEach } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { inspectWorkers } from '../../inspect/inspect-workers.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { isIdOf, newOperationId } from '../../operation/kinds.ts';
@@ -17,10 +18,11 @@ import { parseAddresses, type NodeMove } from '../../plans/readdress/moves.ts';
 import { planReaddress } from '../../plans/readdress/plan-readdress.ts';
 import { storedBackups } from '../../plans/recover/stored-backups.ts';
 import { unreadLines } from '../../plans/recover/unread.ts';
-import { checkConsentFlags } from '../../report/ask.ts';
+import { checkConsentFlags, consent } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { resumeOpen } from '../operation/resume-open.ts';
+import { moveWorkers, nameOf, workerChanges, workerLines, type WorkerChange } from './move-workers.ts';
 
 export interface ReaddressFlags extends PlanFlags, ReachFlags {
   readonly dead: readonly string[];
@@ -38,8 +40,11 @@ export async function runReaddress(
   const given = parseAddresses(words);
   checkConsentFlags(flags);
   const reach = await open();
-  for (const node of [...given.keys(), ...flags.dead]) nodeNamed(reach, node);
   using progress = new Progress(terminal, "comparing the nodes' addresses");
+  const workers = await inspectWorkers(reach);
+  const ofNodes = new Map([...given].filter(([name]) => !workers.some(({ node }) => node === name)));
+  for (const node of [...ofNodes.keys(), ...flags.dead]) nodeNamed(reach, node);
+  const move = (changes: readonly WorkerChange[]) => moveWorkers(changes, reach.ssh?.workers ?? [], context);
   const { nodeStates } = await inspectForOperation(reach, signal);
   const interrupted = nodeStates
     .flatMap(({ openOperation }) => openOperation ?? [])
@@ -47,33 +52,51 @@ export async function runReaddress(
   if (interrupted !== undefined && flags.dryRun !== true) {
     progress.end();
     terminal.note(`Continuing ${interrupted}, which was interrupted`);
-    if (await resumeOpen(reach, { id: interrupted, flags: { ...flags, dead: [] }, context })) return exitCode.done;
+    if (await resumeOpen(reach, { id: interrupted, flags: { ...flags, dead: [] }, context })) {
+      await move(await workerChanges(reach, { workers, given }, signal));
+      return exitCode.done;
+    }
   }
   const { dead, ignoreSnapshots = false } = flags;
   const backupsOf = (answering: Reach) => storedBackups({ flags, context, open: () => Promise.resolve(answering) });
-  const moving = await inspectMoves(reach, { given, dead, ignoreSnapshots, backupsOf }, signal);
+  const moving = await inspectMoves(reach, { given: ofNodes, dead, ignoreSnapshots, backupsOf }, signal);
+  const plan =
+    moving &&
+    planReaddress({
+      ...moving,
+      id: newOperationId('readdress'),
+      now: new Date(),
+      by: usualHolder(),
+      cluster: reach.cluster,
+    });
+  const changes = await workerChanges(reach, { workers, given, plan }, signal);
   progress.end();
-  if (moving === undefined) {
-    const nothing = "Nothing to move: on the nodes that answer, etcd's addresses and its member list are right\n";
-    terminal.print(
-      format === 'json' || format === 'yaml' ? formatValue({ outcome: 'nothing-to-move' }, format) : nothing,
-    );
+  if (moving === undefined || plan === undefined) {
+    const say = (text: string, outcome: string) => {
+      const names = changes.map(({ worker }) => nameOf(worker));
+      terminal.print(format === 'json' || format === 'yaml' ? formatValue({ outcome, workers: names }, format) : text);
+    };
+    if (changes.length === 0)
+      say(
+        "Nothing to move: on the nodes that answer, etcd's addresses and its member list are right\n",
+        'nothing-to-move',
+      );
+    else if (flags.dryRun === true) say(workerLines(changes).join('\n'), 'planned');
+    else {
+      terminal.note(workerLines(changes).join('\n'));
+      await consent(flags, { terminal, cluster: reach.cluster.name, signal });
+      await move(changes);
+      say('Updated the workers; the control plane needed no change\n', 'workers-moved');
+    }
     return exitCode.done;
   }
-  const plan = planReaddress({
-    ...moving,
-    id: newOperationId('readdress'),
-    now: new Date(),
-    by: usualHolder(),
-    cluster: reach.cluster,
-  });
-  return await confirmAndRun({
+  const exit = await confirmAndRun({
     reach,
     plan,
     context,
     format,
     flags,
-    lines: planLines(plan, moving),
+    lines: [planLines(plan, moving), ...workerLines(changes)].join('\n'),
     // Announce before the first step, so that the agents can find each other and `operation resume` can find them.
     inspectAgain: () =>
       announce(
@@ -82,6 +105,8 @@ export async function runReaddress(
         signal,
       ),
   });
+  if (flags.dryRun !== true) await move(changes);
+  return exit;
 }
 
 /** Tells the agents and this machine's access files about the new addresses. They keep the old ones too. */

@@ -90,7 +90,7 @@ function refuseExpired(access: NetworkAccess, path: string): void {
   throw refused('access-file-expired', {
     what: `the access file ${path} has expired`,
     why: `it was valid until ${notAfter.toISOString()}, and this machine's clock says ${new Date().toISOString()}`,
-    next: howToRenew,
+    next: `${howToRenew}; if the API server is down: kubectl etcd access save --overwrite --ssh root@NODE`,
   });
 }
 

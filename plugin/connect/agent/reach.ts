@@ -1,6 +1,7 @@
 import type { Duplex } from 'node:stream';
 import type { ApiServer } from '../../../core/access/register.ts';
 import { Failure, wrongUsage } from '../../../core/failure.ts';
+import type { LoggedIn } from '../ssh/logins.ts';
 import type { AgentSession } from './agent-session.ts';
 
 /** A node and its agent, as listed by the API server or by the description of a local cluster. */
@@ -22,6 +23,11 @@ export interface NodeView {
   };
 }
 
+export interface SshWorker extends LoggedIn {
+  /** As given in --ssh. */
+  readonly machine: string;
+}
+
 /** A connected cluster: its identity, its nodes, and a way to reach each node's agent. */
 export interface Reach {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
@@ -34,6 +40,8 @@ export interface Reach {
   readonly access?: { readonly path: string; readonly holder: string; readonly expiresAt: string };
   /** The local node's name, when connected through its agent. */
   readonly fromNode?: string;
+  /** The machines named in --ssh: control-plane nodes as they were given, and workers. */
+  readonly ssh?: { readonly nodes: readonly string[]; readonly workers: readonly SshWorker[] };
   /** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
   readonly open: (node: NodeView, signal: AbortSignal) => Promise<Duplex>;
   /** Connects directly with an access file, when `open` goes through the API server. A firewall may block this. */

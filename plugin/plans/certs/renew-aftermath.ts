@@ -1,5 +1,6 @@
 /** What is left to do after a renewal. Pure. */
 import type { Plan } from '../../../core/operation/plan.ts';
+import { shell } from '../../../core/shell.ts';
 import { allCertificates, isAuthority, isEtcds, judge } from '../../inspect/judge-certificates.ts';
 import { isCuredByRenewal, renewCommand } from '../../inspect/renew-command.ts';
 import type { Renewed, RenewFacts } from './renewed-nodes.ts';
@@ -20,7 +21,7 @@ export function renewAftermath(facts: RenewFacts, nodes: readonly Renewed[]): Af
     ...nodes.flatMap(({ node, controlPlane }) =>
       (controlPlane?.left ?? []).map(({ file, why }) => ({ what: `${file} on ${node.name} is not renewed: ${why}` })),
     ),
-    ...clients(nodes),
+    ...clients(facts, nodes),
   ];
 }
 
@@ -47,19 +48,22 @@ function outOfScope({ all, inspection }: RenewFacts, nodes: readonly Renewed[]):
 }
 
 /** Advice for the API server's clients on other machines. */
-function clients(nodes: readonly Renewed[]): Aftermath {
+function clients({ sshMachine }: RenewFacts, nodes: readonly Renewed[]): Aftermath {
   if (!nodes.some(({ controlPlane }) => (controlPlane?.kubeconfigs.length ?? 0) > 0)) return [];
+  const ssh = sshMachine === undefined ? [] : ['--ssh', sshMachine];
+  const workers = shell`kubectl etcd certs workers --ssh ${[...ssh.slice(1), 'root@WORKER'].join()}`;
   const kubeconfig = {
     what: 'copies of admin.conf are not renewed; for a new one',
-    next: 'kubectl etcd certs kubeconfig',
+    next: shell`kubectl etcd ${['certs', 'kubeconfig', ...ssh]}`,
   };
-  if (extendedKubernetesCa(nodes) === undefined) return [kubeconfig];
+  if (extendedKubernetesCa(nodes) === undefined)
+    return [kubeconfig, { what: "if a worker's certificate has expired too", next: workers }];
   return [
     kubeconfig,
-    { what: 'every worker needs the extended CA', next: 'kubectl etcd certs workers --ssh root@WORKER,root@WORKER' },
+    { what: 'every worker needs the extended CA', next: workers },
     {
-      what: 'running pods that call the API server keep the old CA; restart them, starting with the system pods',
-      next: 'kubectl -n kube-system rollout restart daemonsets,deployments',
+      what: 'running pods keep the old CA; except for kube-proxy and CoreDNS, restart those that call the API server',
+      next: 'kubectl -n NAMESPACE rollout restart daemonsets,deployments',
     },
   ];
 }

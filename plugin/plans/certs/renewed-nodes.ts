@@ -21,6 +21,8 @@ export interface RenewFacts extends OperationInspection, RenewScope {
   readonly inspection: Inspection;
   /** The result of `authoritiesToExtend`, with each new certificate. */
   readonly extended?: readonly ExtendedAuthority[];
+  /** A control-plane machine from --ssh. The advice names it, because the user's access file may have expired too. */
+  readonly sshMachine?: string | undefined;
 }
 
 export interface Renewed extends RenewedPairs {

@@ -10,6 +10,7 @@ import type { Recoverable } from '../recover/refusals.ts';
 import type { ReadyNode } from '../restore/ready-node.ts';
 import { phasesInTurn, type InTurn } from './in-turn.ts';
 import { replaceSteps, type NodeChange } from './node-change.ts';
+import { sedScript } from './worker-moves.ts';
 
 export interface ReaddressFacts extends InTurn, Pick<RecoverFacts, 'now' | 'by' | 'cluster'> {
   /** The moves that apply to the whole cluster. */
@@ -97,7 +98,10 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressFacts
     })),
     ...(isKubernetes
       ? [
-          { what: 'workers may still name an old address', next: `on each, as root: ${replaceCommand(id, moves)}` },
+          {
+            what: 'workers that --ssh has not named may still use an old address',
+            next: `kubectl etcd readdress --ssh root@WORKER,root@WORKER; or on each, as root: ${replaceCommand(id, moves)}`,
+          },
           {
             what: 'so may your kubeconfig, DNS, a load balancer or the pod network',
             next: 'kubectl config view --minify',
@@ -109,9 +113,6 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressFacts
 
 /** A shell command that moves the addresses in a node's kubeconfigs and hosts file, once, and keeps the originals. */
 export function replaceCommand(id: string, moves: AddressMoves): string {
-  // Replace in two passes, so that swapped addresses aren't swapped back.
-  const marked = moves.map(({ from }, at) => `s/\\b${from.replaceAll('.', '\\.')}\\b/@${at}@/g`);
-  const script = [...marked, ...moves.map(({ to }, at) => `s/@${at}@/${to}/g`)].join(';');
-  const edit = shell`sed ${`-i.${id}`} ${script} /etc/kubernetes/kubelet.conf /etc/hosts`;
+  const edit = shell`sed -E ${`-i.${id}`} ${sedScript(moves)} /etc/kubernetes/kubelet.conf /etc/hosts`;
   return `{ test -e /etc/hosts.${id} || ${edit}; } && systemctl restart kubelet`;
 }

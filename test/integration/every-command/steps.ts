@@ -123,6 +123,7 @@ const operations: readonly Step[] = [
   ['member replace n3 --dry-run', 0, /a new member replaces n3/],
   ['member add n3 --dry-run', 5, /already has a member/],
   ['certs renew --dry-run', 5, /does not use TLS/],
+  ['certs auto', 0, /Automatic renewal is off/],
   ['certs kubeconfig', 5, /cannot issue a certificate for the API server/],
   ['certs workers', 1, /cannot list the nodes/],
   ['readdress --dry-run', 0, /Nothing to move/],

@@ -1,0 +1,64 @@
+import { execFile } from 'node:child_process';
+import { realpath } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import * as v from 'valibot';
+import { autoRenewalBy } from '../../core/access/auto-renewal.ts';
+import { messageOf } from '../../core/failure.ts';
+import { scaled } from '../../core/time-scale.ts';
+import type { Installation } from '../access/installation.ts';
+import type { Operations } from '../operation/operations.ts';
+
+const checkEveryMs = 6 * 3_600_000;
+/** All nodes fall due on the same day, so a node is usually refused only because it is another node's turn. */
+const firstRetryMs = scaled(10_000);
+
+interface Parts {
+  readonly node: string;
+  readonly socketPath: string;
+  readonly installation: Installation;
+  readonly operations: Operations;
+  readonly say: (line: string) => void;
+}
+
+/**
+ * Renews this node's certificates when they are due, if `certs auto` is on. It runs the plugin that is installed beside
+ * the agent, so a renewal has the same checks, lock and journal as one that a person starts. Never fails.
+ */
+export async function keepRenewing(parts: Parts, signal: AbortSignal): Promise<void> {
+  const { installation, say } = parts;
+  const setting = () => installation.register().autoRenewal?.version;
+  let [seen, changed] = [setting(), new AbortController()];
+  installation.onChange(() => setting() !== seen && changed.abort());
+  for (let failures = 0; !signal.aborted;) {
+    [seen, changed] = [setting(), new AbortController()];
+    try {
+      await renewIfDue(parts, signal);
+      failures = 0;
+    } catch (thrown) {
+      failures += 1;
+      say(`automatic renewal: ${errorOutputOf(thrown)}`);
+    }
+    const retryMs = firstRetryMs * 1.5 ** (failures - 1) * (0.5 + Math.random());
+    const waitMs = failures === 0 ? checkEveryMs : Math.min(retryMs, checkEveryMs);
+    const woken = AbortSignal.any([signal, changed.signal]);
+    await sleep(waitMs, undefined, { signal: woken, ref: false }).catch(() => undefined);
+  }
+}
+
+async function renewIfDue({ node, socketPath, installation, operations, say }: Parts, signal: AbortSignal) {
+  const { autoRenewal, cluster } = installation.register();
+  if (autoRenewal === undefined || cluster === undefined) return;
+  // Finish an interrupted renewal even if the setting is off by now: etcd may be stopped on this node.
+  if (!autoRenewal.enabled && (await operations.store.open())?.plan.by !== autoRenewalBy(node)) return;
+  const program = join(dirname(await realpath(process.argv[1] ?? '')), 'kubectl-etcd');
+  const argv = ['certs', 'renew', node, '--all', '--automatic', '--yes', '--cluster-name', cluster.name];
+  const { stdout } = await promisify(execFile)(program, [...argv, '--access', socketPath], { signal });
+  say(`automatic renewal: ${stdout.split('\n', 1).join('')}`);
+}
+
+function errorOutputOf(thrown: unknown): string {
+  const stderr = v.is(v.object({ stderr: v.string() }), thrown) ? thrown.stderr : '';
+  return /^error: .*/ms.exec(stderr)?.[0].trim() ?? messageOf(thrown);
+}

@@ -1,0 +1,45 @@
+import { autoRenewalPath } from '../../../core/access/auto-renewal.ts';
+import { accessState, toldReply } from '../../../core/access/messages.ts';
+import { accessPath } from '../../../core/access/paths.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { askAny, askEach } from '../../connect/agent/ask-agents.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { dueDays } from '../../plans/certs/automatic.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { asText } from '../../report/text.ts';
+import { inspectForRenewal, planned } from './run-renew.ts';
+
+/** `certs auto`: turns the automatic renewal on or off, and shows the setting. */
+export async function runAuto(
+  state: string | undefined,
+  { flags, context, open }: CommandInput<{ readonly output?: string }>,
+): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const reach = await open();
+  // Find out today, not in nine months, if the renewal would be refused.
+  if (state === 'on')
+    await planned(await inspectForRenewal(reach, context), { all: true, only: undefined }, { dryRun: true }, context);
+  if (state !== undefined) {
+    const send = { method: 'PUT', json: { enabled: state === 'on' } } as const;
+    await askAny(reach, { target: autoRenewalPath, schema: toldReply, send }, signal);
+  }
+  const answers = [...(await askEach(reach, { target: accessPath.state, schema: accessState }, signal))];
+  const settings = answers.flatMap(([, answer]) => (answer instanceof Failure ? [] : [answer.register.autoRenewal]));
+  if (settings.length === 0) for (const [, answer] of answers) if (answer instanceof Failure) throw answer;
+  const enabled = settings.toSorted((one, other) => (other?.version ?? 0) - (one?.version ?? 0))[0]?.enabled ?? false;
+  const notApplied = answers.flatMap(([node, answer]) => {
+    if (answer instanceof Failure) return [{ node, why: `${answer.what}; it gets the setting when it is back` }];
+    const agrees = (answer.register.autoRenewal?.enabled ?? false) === enabled;
+    return agrees ? [] : [{ node, why: 'its agent is too old, or cut off from the others: kubectl etcd doctor' }];
+  });
+  const answer = enabled
+    ? `Automatic renewal is on: each node renews its certificates ${dueDays} days before they expire`
+    : 'Automatic renewal is off; to turn it on: kubectl etcd certs auto on';
+  terminal.print(
+    format === 'json' || format === 'yaml'
+      ? formatValue({ enabled, dueDays, notApplied }, format)
+      : asText([answer, ...notApplied.map(({ node, why }) => `  not on ${node}: ${why}`)]),
+  );
+  return notApplied.length === 0 ? exitCode.done : exitCode.degraded;
+}

@@ -1,0 +1,28 @@
+import type { ExitCode } from '../../../core/failure.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { inspectNodes } from '../../inspect/inspect-nodes.ts';
+import { neededRenewal, renewCommand } from '../../inspect/renew-command.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { certificatesOf, exitCodeOfCertificates } from './check.ts';
+import { renderCertificates } from './view.ts';
+
+/** `certs check`: every certificate on every node; the exit code says whether one needs attention. */
+export async function runCheck({
+  flags,
+  context: { terminal, signal },
+  open,
+}: CommandInput<{ readonly output?: string; readonly etcd?: string }>): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const inspection = await inspectNodes(reach, signal);
+  progress.end();
+  const document = certificatesOf(inspection);
+  const { widthColumns, paint } = terminal;
+  // We don't renew the certificates of an etcd that the API server doesn't use.
+  const renewal = flags.etcd === undefined ? neededRenewal(inspection) : undefined;
+  terminal.print(renderCertificates(document, { format, next: renewal && renewCommand(renewal), widthColumns, paint }));
+  return exitCodeOfCertificates(document);
+}

@@ -1,0 +1,116 @@
+import { autoRenewalBy } from '../../../core/access/auto-renewal.ts';
+import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { authorityReply, certificatesPath } from '../../../core/protocol/certificates.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { handOver } from '../../distributions/hand-over.ts';
+import { reachedNodes } from '../../inspect/facts.ts';
+import { inspectNodes, patientMs } from '../../inspect/inspect-nodes.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import type { RenewScope } from '../../inspect/renew-command.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import { inspectForOperation, type OperationInspection } from '../../operation/inspect-for-operation.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { assertHealthy, isRenewalDue } from '../../plans/certs/automatic.ts';
+import { authoritiesToExtend, type ExtendedAuthority, type Extension } from '../../plans/certs/extended-authorities.ts';
+import { planRenew } from '../../plans/certs/plan-renew.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { resumeOpen } from '../operation/resume-open.ts';
+import { certificatesOf } from './check.ts';
+import { mendWorkers } from './run-workers.ts';
+import { renewLines } from './view.ts';
+
+export interface RenewFlags extends PlanFlags {
+  readonly all?: boolean;
+  readonly extendCa?: boolean;
+  /** Set by the agent of the named node. */
+  readonly automatic?: boolean;
+  readonly output?: string;
+}
+
+interface Inspected extends OperationInspection {
+  readonly reach: Reach;
+  readonly inspection: Inspection;
+}
+
+/** `certs renew`: inspects the nodes, shows the plan, asks for confirmation and runs it. */
+export async function runRenew(node: string | undefined, input: CommandInput<RenewFlags>): Promise<ExitCode> {
+  const { flags, context, open } = input;
+  const { all = false, extendCa, automatic = false } = flags;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  if (automatic && (node === undefined || flags.dryRun === true || extendCa === true))
+    throw wrongUsage({ reason: 'wrong-usage', what: '--automatic is for the agents', next: 'kubectl etcd certs auto' });
+  const reach = await open();
+  const inspected = await inspectForRenewal(reach, context);
+  const by = automatic && node !== undefined ? autoRenewalBy(node) : usualHolder();
+  if (automatic && !(await mayStartAutomatically(inspected, { node, by }, input))) return exitCode.done;
+  const plan = await planned(inspected, { all, extendCa, only: node, by }, flags, context);
+  const lines = renewLines(plan, certificatesOf(inspected.inspection), all);
+  if (!all && (reach.ssh?.workers.length ?? 0) > 0) context.terminal.note('The workers are renewed only with --all.');
+  const exit = await confirmAndRun({ reach, plan, context, format, flags, lines });
+  const hasApiServer = inspected.nodeStates.some(({ apiServer }) => apiServer !== undefined);
+  if (all && hasApiServer && !automatic && flags.dryRun !== true) await mendWorkers(reach, context);
+  return exit;
+}
+
+export async function inspectForRenewal(reach: Reach, { terminal, signal }: CommandContext): Promise<Inspected> {
+  using _ = new Progress(terminal, `checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const [inspection, inspected] = await Promise.all([
+    inspectNodes(reach, signal, { reachWithinMs: patientMs }),
+    inspectForOperation(reach, signal),
+  ]);
+  return { ...inspected, reach, inspection };
+}
+
+/** Changes nothing on the nodes. @throws {Failure} why the renewal is refused. */
+export async function planned(
+  { reach, ...inspected }: Inspected,
+  { by = usualHolder(), ...scope }: RenewScope & { readonly by?: string },
+  flags: PlanFlags,
+  context: CommandContext,
+): Promise<Plan> {
+  const { nodeStates, inspection } = inspected;
+  const handedOver = await handOver({ does: 'renew', node: scope.only }, { reach, nodeStates, flags, context });
+  if (handedOver !== undefined) throw handedOver;
+  const extensions = authoritiesToExtend(inspection, scope);
+  const extended = await Promise.all(extensions.map((each) => fetchExtended(each, reach, context.signal)));
+  if (scope.extendCa === true && extended.length === 0)
+    context.terminal.note('No CA is extended: each is still valid for more than nine years.');
+  const id = newOperationId('certs-renew');
+  return planRenew({ id, now: new Date(), by, ...inspected, ...scope, extended, sshMachine: reach.ssh?.nodes[0] });
+}
+
+/** False if nothing is due, or if this has dealt with the node's interrupted renewal instead. */
+async function mayStartAutomatically(
+  { reach, inspection }: Inspected,
+  { node, by }: { readonly node: string | undefined; readonly by: string },
+  { flags, context }: CommandInput<RenewFlags>,
+): Promise<boolean> {
+  const nodes = reachedNodes(inspection);
+  const id = nodes.map(({ details }) => details.openOperation).find((open) => open?.by === by)?.id;
+  if (id !== undefined) {
+    await resumeOpen(reach, { id, flags, context });
+    return false;
+  }
+  const own = nodes.find(({ name }) => name === node);
+  if (own !== undefined && !isRenewalDue(own.details, inspection.nowMs)) {
+    context.terminal.print(`No certificate on ${own.name} is due\n`);
+    return false;
+  }
+  assertHealthy(inspection);
+  return true;
+}
+
+async function fetchExtended(extension: Extension, reach: Reach, signal: AbortSignal): Promise<ExtendedAuthority> {
+  const { node, ...json } = extension.source;
+  const request = {
+    target: certificatesPath.authority,
+    schema: authorityReply,
+    send: { method: 'POST', json } as const,
+  };
+  return { ...extension, ...(await askAgent(reach, nodeNamed(reach, node), request, signal)) };
+}

@@ -1,0 +1,105 @@
+/** The part of `readdress` for the workers that --ssh names. They have no agent, so a script changes them. */
+import { Readable } from 'node:stream';
+import { Failure, orFailure, refusal } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { detailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach, SshWorker } from '../../connect/agent/reach.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { sendScript } from '../../connect/ssh/send-script.ts';
+import type { InspectedWorker } from '../../inspect/inspect-workers.ts';
+import { earlierMoves } from '../../plans/readdress/earlier-moves.ts';
+import {
+  abandonedAddresses,
+  describeWorkerMoves,
+  movesOfWorker,
+  moveWorkerScript,
+  type WorkerMoves,
+} from '../../plans/readdress/worker-moves.ts';
+
+export interface WorkerChange {
+  readonly worker: InspectedWorker;
+  readonly moves: WorkerMoves;
+}
+
+/**
+ * The workers that need a change, after the earlier moves and `plan`.
+ * @throws {Failure} `two-clusters`, `address-unclear`; exit code 5.
+ */
+export async function workerChanges(
+  reach: Reach,
+  {
+    workers,
+    given,
+    plan,
+  }: {
+    readonly workers: readonly InspectedWorker[];
+    readonly given: ReadonlyMap<string, string>;
+    readonly plan?: Plan | undefined;
+  },
+  signal: AbortSignal,
+): Promise<WorkerChange[]> {
+  if (workers.length === 0) return [];
+  const abandoned = abandonedAddresses([...(await earlierMoves(reach, signal)), ...(plan === undefined ? [] : [plan])]);
+  const ours = [...(await askEach(reach, { target: detailsPath, schema: nodeDetails }, signal)).values()]
+    .flatMap((details) => (details instanceof Failure ? [] : (details.controlPlane ?? [])))
+    .flatMap(({ role, facts }) => (role === 'kubernetes-ca' ? (facts?.identity ?? []) : []));
+  return workers.flatMap((worker) => {
+    const { machine, node = machine, authorities, addresses } = worker;
+    if (!authorities.some((each) => ours.includes(each)))
+      throw refusal({
+        reason: 'two-clusters',
+        node: machine,
+        what: "its kubelet does not trust this cluster's CA",
+        next: 'name the machines of one cluster in --ssh',
+      });
+    const moves = movesOfWorker(worker, abandoned, given.get(node));
+    if (moves.unclear.length > 0)
+      throw refusal({
+        reason: 'address-unclear',
+        node,
+        what: `it does not have ${moves.unclear.join(', ')}, and its new address is unclear`,
+        why: `it has ${addresses.map(({ address }) => address).join(', ')}`,
+        next: `add one of them to the command: ${node}=ADDRESS`,
+      });
+    return moves.own.length + moves.ofServers.length === 0 ? [] : [{ worker, moves }];
+  });
+}
+
+export function workerLines(changes: readonly WorkerChange[]): string[] {
+  if (changes.length === 0) return [];
+  return [
+    'Workers to update (the originals are kept, and the kubelet restarts):',
+    ...changes.map(({ worker, moves }) => `  ${nameOf(worker)}: ${describeWorkerMoves(worker, moves).join('; ')}`),
+    '',
+  ];
+}
+
+export function nameOf({ node, machine }: InspectedWorker): string {
+  return node ?? machine;
+}
+
+/** @throws {Failure} `workers-not-moved`, after trying all of them. */
+export async function moveWorkers(
+  changes: readonly WorkerChange[],
+  logins: readonly SshWorker[],
+  { terminal, signal }: CommandContext,
+): Promise<void> {
+  const failures: Failure[] = [];
+  for (const login of logins) {
+    const change = changes.find(({ worker }) => worker.machine === login.machine);
+    if (change === undefined) continue;
+    signal.throwIfAborted();
+    const script = { script: moveWorkerScript(change.moves), argv: [], input: Readable.from([]) };
+    const outcome = await orFailure(sendScript(login, { ...script, what: "cannot update the kubelet's addresses" }));
+    if (outcome instanceof Failure) failures.push(outcome);
+    else terminal.note(`${nameOf(change.worker)}: updated the kubelet's addresses, and restarted it`);
+  }
+  if (failures.length === 0) return;
+  throw new Failure({
+    reason: 'workers-not-moved',
+    what: `${failures.length} of ${changes.length} workers were not updated`,
+    why: failures.map(({ message }) => message).join('\n'),
+    next: 'the control plane is not affected; to try again, run the same command',
+  });
+}

@@ -1,0 +1,81 @@
+/** Reads the kubelet's settings on the workers that --ssh names. Changes nothing. */
+import { isIP } from 'node:net';
+import { parseCertificates } from '../../core/certificates/authority.ts';
+import { identityOf } from '../../core/certificates/identity.ts';
+import type { Reach, SshWorker } from '../connect/agent/reach.ts';
+
+export interface InspectedWorker {
+  /** As given in --ssh. */
+  readonly machine: string;
+  /** From the kubelet's certificate, because a node's name need not be its host name. */
+  readonly node: string | undefined;
+  /** When the kubelet's certificate, or its copy of the CA, expires. Undefined if there is no readable certificate. */
+  readonly expiresAtMs: number | undefined;
+  /** The identities of the CAs that the kubelet trusts. */
+  readonly authorities: readonly string[];
+  /** The IP addresses at which the kubelet looks for the API server. */
+  readonly serverAddresses: readonly string[];
+  /** The running kubelet's `--node-ip`. */
+  readonly nodeIps: readonly string[];
+  /** The machine's addresses. Empty if they can't be read. */
+  readonly addresses: readonly { readonly address: string; readonly isOfDefaultRoute: boolean }[];
+}
+
+export const workerFiles = `conf=/etc/kubernetes/kubelet.conf ca=/etc/kubernetes/pki/ca.crt
+current=/var/lib/kubelet/pki/kubelet-client-current.pem`;
+
+/** Prints the kubelet's client certificates, without their keys. */
+export const printClientCertificates = `${workerFiles}
+sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$current" 2>/dev/null || true
+sed -n 's/^ *client-certificate-data: *//p' "$conf" | base64 -d`;
+
+const separator = '=== next';
+const script = [
+  printClientCertificates,
+  `sed -n 's/^ *certificate-authority-data: *//p' "$conf" | base64 -d | grep . || cat "$ca"`,
+  `host=$(sed -nE 's#^ *server: *"?https://(\\[([^]]*)\\]|([^:/"]*)).*#\\2\\3#p' "$conf" | head -n1)
+echo "$host"; timeout 3 getent ahosts "$host" | cut -d' ' -f1`,
+  `tr '\\0' ' ' <"/proc/$(systemctl show -p MainPID --value kubelet)/cmdline"`,
+  'ip -o address show scope global',
+  'ip route show default; ip -6 route show default',
+].join(`\necho; echo '${separator}'\n`);
+
+export async function inspectWorkers({ ssh }: Pick<Reach, 'ssh'>): Promise<InspectedWorker[]> {
+  return await Promise.all((ssh?.workers ?? []).map(inspectWorker));
+}
+
+export async function inspectWorker({ machine, root }: SshWorker): Promise<InspectedWorker> {
+  return parseWorker(machine, (await root.run(['/bin/sh', '-c', script])).stdout);
+}
+
+export function parseWorker(machine: string, output: string): InspectedWorker {
+  const [clients = '', trusted = '', server = '', kubelet = '', interfaces = '', routes = ''] = output.split(separator);
+  // An embedded certificate comes last, and is the one that the kubelet starts with.
+  const client = certificatesIn(clients).findLast(({ ca }) => !ca);
+  const authorities = certificatesIn(trusted);
+  const trustedUntilMs = authorities.map(({ validToDate }) => validToDate.getTime()).toSorted((a, b) => b - a)[0];
+  const defaults = [...routes.matchAll(/ dev (\S+)/g)].map(([, device]) => device);
+  return {
+    machine,
+    node: /^CN=system:node:(.+)$/m.exec(client?.subject ?? '')?.[1],
+    expiresAtMs: client && Math.min(client.validToDate.getTime(), trustedUntilMs ?? Infinity),
+    authorities: authorities.map(identityOf),
+    serverAddresses: [...new Set(server.split(/\s+/))].filter((each) => isIP(each) > 0),
+    nodeIps: ([...kubelet.matchAll(/--node-ip[= ](\S+)/g)].at(-1)?.[1] ?? '')
+      .split(',')
+      .filter((each) => isIP(each) > 0 && !['0.0.0.0', '::'].includes(each)),
+    addresses: [...interfaces.matchAll(/^\d+: (\S+)\s+inet6? ([^/\s]+)/gm)].map(([, device, address = '']) => ({
+      address,
+      isOfDefaultRoute: defaults.includes(device),
+    })),
+  };
+}
+
+/** A damaged certificate is as good as none. */
+function certificatesIn(text: string): ReturnType<typeof parseCertificates> {
+  try {
+    return parseCertificates(text);
+  } catch {
+    return [];
+  }
+}

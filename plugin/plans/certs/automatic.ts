@@ -1,0 +1,64 @@
+/** Decides whether an agent may renew its node's certificates with nobody watching. Pure. */
+import { Failure, refusal } from '../../../core/failure.ts';
+import type { CertificateReport, NodeDetails } from '../../../core/protocol/inspection.ts';
+import { factsOf } from '../../inspect/facts.ts';
+import type { InspectedNode, Inspection } from '../../inspect/inspection.ts';
+import { allCertificates, isAuthority, isUnusable, judge } from '../../inspect/judge-certificates.ts';
+
+export const dueDays = 90;
+
+/** Whether a certificate that a renewal would prolong has less than 90 days, and less than a third of its life, left. */
+export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
+  const reports = allCertificates(details);
+  const untilMs = ({ facts }: CertificateReport) => Date.parse(facts?.notAfter ?? '');
+  return reports.some((report) => {
+    const { role, facts, keyFile } = report;
+    // The kubelet rotates its own certificate, unless that is embedded in its kubeconfig.
+    if (facts === undefined || isAuthority(role) || (role === 'kubelet-client' && keyFile !== undefined)) return false;
+    const dueMs = Math.min(dueDays * 24 * 3_600_000, (untilMs(report) - Date.parse(facts.notBefore)) / 3);
+    // A certificate that this node can't sign, or that ends with its CA, would be due again after every renewal.
+    const canProlong = reports.some(
+      (ca) =>
+        isAuthority(ca.role) &&
+        ca.facts?.subject === facts.issuer &&
+        ca.facts.key === 'matches' &&
+        untilMs(ca) > untilMs(report) + dueMs,
+    );
+    return canProlong && untilMs(report) - nowMs < dueMs;
+  });
+}
+
+/** @throws {Failure} `cluster-not-healthy`, exit code 5. */
+export function assertHealthy(inspection: Inspection): void {
+  const { members, quorum } = factsOf(inspection);
+  const troubles = [
+    ...(quorum === 'kept' ? [] : ['there is no quorum']),
+    ...members
+      .filter(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined))
+      .map(({ name, id }) => `member ${name || id} does not serve`),
+    ...inspection.nodes.flatMap((node) => {
+      const trouble = troubleOn(node, inspection.nowMs);
+      return trouble === undefined ? [] : [`${node.name}: ${trouble}`];
+    }),
+  ];
+  if (troubles.length === 0) return;
+  throw refusal({
+    reason: 'cluster-not-healthy',
+    what: 'certificates are due, but are renewed automatically only while the cluster is healthy',
+    why: troubles.join('; '),
+    next: 'kubectl etcd doctor',
+  });
+}
+
+function troubleOn({ details, seen, backups, clock }: InspectedNode, nowMs: number): string | undefined {
+  if (details instanceof Failure) return 'its agent does not answer';
+  if (details.openOperation !== undefined) return `operation ${details.openOperation.id} is open`;
+  if (details.apiServer !== undefined && details.apiServer.state !== 'ready') return 'its API server is not ready';
+  if (backups?.damage !== undefined) return 'its database is damaged';
+  const [alarm] = seen === undefined || seen instanceof Failure ? [] : seen.alarms;
+  if (alarm !== undefined) return `alarm ${alarm.alarm} is raised`;
+  // A clock that has jumped ahead makes certificates look due, and would issue ones that the others reject.
+  if (Math.abs(clock?.aheadMs ?? 0) > 3_600_000) return 'its clock differs by more than an hour';
+  const broken = allCertificates(details).find((each) => judge(each, nowMs).some(({ trouble }) => isUnusable(trouble)));
+  return broken && `${broken.file} is unusable`;
+}

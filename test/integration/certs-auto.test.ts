@@ -1,0 +1,80 @@
+/** Real agents renew the certificates of real etcd members, with nobody watching. */
+import { afterEach, expect, jest, test } from '@jest/globals';
+import { X509Certificate } from 'node:crypto';
+import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { until } from '../lab/command.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { renewIn } from '../local/etcd-pki.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { killInPhase } from '../local/kill-in-phase.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
+
+jest.setTimeout(360_000);
+const dayMs = 24 * 3_600_000;
+let cluster: LocalCluster;
+afterEach(async () => {
+  await cluster.stop();
+  rmSync(cluster.directory, { recursive: true, force: true });
+});
+
+const plugin = (...words: string[]) => runPlugin(words, { environment: cluster.environment });
+const file = (node: string, name: string) => join(cluster.member(node).directory, name);
+const isRenewed = (node: string) =>
+  new X509Certificate(readFileSync(file(node, 'pki/peer.crt'))).validToDate.getTime() > Date.now() + 300 * dayMs;
+const untilLogged = (node: string, text: string) =>
+  until(
+    `${node} to log "${text}"`,
+    () => {
+      const log = readFileSync(file(node, 'agent.log'), 'utf8');
+      return Promise.resolve(log.includes(text) || log);
+    },
+    { timeoutMs: 240_000 },
+  );
+
+/** Starts a cluster whose certificates have 65 days left. */
+async function startAged(members: number): Promise<void> {
+  const options = { directory: mkdtempSync('/tmp/kca-'), etcdDirectory: await directoryOfEtcd() };
+  cluster = await startLocalCluster({ ...options, members, tls: true, etcdTls: true });
+  for (const { name } of cluster.members) renewIn(file(name, 'pki'), Date.now() - 300 * dayMs);
+}
+
+test('is off by default, refuses to be turned on without the CA key, and renews once it is on', async () => {
+  await startAged(1);
+  renameSync(file('n1', 'pki/ca.key'), file('n1', 'away.key'));
+  expect(expectCode(await plugin('certs', 'auto', 'on'), 5).stderr).toContain('there is no key');
+  expect(JSON.parse(done(await plugin('certs', 'auto', '-o', 'json')).stdout)).toMatchObject({ enabled: false });
+  renameSync(file('n1', 'away.key'), file('n1', 'pki/ca.key'));
+  expect(isRenewed('n1')).toBe(false);
+  expect(done(await plugin('certs', 'auto', 'on')).stdout).toMatch(/^Automatic renewal is on/);
+  await untilLogged('n1', 'automatic renewal: Renewed');
+  expect(isRenewed('n1')).toBe(true);
+});
+
+testAll('finishes a renewal that was killed with etcd stopped, even if it has been turned off', async () => {
+  await startAged(1);
+  const argv = ['certs', 'renew', 'n1', '--all', '--automatic', '--yes', '--cluster-name', 'local'];
+  await killInPhase('renew-1', argv, cluster.environment);
+  done(await plugin('certs', 'auto', 'off'));
+  await untilLogged('n1', 'automatic renewal: ');
+  expect(done(await plugin('operation', 'list')).stdout).toContain('automatic renewal on n1');
+  done(await plugin('doctor'));
+});
+
+testAll('waits while a member is down, and then renews each node once', async () => {
+  await startAged(3);
+  await cluster.killEtcd('n3');
+  await cluster.untilHealthy('n1', 'n2');
+  done(await plugin('certs', 'auto', 'on'));
+  const names = ['n1', 'n2', 'n3'];
+  for (const name of names) await untilLogged(name, 'member n3 does not serve');
+  expect(names.filter(isRenewed)).toEqual([]);
+  await cluster.launchEtcd('n3');
+  for (const name of names) await untilLogged(name, 'automatic renewal: Renewed');
+  expect(names.filter(isRenewed)).toEqual(names);
+  await cluster.killAgent('n2');
+  await cluster.restartAgent('n2');
+  await untilLogged('n2', 'No certificate on n2 is due');
+});

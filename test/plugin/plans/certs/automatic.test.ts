@@ -1,0 +1,51 @@
+import { expect, test } from '@jest/globals';
+import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
+import { assertHealthy, isRenewalDue } from '../../../../plugin/plans/certs/automatic.ts';
+import {
+  agentSilent,
+  certificate,
+  certificates,
+  details,
+  exits,
+  inDays,
+  inspected,
+  now,
+} from '../../commands/doctor/inspections.ts';
+
+type Facts = Partial<NonNullable<CertificateReport['facts']>>;
+const valid = (from: number, until: number): Facts => ({ notBefore: inDays(from), notAfter: inDays(until) });
+const changed = (role: CertificateReport['role'], facts: Facts): CertificateReport => {
+  const usual = certificate('etcd-peer');
+  return { ...usual, role, facts: usual.facts && { ...usual.facts, subject: 'CN=ca', issuer: 'CN=ca', ...facts } };
+};
+
+test.each<[string, CertificateReport['role'], Facts, Facts, boolean]>([
+  ['91 days left', 'etcd-peer', valid(-274, 91), {}, false],
+  ['89 days left', 'etcd-peer', valid(-276, 89), {}, true],
+  ['a new certificate that lasts a month', 'etcd-peer', valid(-1, 29), {}, false],
+  ['the last week of that month', 'etcd-peer', valid(-23, 7), {}, true],
+  ['a certificate that ends with its CA', 'etcd-peer', valid(-276, 89), valid(-3000, 89), false],
+  ['a CA without its key', 'etcd-peer', valid(-276, 89), { key: 'missing' }, false],
+  ['a certificate of another CA', 'apiserver', { ...valid(-276, 89), issuer: 'CN=other' }, {}, false],
+  ['a kubelet that rotates its own', 'kubelet-client', valid(-276, 89), {}, false],
+])('whether a renewal is due with %s', (_, role, own, ca, isDue) => {
+  const reports = [changed(role, own), changed('etcd-ca', { ...valid(-300, 3000), key: 'matches', ...ca })];
+  expect(isRenewalDue(details(0, { certificates: reports }), now)).toBe(isDue);
+});
+
+test('accepts a healthy cluster', () => {
+  expect(() => assertHealthy(inspected())).not.toThrow();
+});
+
+test.each([
+  ['a silent agent', inspected([{}, agentSilent]), 'cp2: its agent does not answer'],
+  ['a member that is down', inspected([{}, {}, exits('crash')]), 'member cp3 does not serve'],
+  ['a wrong clock', inspected([], { ofNodes: [{ clock: { aheadMs: -1e9, withinMs: 1 } }] }), 'cp1: its clock'],
+  [
+    'an expired certificate',
+    inspected([{}, { certificates: certificates(changed('etcd-peer', valid(-366, -1))) }]),
+    'is unusable',
+  ],
+])('refuses a cluster with %s', (_, inspection, why) => {
+  expect(() => assertHealthy(inspection)).toThrow(why);
+});

@@ -1,0 +1,63 @@
+import { expect, test } from '@jest/globals';
+import type { Plan } from '../../../../core/operation/plan.ts';
+import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import { parseWorker, type InspectedWorker } from '../../../../plugin/inspect/inspect-workers.ts';
+import { abandonedAddresses, movesOfWorker } from '../../../../plugin/plans/readdress/worker-moves.ts';
+import { inspected, now } from '../../commands/doctor/inspections.ts';
+
+/** `1>2 3>4` moves 10.0.0.1 to 10.0.0.2, and 10.0.0.3 to 10.0.0.4. */
+const moves = (text: string) =>
+  [...text.matchAll(/(\d+)>(\d+)/g)].map(([, from, to]) => ({ from: `10.0.0.${from}`, to: `10.0.0.${to}` }));
+
+test.each([
+  ['one move', ['1>2'], '1>2'],
+  ['two in a row', ['1>2', '2>3'], '1>3 2>3'],
+  ['a move back', ['1>2', '2>1'], '2>1'],
+  ['a swap', ['1>2 2>1'], ''],
+  ['an address that another node takes', ['1>2 2>3'], '1>2'],
+  ['an address that another node takes later', ['1>2', '3>1'], '3>1'],
+])('finds the abandoned addresses after %s', (_, history, abandoned) => {
+  const plans = history.map((text, at) => ({
+    createdAt: `2026-0${at + 1}`,
+    phases: [{ steps: [{ does: { kind: 'move-records', moves: moves(text) } }] }],
+  }));
+  expect(abandonedAddresses(plans.toReversed() as unknown as Plan[])).toEqual(moves(abandoned));
+});
+
+const workerWith = (nodeIp: string, ...addresses: string[]): InspectedWorker =>
+  parseWorker(
+    'root@w1',
+    [
+      '',
+      '',
+      'cp1\n10.0.0.1\n10.0.0.1',
+      `kubelet --v=2 ${nodeIp} `,
+      [
+        ...addresses.map((each) => `2: eth0    inet ${each}/24 scope global eth0`),
+        '3: cni0    inet 10.244.1.1/24',
+      ].join('\n'),
+      'default via 10.0.0.254 dev eth0',
+    ].join('\n=== next\n'),
+  );
+
+test.each([
+  ['no --node-ip', workerWith('', '10.0.0.8'), undefined, '', []],
+  ['its old address', workerWith('--node-ip=10.0.0.7', '10.0.0.7', '10.0.0.8'), undefined, '', []],
+  ['one new address', workerWith('--node-ip 10.0.0.7', '10.0.0.8'), undefined, '7>8', []],
+  ['two new addresses', workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'), undefined, '', ['10.0.0.7']],
+  ['a named address', workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'), '10.0.0.9', '7>9', []],
+  ['a named address that it lacks', workerWith('--node-ip=10.0.0.7', '10.0.0.8'), '10.0.0.9', '', ['10.0.0.7']],
+])('plans for a worker with %s', (_, worker, given, own, unclear) => {
+  expect(movesOfWorker(worker, moves('5>6'), given)).toEqual({ ofServers: [], own: moves(own), unclear });
+});
+
+test('doctor proposes remedies for only the workers that need them', () => {
+  const fine = { ...workerWith(''), machine: 'root@w2', serverAddresses: ['10.0.0.2'], expiresAtMs: now + 1 };
+  const workers = [{ ...workerWith(''), node: 'w1', expiresAtMs: now - 1 }, fine];
+  const ssh = { nodes: ['root@cp1'], workers, abandonedAddresses: moves('1>2') };
+  const findings = diagnose(inspected([], { ssh })).diagnosis.findings.filter(({ rule }) => rule.startsWith('worker-'));
+  expect(findings.flatMap(({ commands }) => commands)).toEqual([
+    'kubectl etcd readdress --ssh root@cp1,root@w1',
+    'kubectl etcd certs workers --ssh root@cp1,root@w1',
+  ]);
+});
