@@ -1,45 +1,60 @@
 /** Tests a cluster whose certificates expired while it was switched off. Works with any number of nodes. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { X509Certificate } from 'node:crypto';
-import { copyFileSync } from 'node:fs';
+import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expectCode } from '../local/expect-code.ts';
+import type { Credentials } from '../../core/access/certificates.ts';
+import { until } from '../lab/command.ts';
+import { done, expectCode } from '../local/expect-code.ts';
 import { expired } from '../local/expired-pki.ts';
-import { caseTimeoutMs, clusterName, openStage, type Stage } from './stage.ts';
 import { eventually } from '../local/local-kubernetes.ts';
+import { consent, openWorkerStage, storyTimeoutMs, type WorkerStage } from './with-worker.ts';
 
-const consent = ['--yes', '--cluster-name', clusterName];
 const pki = '/etc/kubernetes/pki';
 const kubeletPem = '/var/lib/kubelet/pki/kubelet-client-current.pem';
-let stage: Stage;
+let stage: WorkerStage;
 let nodes: string[];
+let authorities: Credentials[];
 beforeAll(async () => {
-  stage = await openStage();
+  stage = await openWorkerStage();
   nodes = stage.lab.nodes.map(({ name }) => name);
-}, caseTimeoutMs);
-afterAll(() => stage.close());
-
-async function expire(node: string, files: string, which: (certificate: X509Certificate) => boolean): Promise<void> {
-  const read = (file: string) => stage.shell(node, `cat ${file}`);
-  const authorities = await Promise.all(
-    ['ca', 'front-proxy-ca', 'etcd/ca'].map(async (name) => ({
-      certificate: await read(`${pki}/${name}.crt`),
-      key: await read(`${pki}/${name}.key`),
+  const read = (file: string) => stage.shell('cp1', `cat ${file}`);
+  authorities = await Promise.all(
+    [`${pki}/ca`, `${pki}/front-proxy-ca`, `${pki}/etcd/ca`, '/var/lib/kubectl-etcd/access/ca'].map(async (name) => ({
+      certificate: await read(`${name}.crt`),
+      key: await read(`${name}.key`),
     })),
   );
-  for (const file of (await stage.shell(node, `ls ${files}`)).trim().split('\n'))
-    await stage.shell(node, `cat >${file} <<'END'\n${expired(await read(file), authorities, which)}END`);
+}, storyTimeoutMs);
+afterAll(() => stage.close(), storyTimeoutMs);
+
+type Which = (certificate: X509Certificate) => boolean;
+
+async function expire(node: string, files: string, which: Which): Promise<void> {
+  for (const file of (await stage.shell(node, `ls ${files} 2>/dev/null || true`)).trim().split('\n')) {
+    const text = expired(await stage.shell(node, `cat ${file}`), authorities, which);
+    await stage.shell(node, `cat >${file} <<'END'\n${text}END`);
+  }
 }
 
-async function bootExpired(which: (certificate: X509Certificate) => boolean): Promise<void> {
+async function bootExpired(which: Which): Promise<void> {
   const files = `${pki}/*.crt ${pki}/etcd/*.crt /etc/kubernetes/*.conf ${kubeletPem}`;
-  await Promise.all(nodes.map((node) => expire(node, files, which)));
-  await stage.lab.happens('power-cut', ...nodes);
-  await stage.lab.happens('boot', ...nodes);
-  await eventually(async () => {
-    const { stdout } = await stage.plugin(['certs', 'check', '-o', 'json']);
-    expect(JSON.parse(stdout)).toMatchObject({ notReached: [] });
-  });
+  const names = stage.machines.map(({ name }) => name);
+  await Promise.all(names.map((node) => expire(node, files, which)));
+  await stage.lab.happens('power-cut', ...names);
+  await stage.lab.happens('boot', ...names);
+  const look = async () => {
+    const { stdout, stderr } = await stage.there('cp1', ['certs', 'check', '-o', 'json']);
+    return stdout.includes('"notReached": []') || stdout + stderr;
+  };
+  await until('the agents to start', look, { timeoutMs: 120_000, everyMs: 2_000 });
+}
+
+/** Signs the access file's certificate again, as if it had been saved 14 months ago. */
+function expireAccessFile(): void {
+  const access = JSON.parse(readFileSync(stage.accessFile, 'utf8')) as { certificate: string };
+  const certificate = expired(access.certificate, authorities, () => true);
+  writeFileSync(stage.accessFile, JSON.stringify({ ...access, certificate }));
 }
 
 async function expectCured(): Promise<void> {
@@ -50,81 +65,84 @@ async function expectCured(): Promise<void> {
     expect(listed.match(/ 36[345]d /g)?.length).toBeGreaterThanOrEqual(10);
     await eventually(() => stage.kubectl('-n', 'kube-system', 'logs', '--tail=1', `etcd-${node}`));
   }
-  // The controller-manager creates the ConfigMap and the service account, and the scheduler places the pod.
-  const namespace = (await stage.kubectl('create', 'namespace', `cured-${Date.now()}`, '-o', 'name')).trim();
-  const inside = ['-n', namespace.replace('namespace/', '')];
-  await eventually(() => stage.kubectl(...inside, 'get', 'configmap/kube-root-ca.crt', 'serviceaccount/default'));
+  await stage.untilWorkloadsWork();
 }
 
 test(
-  'recovers a cluster whose kubelets no longer start, even if the renewal is killed halfway',
+  'doctor --fix over SSH cures a cluster that was off for 14 months, although it is killed halfway',
   async () => {
     await bootExpired(({ ca }) => !ca);
-    expect((await stage.plugin(['certs', 'check'])).stdout).toMatch(/^demo: .*: kubectl etcd certs renew --all\n/);
-    const plain = await stage.plugin(['certs', 'renew', ...consent]);
-    expect({ code: plain.code, stderr: plain.stderr }).toEqual({
-      code: 5,
-      stderr: expect.stringContaining('kubectl etcd certs renew --all'),
-    });
-    const killed = await stage.plugin(['certs', 'renew', '--all', ...consent], {
-      meanwhile: (child) =>
-        child.stderr?.on('data', (chunk: Buffer) => /start-etcd on/.test(chunk.toString()) && child.kill('SIGKILL')),
-    });
-    expect({ signal: killed.signal, stderr: killed.stderr }).toMatchObject({ signal: 'SIGKILL' });
-    const id = /c-[0-9a-z]{5}/.exec((await stage.plugin(['operation', 'list'])).stdout)?.[0] ?? '';
-    expectCode(await stage.plugin(['operation', 'resume', id]), 0);
+    expireAccessFile();
+    expect((await stage.plugin(['doctor'])).stderr).toContain('kubectl etcd access save --overwrite --ssh root@NODE');
+    const plain = await stage.overSsh(['certs', 'renew', ...consent], ['cp1']);
+    expect(expectCode(plain, 5).stderr).toContain('kubectl etcd certs renew --all');
+    await stage.cure('start-etcd');
+    const file = join(stage.work, 'fresh.kubeconfig');
+    done(await stage.overSsh(['certs', 'kubeconfig', file], ['cp1']));
+    await stage.kubectl('--kubeconfig', file, 'get', 'nodes');
+    done(await stage.overSsh(['access', 'save', '--overwrite'], ['cp1']));
     await expectCured();
   },
-  2 * caseTimeoutMs,
+  storyTimeoutMs,
 );
 
 test(
-  'extends the three expired CAs when run on a node, and issues a kubeconfig that trusts the extended CA',
+  'doctor --fix on a node extends the three expired CAs, and the printed command brings back the worker',
   async () => {
+    // The pods have a copy of the CA too. The controller-manager would put the valid one back, so stop it first.
+    for (const node of nodes) await stage.shell(node, 'kill -STOP $(pidof kube-controller-manager)');
+    const data = { 'ca.crt': expired(authorities[0]?.certificate ?? '', authorities, () => true) };
+    await stage.kubectl('-n', 'kube-system', 'patch', 'cm/kube-root-ca.crt', '-p', JSON.stringify({ data }));
     await bootExpired(() => true);
-    const ran = await stage.lab.on('cp1', ['/usr/local/bin/kubectl-etcd', 'certs', 'renew', '--all', ...consent], {
-      timeoutMs: caseTimeoutMs,
+    const ran = await stage.lab.on('cp1', ['/usr/local/bin/kubectl-etcd', 'doctor', '--fix', ...consent], {
+      timeoutMs: storyTimeoutMs,
     });
-    expect({ code: ran.code, stderr: ran.stderr }).toMatchObject({ code: 0 });
+    expect(ran.stdout + ran.stderr).toMatch(/^Renewed in /m);
     const file = join(stage.work, 'new.kubeconfig');
     copyFileSync(stage.lab.kubeconfig, file);
     expectCode(await stage.plugin(['certs', 'kubeconfig', file]), 5);
-    expectCode(await stage.plugin(['certs', 'kubeconfig', file, '--overwrite']), 0);
+    done(await stage.plugin(['certs', 'kubeconfig', file, '--overwrite']));
     const info = await stage.kubectl('--kubeconfig', file, '-n', 'kube-public', 'get', 'cm/cluster-info', '-o', 'json');
-    const authorities = await Promise.all(nodes.map((node) => stage.shell(node, `base64 -w0 ${pki}/ca.crt`)));
-    for (const authority of authorities) expect(info).toContain(authority);
+    for (const node of nodes) expect(info).toContain(await stage.shell(node, `base64 -w0 ${pki}/ca.crt`));
+
+    const renew = async (name: string) => {
+      const { stdout } = done(await stage.plugin(['certs', 'workers', '--script', name]));
+      const stdinFile = join(stage.work, 'script');
+      writeFileSync(stdinFile, stdout, { mode: 0o600 });
+      return await stage.lab.on('worker1', ['sh'], { stdinFile });
+    };
+    expect(await renew('worker10')).toMatchObject({ code: 1, stderr: expect.stringContaining('is not worker10') });
+    expect(await renew('worker1')).toMatchObject({ code: 0 });
     await expectCured();
-    // The access file and the node's register were both written for the old CA.
+    done(await stage.plugin(['certs', 'workers']));
+    // The access file was written for the old CA, and the node's register too.
     const direct = ['certs', 'renew', '--dry-run'];
-    expectCode(await stage.plugin(direct, { environment: { KUBECONFIG: file } }), 0);
+    done(await stage.plugin(direct, { environment: { KUBECONFIG: file } }));
     expect(await stage.there('cp1', [...direct, '--kubeconfig', '/etc/kubernetes/admin.conf'])).toMatchObject({
       code: 0,
     });
   },
-  2 * caseTimeoutMs,
+  storyTimeoutMs,
 );
 
 test(
-  "the worker script renews a kubelet's certificate, and refuses to run on the wrong node",
+  'the agents renew a healthy cluster by themselves, one node at a time',
   async () => {
-    await expire('cp1', kubeletPem, () => true);
-    const run = async (name: string) =>
-      await stage.lab.on('cp1', ['sh', '-c', `/usr/local/bin/kubectl-etcd certs workers --script ${name} | sh`]);
-    expect(await run('cp10')).toMatchObject({ code: 1, stderr: 'this machine is not cp10; nothing was changed\n' });
-    expect(await run('cp1')).toMatchObject({ code: 0 });
-    await eventually(() => stage.kubectl('-n', 'kube-system', 'logs', '--tail=1', 'etcd-cp1'));
-    expectCode(await stage.plugin(['certs', 'check']), 0);
-    expectCode(await stage.plugin(['certs', 'workers']), 0);
-  },
-  caseTimeoutMs,
-);
-
-test(
-  'renews a healthy cluster one node at a time',
-  async () => {
-    const ran = await stage.plugin(['certs', 'renew', '--all', ...consent]);
-    expect({ code: ran.code, stderr: ran.stderr }).toEqual({ code: 0, stderr: expect.stringContaining('renew-1') });
+    for (const node of nodes) {
+      const file = `${pki}/front-proxy-client.crt`;
+      const aged = expired(await stage.shell(node, `cat ${file}`), authorities, () => true, 60);
+      await stage.shell(node, `cat >${file} <<'END'\n${aged}END`);
+    }
+    done(await stage.plugin(['certs', 'auto', 'on']));
+    for (const node of nodes) {
+      const look = async () => {
+        const log = await stage.shell(node, 'journalctl -b -u kubectl-etcd-agent');
+        return log.includes('automatic renewal: Renewed') || log;
+      };
+      await until(`the renewal on ${node}`, look, { timeoutMs: 400_000, everyMs: 3_000 });
+    }
+    done(await stage.plugin(['certs', 'auto', 'off']));
     await expectCured();
   },
-  2 * caseTimeoutMs,
+  storyTimeoutMs,
 );

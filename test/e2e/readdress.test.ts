@@ -1,69 +1,95 @@
-/** Gives every machine of the lab a new address, and moves the cluster there. Works with any number of nodes. */
+/** Gives the lab's machines new addresses, and then their old ones again. Works with one or three control-plane nodes. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
-import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
-import { killInPhase } from '../local/kill-in-phase.ts';
-import { makeLabAnew } from './injuries.ts';
-import { consent, restoreCaseMs as caseMs } from './restoring.ts';
-import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
-import { openStage, testAll, type Stage } from './stage.ts';
+import { testAll } from './stage.ts';
+import { consent, openWorkerStage, storyTimeoutMs, type WorkerStage } from './with-worker.ts';
 
-let stage: Stage;
-let ssh: SshToNodes;
+let stage: WorkerStage;
+let isSingle: boolean;
+const addresses = new Map<string, string>();
 beforeAll(async () => {
-  stage = await openStage();
-  ssh = await sshToNodes(stage);
-}, caseMs);
+  stage = await openWorkerStage();
+  isSingle = stage.lab.nodes.length === 1;
+  for (const { name, address } of stage.machines) addresses.set(name, address);
+  await kubectl('create configmap kept --from-literal=word=swordfish');
+  // Without a controlPlaneEndpoint, kubeadm writes an address where the lab has a name.
+  await stage.shell('worker1', `sed -i s#//cp1:#//${addresses.get('cp1')}:# /etc/kubernetes/kubelet.conf`);
+  await kubectl(
+    `-n kube-system get cm kube-proxy -o yaml | sed s#//cp1:#//${addresses.get('cp1')}:# | ${admin} replace -f -`,
+  );
+}, storyTimeoutMs);
 afterAll(async () => {
-  await ssh[Symbol.asyncDispose]();
-  await stage.close();
-  await makeLabAnew(stage);
-}, caseMs);
+  await kubectl('delete configmap kept').finally(() => stage.close());
+}, storyTimeoutMs);
 
-const newAddress = (old: string) => old.replace(/\.1(\d)$/, '.2$1');
-/**
- * Simulates a reboot with a new DHCP lease: the address changes, and etcd restarts. Deleting the address also deletes
- * the route.
- */
-const renumber = (old: string) =>
-  `gateway=$(ip route | awk '$1 == "default" { print $3 }') && ip address del ${old}/24 dev eth0 && ` +
-  `ip address add ${newAddress(old)}/24 dev eth0 && ip route replace default via $gateway && kill -9 $(pidof etcd kube-apiserver)`;
+const admin = 'kubectl --kubeconfig /etc/kubernetes/admin.conf --request-timeout=20s';
+const kubectl = (line: string) => stage.shell('cp1', `${admin} ${line}`);
+
+/** Switches machines between 10.99.0.N and 10.99.0.1N, like a reboot into another lease. */
+async function renumber(...names: readonly string[]): Promise<void> {
+  const change = async (name: string) => {
+    const old = addresses.get(name) ?? '';
+    const next = old.replace(/\d+$/, (number) => String((Number(number) + 100) % 200));
+    addresses.set(name, next);
+    await stage.shell(
+      name,
+      `gateway=$(ip route | awk '$1 == "default" { print $3 }') && ip address del ${old}/24 dev eth0 &&
+      ip address add ${next}/24 dev eth0 && ip route replace default via $gateway &&
+      { kill -9 $(pidof etcd kube-apiserver kubelet) || true; }`,
+    );
+  };
+  await Promise.all(names.map(change));
+}
+
+async function expectMoved(): Promise<void> {
+  const { nodes } = stage.lab;
+  expect(await kubectl('get configmap kept -o jsonpath={.data.word}')).toBe('swordfish');
+  for (const [query, machines] of [
+    [`nodes -o 'jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}'`, stage.machines],
+    [`endpoints kubernetes -o 'jsonpath={.subsets[*].addresses[*].ip}'`, nodes],
+  ] as const) {
+    const wanted = machines.map(({ name }) => addresses.get(name) ?? '').toSorted();
+    const look = async () => {
+      const found = await kubectl(`get ${query}`);
+      return found.split(' ').toSorted().join() === wanted.join() || found;
+    };
+    await until(query, look, { timeoutMs: 90_000, everyMs: 1_500 });
+  }
+  expect(await kubectl('-n kube-system get cm kube-proxy -o yaml')).toContain(`//${addresses.get('cp1')}:6443`);
+  await stage.untilWorkloadsWork();
+  expect((await stage.plugin(['status', '--access', stage.accessFile])).stdout).toContain(
+    `${nodes.length} of ${nodes.length} healthy`,
+  );
+}
 
 testAll(
-  'doctor notices the new addresses, and readdress moves the cluster there',
+  'doctor --fix moves the cluster when every machine has a new address, although it is killed halfway',
   async () => {
-    const { nodes } = stage.lab;
-    await stage.kubectl('create', 'configmap', 'kept', '--from-literal=word=swordfish');
-    await Promise.all(nodes.map(({ name, address }) => stage.shell(name, renumber(address))));
-    const machines = ['--ssh', nodes.map(({ name }) => `root@${name}`).join()];
-    const plugin = (...argv: string[]) => stage.plugin([...argv, ...machines], { environment: { PATH: ssh.PATH } });
-    expect((await plugin('doctor')).stdout).toContain('cp1=10.99.0.21');
-    const environment = { ...process.env, PATH: ssh.PATH, HOME: join(stage.work, 'home') };
-    await killInPhase(
-      nodes.length === 1 ? 'update-member-cp1' : 'force-new-cluster',
-      ['readdress', ...machines, ...consent],
-      environment,
-    );
-    done(await plugin('readdress', ...consent));
-
-    const kubectl = (line: string) => stage.shell('cp1', `kubectl --kubeconfig /etc/kubernetes/admin.conf ${line}`);
-    expect(await kubectl('get configmap kept -o jsonpath={.data.word}')).toBe('swordfish');
-    const wanted = nodes.map(({ address }) => newAddress(address)).join(' ');
-    for (const query of [
-      `nodes -o 'jsonpath={.items[*].status.addresses[?(@.type=="InternalIP")].address}'`,
-      `endpoints kubernetes -o 'jsonpath={.subsets[*].addresses[*].ip}'`,
-    ]) {
-      const look = async () => {
-        const found = await kubectl(`get ${query}`);
-        return found === wanted || found;
-      };
-      await until(query, look, { timeoutMs: 60_000 });
-    }
-    expect(await kubectl('--server https://10.99.0.21:6443 -n kube-system logs etcd-cp1')).toContain('10.99.0.21');
-    expect((await stage.plugin(['status', '--access', stage.accessFile])).stdout).toContain(
-      `${nodes.length} of ${nodes.length} healthy`,
-    );
+    await renumber(...addresses.keys());
+    await stage.cure(isSingle ? 'update-member-cp1' : 'force-new-cluster');
+    await expectMoved();
   },
-  2 * caseMs,
+  storyTimeoutMs,
+);
+
+testAll(
+  'doctor --fix moves one control-plane node, and the worker that uses it',
+  async () => {
+    await renumber('cp1');
+    await stage.cure('start-cp1');
+    await expectMoved();
+  },
+  storyTimeoutMs,
+);
+
+testAll(
+  'readdress moves all the others, without a quorum if there are three nodes',
+  async () => {
+    await renumber(...[...addresses.keys()].filter((name) => name !== 'cp1'));
+    expect(done(await stage.overSsh(['readdress', '--dry-run'])).stdout).toContain("worker1: its kubelet's --node-ip");
+    done(await stage.overSsh(['readdress', ...consent]));
+    await expectMoved();
+  },
+  storyTimeoutMs,
 );

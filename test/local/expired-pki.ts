@@ -7,19 +7,20 @@ const dayMs = 24 * 3_600_000;
 const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n?/g;
 
 /**
- * Rewrites every certificate in a PEM file or kubeconfig that `change` selects, so that it expired two months ago.
+ * Rewrites every certificate in a PEM file or kubeconfig that `change` selects, so that it has `daysLeft`.
  * @param authorities the CAs that may have signed them.
  */
 export function expired(
   text: string,
   authorities: readonly { readonly certificate: string; readonly key: string }[],
   change: (certificate: X509Certificate) => boolean,
+  daysLeft = -60,
 ): string {
   const inPem = (pem: string) =>
     pem.replace(pemBlock, (block) => {
       const old = new X509Certificate(block);
       const signer = authorities.find(({ certificate }) => old.verify(new X509Certificate(certificate).publicKey));
-      return signer === undefined || !change(old) ? block : signedInThePast(old, signer.key);
+      return signer === undefined || !change(old) ? block : signedInThePast(old, signer.key, daysLeft);
     });
   return inPem(text).replace(
     /(certificate(?:-authority)?-data: )(\S+)/g,
@@ -28,9 +29,9 @@ export function expired(
   );
 }
 
-function signedInThePast(old: X509Certificate, key: string): string {
+function signedInThePast(old: X509Certificate, key: string, daysLeft: number): string {
   const certificate = AsnConvert.parse(old.raw, Certificate);
-  const untilMs = (Math.floor(Date.now() / dayMs) - 60) * dayMs;
+  const untilMs = (Math.floor(Date.now() / dayMs) + daysLeft) * dayMs;
   const notBefore = new Date(untilMs - (old.ca ? 3650 : 365) * dayMs);
   certificate.tbsCertificate.validity = new Validity({ notBefore, notAfter: new Date(untilMs) });
   const signed = Buffer.from(AsnConvert.serialize(certificate.tbsCertificate));
