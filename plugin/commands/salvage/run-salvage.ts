@@ -28,6 +28,7 @@ export interface SalvageFlags extends PlanFlags, IdentityFlags {
   readonly fillFrom?: readonly string[];
   readonly exact?: boolean;
   readonly restore?: boolean;
+  readonly differentCluster?: string;
   readonly dead?: readonly string[];
   readonly output?: string;
 }
@@ -61,7 +62,8 @@ export async function runSalvage(
   }
   const file = isKept ? target : restore ? held.use(await PrivateFolder.create(0)).file('salvaged.db') : undefined;
   if (file !== undefined) {
-    const cluster = source === undefined ? (await open()).cluster : undefined;
+    // If the kube-system namespace is lost, nothing else says which cluster the snapshot is for.
+    const cluster = source === undefined || restore ? (await open()).cluster : undefined;
     await writeSalvaged(salvaged, { file, replace, cluster, progress, signal });
   }
   progress.end();

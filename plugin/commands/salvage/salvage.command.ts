@@ -19,6 +19,7 @@ Without SOURCE, fetches the files from the nodes, and fills gaps from the newest
     '--exact': 'Refuse unless every object is exact',
     '--restore': 'Restore the result to the cluster, after confirmation',
     ...deadFlag('With --restore: nodes that are powered off for good'),
+    '--different-cluster <name>': 'With --restore: allow data from this other cluster',
     ...consentFlags,
     '--dry-run': 'Show the report, but write no snapshot and change nothing',
     ...outputFlag('json or yaml, with every object that is not exact'),
