@@ -92,6 +92,7 @@ const onlyForAdmins = [
   `readdress ${yes}`,
   'salvage --node n1 --dry-run',
   `certs renew ${yes}`,
+  'certs auto off',
   'certs kubeconfig',
   'certs workers',
   'access save more.json',
