@@ -1,5 +1,6 @@
-# Puts the program of the agents onto the disk of a node, on which nothing of ours need be yet: the far end of deliver.ts, over standard input and output. Whatever
-# happens to it, under its name there is a whole program or none. Arguments: the folder of programs, and the name of this one.
+# Installs the agent's program on a node that may have nothing of ours yet. This is the remote end of deliver.ts, and
+# talks to it over standard input and output. However it is interrupted, the program's folder is either complete or
+# absent. Arguments: the folder of programs, and this program's name.
 set -eu
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C
 unset HOME XDG_CACHE_HOME NODE_OPTIONS
@@ -34,7 +35,7 @@ if whole "$name"; then
 else
   arriving=.arriving.$$ wanted=all
   mkdir "$arriving"
-  # Node.js is most of it, and the one of the last version may do.
+  # Node.js is the largest part, so reuse the previous version's if it matches.
   for other in [0-9]*/node; do
     if is "$other" "$node" && ln "$other" "$arriving/node"; then wanted=rest; break; fi
   done
@@ -48,5 +49,5 @@ else
   arriving=
   echo arrived
 fi
-# Output can be cut off when this ends first.
+# Exiting first could cut off the output.
 read -r _ || :

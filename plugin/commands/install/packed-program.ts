@@ -83,7 +83,7 @@ export class PackedProgram {
     return await pack(Buffer.concat(archive), { level: 1 });
   }
 
-  // oxlint-disable-next-line typescript/require-await -- writeTar takes what may have to be waited for
+  // oxlint-disable-next-line typescript/require-await -- writeTar expects an async iterable
   async *#each() {
     yield* this.#files;
   }
@@ -109,7 +109,7 @@ async function* packEach(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer> 
   for (const packed of underWay) yield await packed;
 }
 
-// oxlint-disable-next-line typescript/require-await -- read like what comes from a file
+// oxlint-disable-next-line typescript/require-await -- callers expect an async iterable, as for a file
 async function* inPieces(bytes: Buffer): AsyncGenerator<Buffer> {
   for (let at = 0; at < bytes.length; at += 65_536) yield bytes.subarray(at, at + 65_536);
 }

@@ -1,12 +1,13 @@
-# What `kubectl etcd install` changes in the container of manifests/daemonset.yaml when no --image is given: the image is one that the nodes have, and everything that
-# runs in it is the node's own, with the program that the plugin has put onto its disk.
+# Overrides for the container in manifests/daemonset.yaml when `kubectl etcd install` gets no --image. The pod then uses
+# any image that the nodes already have, but runs only the node's own binaries and the program that the plugin copied to
+# the node's disk.
 command:
   - /bin/sh
   - -c
   - |
     export PATH=/usr/sbin:/usr/bin:/sbin:/bin
     programs=/var/lib/kubectl-etcd/program
-    # Where an image of ours has them: whoever execs into the pod need not know which kind it is.
+    # The same paths as in our own image, so that exec works the same way for both kinds of pod.
     use() {
       mkdir -p /usr/local/bin /usr/local/lib
       ln -sfn "$programs/$1" /usr/local/lib/kubectl-etcd
