@@ -152,7 +152,7 @@ function duringOperation(finding: Finding, inspection: Inspection): Finding {
   return { ...finding, commands };
 }
 
-/** Applies all rules to an observation. Pure. */
+/** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = factsOf(inspection);
   const installer = installerOf(reachedNodes(inspection).map(({ details }) => details.etcd));
