@@ -41,7 +41,11 @@ import { agentServer, listenOnSocket } from './serve/server.ts';
 /** How long running work may take to finish at shutdown. The kubelet waits 30 s. */
 const lingerMs = 25_000;
 
-/** Serves until SIGTERM, SIGINT, or the removal of the agent. @param inPod why this agent ends with its pod. @returns the exit code. */
+/**
+ * Serves until SIGTERM, SIGINT, or the removal of the agent.
+ * @param inPod why the agent runs in its pod instead of on the host, if it does.
+ * @returns the exit code.
+ */
 export async function serve(configuration: Configuration, inPod?: string): Promise<number> {
   const { node, socketPath } = configuration;
   const removed = Promise.withResolvers<number>();
@@ -96,7 +100,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
         keptStopped,
         setBack: () => memory.setBack,
         openOperation: async () => {
-          // This request is about etcd. The operation routes report an unreadable journal.
+          // Ignore an unreadable journal here. This request is about etcd, and the operation routes report that error.
           const open = await operations.store.open().catch(() => undefined);
           return open === undefined ? undefined : { id: open.plan.id, title: open.plan.title, by: open.plan.by };
         },

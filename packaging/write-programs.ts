@@ -23,7 +23,7 @@ export async function writePrograms(options: {
   readonly root: string;
   readonly into: string;
   readonly entries: Readonly<Record<string, string>>;
-  /** The program that people type. */
+  /** The command that users run. */
   readonly command: string;
 }): Promise<{ readonly count: number; readonly sizeBytes: number }> {
   const { root, into, entries, command } = options;
@@ -50,7 +50,7 @@ export async function writePrograms(options: {
   const program = join(into, 'program');
   for (const [name, content] of files) await replace(join(program, name), content, isExecutable(name) ? 0o755 : 0o644);
   for (const name of await programFiles(program)) if (!files.has(name)) await rm(join(program, name));
-  // kubectl asks the second one for completions.
+  // kubectl runs the second launcher for shell completion.
   for (const name of [command, command.replace('-', '_complete-')]) await replace(join(into, name), launcher, 0o755);
   await replace(join(into, 'metafile.json'), JSON.stringify(metafile), 0o644);
   const sizeBytes = [...files.values()].reduce((sum, content) => sum + Buffer.byteLength(content), 0);

@@ -144,7 +144,7 @@ async function watch(
     silentFor = (await listens(socketPath)) ? 0 : silentFor + 1;
     // The operation that blocked the update may have ended.
     const mayFollow = stays !== undefined && (await whyNotTakenOver(configuration)) === undefined;
-    // Check this last: an uninstall sets the mark first, so it explains anything found missing above.
+    // Check the uninstall marker last. An uninstall writes it first, so it explains anything found missing above.
     if (await isLeaving(socketPath)) silentFor = 0;
     // The uploaded program was deleted. Exit, so that a new container waits for it again.
     else if ((await stat(own.folder).catch(() => undefined)) === undefined) return;

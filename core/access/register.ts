@@ -42,7 +42,7 @@ export type NodeRecord = v.InferOutput<typeof nodeRecord>;
 
 export const certificateRecord = v.object({
   serial,
-  /** What `access revoke` takes: `anna@laptop`. */
+  /** The name to pass to `access revoke`, such as `anna@laptop`. */
   name: shortText,
   issuedAt: time,
   expiresAt: time,

@@ -53,7 +53,7 @@ export type Given<Flags extends object = object> = CommandInput<ReachFlags & Fla
 export interface CommandDefinition extends Pick<CommonText, 'name' | 'summary'> {
   /** Adds arguments, flags and action. The top-level help needs only name and summary. */
   readonly complete: (command: KubectlCommand, context: CommandContext) => void;
-  /** Works, but neither the help nor completion offers it. */
+  /** The command works, but isn't shown in the help or in completion. */
   readonly hidden?: boolean;
 }
 
@@ -63,7 +63,7 @@ const synonyms: readonly (readonly string[])[] = [
   ['list', 'ls'],
 ];
 
-/** Adds the command's name, summary and synonyms. A synonym that is the name of another command is left to that command. */
+/** Adds the command's name, summary and synonyms. Skips a synonym that is another command's name. */
 export function addCommand(
   group: KubectlCommand,
   { name, summary, hidden = false }: CommandDefinition,

@@ -19,7 +19,7 @@ export interface InspectedNode {
   readonly name: string;
   /** IP addresses and host names, as the cluster knows them. */
   readonly addresses: readonly string[];
-  /** The agent's examination of its node, or why it is missing. */
+  /** The agent's report on its node, or why it is missing. */
   readonly details: NodeDetails | Failure;
   /** The member list from this node's etcd, with each member's status as seen from this node. */
   readonly seen?: MembersReply | Failure | undefined;
@@ -39,7 +39,7 @@ export interface InspectedNode {
   readonly agentVersion?: string | undefined;
 }
 
-/** Everything that was observed. This is the only input to the doctor's rules. */
+/** Everything that the inspection found. This is the only input to the doctor's rules. */
 export interface Inspection {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   /** The value of `--etcd`, if an etcd other than the API server's was inspected. */

@@ -19,7 +19,7 @@ afterAll(() => rm(directory, { recursive: true }));
 const write = (name: string, content: Readonly<Record<string, string>>): Promise<string> =>
   writeArchive({ file: join(directory, `${name}.tar.gz`), content, scratch: join(directory, name) });
 
-test('the same content gives the same bytes, whatever its order, times and modes on disk, and the umask', async () => {
+test('the same content gives an identical archive, regardless of file order, times, modes and umask', async () => {
   const [launcher, program] = [join(directory, 'launcher'), join(directory, 'program')];
   const first = await write('first', { 'kubectl-etcd': launcher, LICENSE: program });
   await chmod(launcher, 0o600);

@@ -68,7 +68,7 @@ async function clientOf(
     return await vouchedFor(text, hostRoot).catch(() => {
       const next =
         "it must be the JSON key of a service account, or of an identity whose token is in a file: Google's tools make both";
-      // Without the cause: JSON.parse quotes the text.
+      // Omit the cause, because JSON.parse quotes the text in its error.
       throw credentialsMissing(url, 'the file is not a Google key', next);
     });
   };

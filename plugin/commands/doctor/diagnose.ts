@@ -136,12 +136,15 @@ function withRenewal(finding: Finding, wider: readonly string[] | undefined): Fi
   return { ...finding, commands };
 }
 
-/** Drops a rollback that it is too late for, and marks commands that would be refused while an operation is open. */
+/**
+ * Drops the advice to roll back once that is no longer possible, and marks commands that would be refused while an
+ * operation is open.
+ */
 function duringOperation(finding: Finding, inspection: Inspection): Finding {
   const open = reachedNodes(inspection).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return finding;
-  // Only the node that took the final step knows of it.
+  // Only the node that ran the irreversible step knows about it.
   const tooLate = open
     .filter(({ served }) => served === true)
     .map(({ id }) => `or undo it: kubectl etcd operation rollback ${id}`);

@@ -34,7 +34,7 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   const { flags, context } = input;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   checkFlags(flags);
-  // Keep standard output for the one document.
+  // Reserve standard output for the result document.
   const terminal = format === 'table' ? context.terminal : terminalInto((text) => context.terminal.note(text));
   const fixed = flags.fix === true ? await fix({ ...input, terminal, examine: () => examine(input) }) : undefined;
   const last = fixed?.last ?? (await examine(input));
@@ -68,7 +68,7 @@ async function examine(input: Input): Promise<Examined> {
   return { inspection, findings: findings.map((each) => withRemedies(each, inspection, input.flags.dead ?? [])) };
 }
 
-/** An etcd that has just started is read once it has been idle for three seconds. */
+/** The files of an etcd that has just started are read once they have been idle for three seconds. */
 const readWithinMs = 5_000;
 
 async function inspect({ flags, context: { terminal, signal }, open }: Input): Promise<Inspection> {

@@ -215,7 +215,7 @@ describe('members and certificates', () => {
     ['rke1', 'rejoin', 'here: rke up --config cluster.yml'],
     ['rke1', 'renew', 'here: rke cert rotate --config cluster.yml --service etcd'],
   ];
-  test.each(lines)('%s %s: %s', (installer, does, line) => {
+  test.each(lines)('the %s guide for %s has the command %s', (installer, does, line) => {
     const situation = situationOf(installer);
     const node = serverOfTest(installer, 3);
     const by = does === 'replace' ? { name: 'cp4', addresses: ['10.0.0.14'] } : node;
