@@ -43,7 +43,10 @@ export async function pluginContent(from: {
   };
 }
 
-/** The libraries for all nodes. A Linux archive has those of its own architecture where the launcher looks for them. */
+/**
+ * Returns the library files to include. In a Linux archive, those for its own architecture go where the launcher looks
+ * for them.
+ */
 async function librariesIn(program: string, { os, arch }: Pick<Platform, 'os' | 'arch'>): Promise<ArchiveContent> {
   const content: Record<string, string> = {};
   for (const architecture of ['x64', 'arm64']) {

@@ -19,7 +19,7 @@ const libraries = ['libc.so.6', 'libdl.so.2', 'libm.so.6', 'libpthread.so.0', 'l
 const licences = ['LGPL-2.1', 'GPL-3'];
 
 export interface NodeLibraries {
-  /** By their paths in the program's folder. */
+  /** The library files, keyed by their paths in the program's folder. */
   readonly files: ReadonlyMap<string, Buffer>;
   /** The packages' versions, sources, copyrights and licences. */
   readonly notices: readonly string[];

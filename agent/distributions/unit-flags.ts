@@ -26,7 +26,10 @@ export async function unitFlags(name: string, prefix: string, on: HostNode): Pro
   };
 }
 
-/** The value of `--kubelet-extra-args` and its like may begin with a dash, and so may a secret. */
+/**
+ * Whether a flag takes the next word as its value even if it starts with a dash, as `--kubelet-extra-args` and secrets
+ * may.
+ */
 function takesArgument(flag = ''): boolean {
   return !flag.includes('=') && (/-args?$/.test(flag) || secret.test(flag));
 }

@@ -22,7 +22,7 @@ const silentLooks = 3;
 /** How long to leave a removed agent alone. The uninstall is about to delete this keeper too. */
 const leavingMs = 60_000;
 
-/** As in manifests/daemonset.yaml. */
+/** The default metrics address, which must match manifests/daemonset.yaml. */
 const usualMetrics = '127.0.0.1:2382';
 const lingerMs = 25_000;
 

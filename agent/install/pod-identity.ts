@@ -32,7 +32,10 @@ const federation = v.pipe(
   v.looseObject({ credential_source: v.looseObject({ file: v.string() }) }),
 );
 
-/** Beside the socket: the pod and the host see that directory at the same path, and it is not on a disk. */
+/**
+ * The folder for the token copies. It is next to the socket, so it has the same path in the pod and on the host, and is
+ * never on a disk.
+ */
 export function identityFolder(socketPath: string): string {
   return join(dirname(socketPath), 'identity');
 }

@@ -11,7 +11,7 @@ import type { Installation } from '../access/installation.ts';
 import type { Operations } from '../operation/operations.ts';
 
 const checkEveryMs = 6 * 3_600_000;
-/** All nodes fall due on the same day, so a node is usually refused only because it is another node's turn. */
+/** Retry soon. All nodes fall due on the same day, so a refusal usually just means that another node is renewing. */
 const firstRetryMs = scaled(10_000);
 
 interface Parts {

@@ -21,7 +21,7 @@ export function libraryFolderFor(architecture: string): string {
   return `lib-linux-${architecture}`;
 }
 
-/** Where they are on a node and in a Linux archive, for that machine's architecture. The launcher looks here. */
+/** The folder of the loader and libraries on a node and in a Linux archive. The launcher looks here. */
 export const ownLibraryFolder = 'lib';
 
 /** Whether the file at this relative path must be executable. */

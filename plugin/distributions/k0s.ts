@@ -134,7 +134,10 @@ function installCommand(server: Server, ofUnit: readonly string[]): string {
   return shell`k0s install controller --force --token-file ${token} ${[...config, ...flags]}` + dataFlag(server);
 }
 
-/** The flags that a new controller takes from an existing one. Others may contain that one's name or address. */
+/**
+ * The role flags that a new controller copies from an existing one. Other flags may contain that controller's name or
+ * address.
+ */
 function rolesOf({ details }: Server): string[] {
   const shared = /^--(?:enable-worker|no-taints|enable-dynamic-config|disable-components)(?:=|$)/;
   return details?.unit?.flags.filter((flag) => shared.test(flag)) ?? [];

@@ -55,7 +55,7 @@ export function rancherGuide(rancher: Rancher): Guide {
 
 const dataOf = ({ details }: Server, { program }: Rancher) => details?.dataDir ?? `/var/lib/rancher/${program}`;
 
-/** A reset refuses to run with a server to join, and must not look for the snapshot in S3. */
+/** Flags to drop for a reset, which refuses to run with a server to join and must not look for the snapshot in S3. */
 const notForReset = /^(?:--server|-s|--data-dir|-d|--cluster-reset[\w-]*|--etcd-s3[\w-]*|\w+_URL)(?:=|$)/;
 
 /**

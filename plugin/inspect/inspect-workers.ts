@@ -5,7 +5,7 @@ import { identityOf } from '../../core/certificates/identity.ts';
 import type { Reach, SshWorker } from '../connect/agent/reach.ts';
 
 export interface InspectedWorker {
-  /** As given in --ssh. */
+  /** The machine's name as given in --ssh. */
   readonly machine: string;
   /** From the kubelet's certificate, because a node's name need not be its host name. */
   readonly node: string | undefined;
@@ -71,7 +71,7 @@ export function parseWorker(machine: string, output: string): InspectedWorker {
   };
 }
 
-/** A damaged certificate is as good as none. */
+/** Parses the certificates in the text, ignoring damaged ones. */
 function certificatesIn(text: string): ReturnType<typeof parseCertificates> {
   try {
     return parseCertificates(text);

@@ -69,7 +69,7 @@ async function expectCured(): Promise<void> {
 }
 
 test(
-  'doctor --fix over SSH cures a cluster that was off for 14 months, although it is killed halfway',
+  'doctor --fix over SSH repairs a cluster that was off for 14 months, even if it is killed halfway',
   async () => {
     await bootExpired(({ ca }) => !ca);
     expireAccessFile();

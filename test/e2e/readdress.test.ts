@@ -64,7 +64,7 @@ async function expectMoved(): Promise<void> {
 }
 
 testAll(
-  'doctor --fix moves the cluster when every machine has a new address, although it is killed halfway',
+  'doctor --fix moves the cluster when every machine has a new address, even if it is killed halfway',
   async () => {
     await renumber(...addresses.keys());
     await stage.cure(isSingle ? 'update-member-cp1' : 'force-new-cluster');
@@ -84,7 +84,7 @@ testAll(
 );
 
 testAll(
-  'readdress moves all the others, without a quorum if there are three nodes',
+  'readdress moves the remaining nodes, even without a quorum',
   async () => {
     await renumber(...[...addresses.keys()].filter((name) => name !== 'cp1'));
     expect(done(await stage.overSsh(['readdress', '--dry-run'])).stdout).toContain("worker1: its kubelet's --node-ip");

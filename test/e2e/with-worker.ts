@@ -1,4 +1,4 @@
-/** The fixture for stories in which `doctor --fix` cures a whole cluster, including its worker, over SSH. */
+/** The fixture for tests in which `doctor --fix` repairs a whole cluster, including its worker, over SSH. */
 import { expect } from '@jest/globals';
 import { join } from 'node:path';
 import { down } from '../lab/down.ts';

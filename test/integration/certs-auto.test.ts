@@ -41,7 +41,7 @@ async function startAged(members: number): Promise<void> {
   for (const { name } of cluster.members) renewIn(file(name, 'pki'), Date.now() - 300 * dayMs);
 }
 
-test('is off by default, refuses to be turned on without the CA key, and renews once it is on', async () => {
+test("automatic renewal is off by default, can't be turned on without the CA key, and renews once it is on", async () => {
   await startAged(1);
   renameSync(file('n1', 'pki/ca.key'), file('n1', 'away.key'));
   expect(expectCode(await plugin('certs', 'auto', 'on'), 5).stderr).toContain('there is no key');
@@ -53,7 +53,7 @@ test('is off by default, refuses to be turned on without the CA key, and renews 
   expect(isRenewed('n1')).toBe(true);
 });
 
-testAll('finishes a renewal that was killed with etcd stopped, even if it has been turned off', async () => {
+testAll('finishes a renewal that was killed while etcd was stopped, even if automatic renewal is now off', async () => {
   await startAged(1);
   const argv = ['certs', 'renew', 'n1', '--all', '--automatic', '--yes', '--cluster-name', 'local'];
   await killInPhase('renew-1', argv, cluster.environment);

@@ -60,7 +60,7 @@ describe.each([
   ['no glibc', () => Promise.resolve()],
 ])('on a host with %s', (_, addLibraries) => {
   testAll(
-    'the program arrives, and the agent answers through its pod and through its launcher',
+    'the program is delivered, and the agent answers through its pod and through its launcher',
     async () => {
       await installPackages(['busybox-static']);
       const root = await mkdtemp(join(tmpdir(), 'kubectl-etcd-old-host-'));

@@ -31,7 +31,7 @@ export const moveRecordsStep: OneWayStep<'move-records'> = {
         await api.patch(path, { metadata: { annotations: { [mark]: context.operation } }, data });
       }
     }
-    // Even if its ConfigMap names a host: each pod has a copy of its node's old /etc/hosts.
+    // Restart kube-proxy even if its ConfigMap names a host, because each pod has a copy of its node's old /etc/hosts.
     await restartKubeProxy(api, context.operation);
   },
 };

@@ -17,7 +17,7 @@ export async function runAuto(
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const reach = await open();
-  // Find out today, not in nine months, if the renewal would be refused.
+  // Plan a renewal now, so that the user learns today, and not in nine months, if it would be refused.
   if (state === 'on')
     await planned(await inspectForRenewal(reach, context), { all: true, only: undefined }, { dryRun: true }, context);
   if (state !== undefined) {

@@ -27,7 +27,7 @@ import { renewLines } from './view.ts';
 export interface RenewFlags extends PlanFlags {
   readonly all?: boolean;
   readonly extendCa?: boolean;
-  /** Set by the agent of the named node. */
+  /** Set when the node's own agent starts the renewal. */
   readonly automatic?: boolean;
   readonly output?: string;
 }
@@ -66,7 +66,7 @@ export async function inspectForRenewal(reach: Reach, { terminal, signal }: Comm
   return { ...inspected, reach, inspection };
 }
 
-/** Changes nothing on the nodes. @throws {Failure} why the renewal is refused. */
+/** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */
 export async function planned(
   { reach, ...inspected }: Inspected,
   { by = usualHolder(), ...scope }: RenewScope & { readonly by?: string },
@@ -84,7 +84,7 @@ export async function planned(
   return planRenew({ id, now: new Date(), by, ...inspected, ...scope, extended, sshMachine: reach.ssh?.nodes[0] });
 }
 
-/** False if nothing is due, or if this has dealt with the node's interrupted renewal instead. */
+/** Whether to start an automatic renewal. False if none is due, or if an interrupted one was handled instead. */
 async function mayStartAutomatically(
   { reach, inspection }: Inspected,
   { node, by }: { readonly node: string | undefined; readonly by: string },

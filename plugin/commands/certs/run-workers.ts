@@ -35,7 +35,7 @@ export async function runWorkers({ flags, context, open }: CommandInput<WorkersF
     return exitCode.done;
   }
   const reach = await open();
-  // Under `doctor --fix`, the connection also has the workers that need no renewal.
+  // Under `doctor --fix`, --ssh may also name workers that need no renewal.
   const named = (reach.ssh?.workers ?? []).filter(({ machine }) => flags.ssh?.includes(machine));
   const renewed = await renewOverSsh(named, reach, context);
   const workers = await (renewed.length === 0 ? listWorkers(reach, signal) : afterWaiting(reach, context));

@@ -114,8 +114,8 @@ function useProgramOnNodes(set: v.InferOutput<typeof daemonSet>, { program, mach
 }
 
 /**
- * Where /lib64 exists, the node's shell needs it. Where it doesn't, it must not be created: Debian's base-files refuses
- * to upgrade if /lib64 is a directory.
+ * Whether to mount /lib64. The node's shell needs it if it exists. It must not be created, because Debian's base-files
+ * then refuses to upgrade.
  */
 function hasLib64({ machine, system }: ProgramOnNodes['machines'][number]): boolean {
   if (/alpine/i.test(system)) return false;

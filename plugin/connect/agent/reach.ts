@@ -24,7 +24,7 @@ export interface NodeView {
 }
 
 export interface SshWorker extends LoggedIn {
-  /** As given in --ssh. */
+  /** The machine's name as given in --ssh. */
   readonly machine: string;
 }
 

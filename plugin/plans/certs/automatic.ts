@@ -7,7 +7,7 @@ import { allCertificates, isAuthority, isUnusable, judge } from '../../inspect/j
 
 export const dueDays = 90;
 
-/** Whether a certificate that a renewal would prolong has less than 90 days, and less than a third of its life, left. */
+/** Whether a renewable certificate has less than 90 days, and less than a third of its lifetime, left. */
 export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
   const reports = allCertificates(details);
   const untilMs = ({ facts }: CertificateReport) => Date.parse(facts?.notAfter ?? '');
@@ -16,7 +16,8 @@ export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
     // The kubelet rotates its own certificate, unless that is embedded in its kubeconfig.
     if (facts === undefined || isAuthority(role) || (role === 'kubelet-client' && keyFile !== undefined)) return false;
     const dueMs = Math.min(dueDays * 24 * 3_600_000, (untilMs(report) - Date.parse(facts.notBefore)) / 3);
-    // A certificate that this node can't sign, or that ends with its CA, would be due again after every renewal.
+    // Skip a certificate that this node can't sign or that expires with its CA. It would be due again after every
+    // renewal.
     const canProlong = reports.some(
       (ca) =>
         isAuthority(ca.role) &&

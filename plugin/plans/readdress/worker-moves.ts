@@ -15,8 +15,8 @@ export interface WorkerMoves {
 }
 
 /**
- * The addresses that these plans have left, each with its latest replacement. One that another control-plane node has
- * taken over is omitted: it still leads to an API server. That also makes it safe to apply the moves twice.
+ * Maps each address that these plans gave up to its latest replacement. An address that another control-plane node took
+ * over is omitted, since it still leads to an API server. This makes it safe to apply the moves twice.
  */
 export function abandonedAddresses(plans: readonly Plan[]): AddressMoves {
   let all: AddressMoves = [];
@@ -37,7 +37,7 @@ export function movesOfWorker(worker: InspectedWorker, abandoned: AddressMoves, 
   const { serverAddresses, nodeIps, addresses } = worker;
   const lost = addresses.length === 0 ? [] : nodeIps.filter((ip) => !addresses.some(({ address }) => address === ip));
   const own = lost.flatMap((from) => {
-    // Without --node-ip the kubelet would use the default route's interface too. The others are mostly the pod network's.
+    // Prefer the default route's interface, as the kubelet does. Most other addresses belong to the pod network.
     const [to, ...more] = addresses
       .filter(({ address, isOfDefaultRoute }) => (given === undefined ? isOfDefaultRoute : address === given))
       .filter(({ address }) => isIP(address) === isIP(from));

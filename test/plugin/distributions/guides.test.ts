@@ -142,7 +142,7 @@ describe('K3s and RKE2: known causes of a failed restore', () => {
 });
 
 describe("the unit's flags", () => {
-  test('K3s: the reset repeats them, except the server to join and S3', () => {
+  test('K3s: the reset command repeats the flags, except those for joining a server and for S3', () => {
     const flags = ['--node-ip=10.1.0.1', '--server=https://cp2:6443', '--etcd-s3', '--node-label=a=b c'];
     const unit = { flags, variables: ['K3S_URL=https://cp2:6443', 'K3S_NODE_NAME=one'] };
     const situation = { ...situationOf('k3s', 1), first: serverOfTest('k3s', 1, { unit }) };
@@ -151,7 +151,7 @@ describe("the unit's flags", () => {
     );
   });
 
-  test('k0s: each controller joins with its own, and a new one takes only the roles', () => {
+  test('k0s: each controller rejoins with its own flags, and a new one copies only the role flags', () => {
     const [first = serverOfTest('k0s', 1), ...others] = [1, 2, 3].map((number) => {
       const own = `--kubelet-extra-args=--node-ip=10.1.0.${number}`;
       const flags = ['--config=/srv/k0s.yaml', '--data-dir=/srv/k0s', '--enable-worker=true', '--token-file=/old', own];

@@ -1,4 +1,4 @@
-/** The workers that --ssh names. They have no agent, so nothing is known about the others. */
+/** Rules for the workers named in --ssh. Workers have no agent, so the others can't be inspected. */
 import { describeWorkerMoves, movesOfWorker } from '../../../plans/readdress/worker-moves.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { commandLine } from '../remedy.ts';

@@ -53,7 +53,7 @@ describe('installationObjects', () => {
       ['arm64', 'Debian GNU/Linux 12 (bookworm)', false],
       ['arm64', 'Ubuntu 24.04.1 LTS', false],
       ['amd64', 'Alpine Linux v3.21', false],
-    ])('mounts /lib64 on %s with %s: %s', (machine, system, isMounted) => {
+    ])('decides whether to mount /lib64 on %s with %s: %s', (machine, system, isMounted) => {
       expect(JSON.stringify(setFor(machine, system)).includes('"/lib64"')).toBe(isMounted);
     });
   });

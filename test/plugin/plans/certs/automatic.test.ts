@@ -28,7 +28,7 @@ test.each<[string, CertificateReport['role'], Facts, Facts, boolean]>([
   ['a CA without its key', 'etcd-peer', valid(-276, 89), { key: 'missing' }, false],
   ['a certificate of another CA', 'apiserver', { ...valid(-276, 89), issuer: 'CN=other' }, {}, false],
   ['a kubelet that rotates its own', 'kubelet-client', valid(-276, 89), {}, false],
-])('whether a renewal is due with %s', (_, role, own, ca, isDue) => {
+])('decides whether a renewal is due with %s', (_, role, own, ca, isDue) => {
   const reports = [changed(role, own), changed('etcd-ca', { ...valid(-300, 3000), key: 'matches', ...ca })];
   expect(isRenewalDue(details(0, { certificates: reports }), now)).toBe(isDue);
 });

@@ -16,7 +16,7 @@ test.each([
   ['a swap', ['1>2 2>1'], ''],
   ['an address that another node takes', ['1>2 2>3'], '1>2'],
   ['an address that another node takes later', ['1>2', '3>1'], '3>1'],
-])('finds the abandoned addresses after %s', (_, history, abandoned) => {
+])('finds the addresses that are no longer used after %s', (_, history, abandoned) => {
   const plans = history.map((text, at) => ({
     createdAt: `2026-0${at + 1}`,
     phases: [{ steps: [{ does: { kind: 'move-records', moves: moves(text) } }] }],
@@ -47,11 +47,11 @@ test.each([
   ['two new addresses', workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'), undefined, '', ['10.0.0.7']],
   ['a named address', workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'), '10.0.0.9', '7>9', []],
   ['a named address that it lacks', workerWith('--node-ip=10.0.0.7', '10.0.0.8'), '10.0.0.9', '', ['10.0.0.7']],
-])('plans for a worker with %s', (_, worker, given, own, unclear) => {
+])('plans the address changes for a worker with %s', (_, worker, given, own, unclear) => {
   expect(movesOfWorker(worker, moves('5>6'), given)).toEqual({ ofServers: [], own: moves(own), unclear });
 });
 
-test('doctor proposes remedies for only the workers that need them', () => {
+test('doctor proposes remedies only for the workers that need them', () => {
   const fine = { ...workerWith(''), machine: 'root@w2', serverAddresses: ['10.0.0.2'], expiresAtMs: now + 1 };
   const workers = [{ ...workerWith(''), node: 'w1', expiresAtMs: now - 1 }, fine];
   const ssh = { nodes: ['root@cp1'], workers, abandonedAddresses: moves('1>2') };
