@@ -118,7 +118,7 @@ export function storeRoutes(backups: Backups): Routes {
       await using opened = await stores.open(store, asked.signal);
       const manifest = await readStoredManifest(opened.store, name, asked.signal);
       const isDamaged = await noteIfDamaged(opened.store, { name, manifest }, asked.signal);
-      if (isDamaged) backups.checks.onDamage();
+      if (isDamaged) backups.checks.wakeKeepers();
       return { json: { isDamaged } };
     },
 

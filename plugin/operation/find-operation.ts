@@ -1,4 +1,5 @@
 /** Lookups and checks shared by the `operation` commands. */
+import { counted } from '../../core/counted.ts';
 import { refusal, whatAndWhy, wrongUsage } from '../../core/failure.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
@@ -16,7 +17,7 @@ export async function connectAndRead<Found>(
 ): Promise<{ found: Found; reach: Reach }> {
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
-  progress.wait(`asking ${reach.nodes.length} nodes`);
+  progress.wait(`asking ${counted(reach.nodes.length, 'node')}`);
   return { found: await look(reach), reach };
 }
 

@@ -46,8 +46,8 @@ export class ChainChecks {
   readonly #reread = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
   /** The other nodes' drills, as last reported. */
   othersDrills: readonly RunRecord[] = [];
-  /** Called when a damaged file is found outside these checks. */
-  onDamage: () => void = () => undefined;
+  /** Asks the chain keepers to check now, because a file is damaged or a chain lacks its full backup. */
+  wakeKeepers: () => void = () => undefined;
 
   constructor(backups: CheckedBackups) {
     this.#backups = backups;

@@ -21,7 +21,7 @@ export async function takeIncrement(
   signal: AbortSignal,
 ): Promise<RunRecord> {
   const { compress, encryptTo, name, store } = schedule;
-  const plan = { merges: false };
+  const plan = { merges: false, startsChain: false };
   const record = await backups.take(
     {
       store: { name: store },
@@ -33,12 +33,15 @@ export async function takeIncrement(
         const { before, lastMerged } = await backups.checks.check(schedule, stop);
         const mergedMs = Date.parse(lastMerged?.manifest.schedule?.tick ?? new Date(0).toISOString());
         plan.merges = schedule.incrementSeconds !== undefined && Date.parse(tick) - mergedMs >= mergeEveryMs;
-        return await openIncrement(own, node, before, stop, plan.merges ? { since: lastMerged } : undefined);
+        const opened = await openIncrement(own, node, before, stop, plan.merges ? { since: lastMerged } : undefined);
+        plan.startsChain = opened.increment?.facts.increment?.anew !== undefined;
+        return opened;
       },
     },
     signal,
     () => undefined,
   );
+  if (plan.startsChain && record.result === 'done') backups.checks.wakeKeepers();
   if (plan.merges && record.result === 'done')
     await deleteMerged(backups, schedule, signal).catch((thrown: unknown) => {
       // Only log the error. The next merge tries again, and retention reports a store that refuses deletions.

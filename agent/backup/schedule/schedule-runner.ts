@@ -54,7 +54,7 @@ export class ScheduleRunner {
       if (run.result !== 'failed' || run.drilled !== undefined)
         this.#running.get(run.drilled?.schedule ?? run.schedule ?? '')?.keeper.wake();
     });
-    this.#backups.checks.onDamage = () => this.#wakeKeepers();
+    this.#backups.checks.wakeKeepers = () => this.#wakeKeepers();
     refresh();
   }
 

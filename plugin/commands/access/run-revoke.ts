@@ -1,5 +1,6 @@
 import { revocationReply } from '../../../core/access/messages.ts';
 import { accessPath } from '../../../core/access/paths.ts';
+import { counted } from '../../../core/counted.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
@@ -18,7 +19,7 @@ export async function runAccessRevoke(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
-  progress.wait(`telling ${reach.nodes.length} nodes`);
+  progress.wait(`telling ${counted(reach.nodes.length, 'node')}`);
   const send = { method: 'POST', json: { name, by: usualHolder() } } as const;
   const reply = await askAny(reach, { target: accessPath.revocations, schema: revocationReply, send }, signal);
   progress.end();

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, whatAndWhy, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { keptReply, type KeptReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
@@ -106,7 +107,7 @@ async function ask(
 ) {
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
-  progress.wait(`asking ${reach.nodes.length} nodes`);
+  progress.wait(`asking ${counted(reach.nodes.length, 'node')}`);
   const query = new URLSearchParams((doomed?.ids ?? []).map((id): [string, string] => ['operation', id]));
   if (doomed !== undefined) {
     const { revision, members, clusters } = doomed.served;

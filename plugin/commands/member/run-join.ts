@@ -1,4 +1,5 @@
 /** The commands that give a node a new member, with data from its peers: rejoin, add and replace. */
+import { counted } from '../../../core/counted.ts';
 import { defined } from '../../../core/defined.ts';
 import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -129,7 +130,7 @@ async function inspectAllNodes(
   const [peerUrls, clientUrls] = [urlFlag('--peer-url', flags.peerUrl), urlFlag('--client-url', flags.clientUrl)];
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
-  progress.wait(`checking ${reach.nodes.length} nodes`);
+  progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   const inspection = { ...(await inspectMembers(reach, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
   const handedOver = await handOver(wanted, { reach, nodeStates: inspection.nodeStates, flags, context });
   if (handedOver !== undefined) throw handedOver;
@@ -196,6 +197,6 @@ export async function inspectAllMembers(
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   if (node !== undefined) nodeNamed(reach, node);
-  progress.wait(`checking ${reach.nodes.length} nodes`);
+  progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   return { reach, inspection: await inspectMembers(reach, signal, wiped) };
 }

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { membersReply, type MembersReply } from '../../../core/protocol/messages.ts';
 import { path } from '../../../core/protocol/paths.ts';
@@ -80,7 +81,7 @@ export async function runMemberList(options: CommandInput): Promise<ExitCode> {
 async function listed(open: () => Promise<Reach>, { terminal, signal }: CommandContext) {
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
-  progress.wait(`asking ${reach.nodes.length} nodes`);
+  progress.wait(`asking ${counted(reach.nodes.length, 'node')}`);
   const inspection = await inspectMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersInspection> => {
     if (!isForbidden(thrown)) throw thrown;
     // Only admins may inspect the nodes, but every role may list the members.

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { defined } from '../../../core/defined.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
@@ -81,7 +82,7 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   if (flags.from !== undefined) nodeNamed(reach, flags.from);
-  progress.wait(`checking ${reach.nodes.length} nodes`);
+  progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   const { nodeStates, unreached, views } = await inspectUntilRead(async () => inspectMembers(reach, signal), {
     withinMs: readWithinMs,
     signal,

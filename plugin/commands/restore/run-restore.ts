@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { PlacedStep } from '../../../core/operation/plan.ts';
@@ -102,7 +103,7 @@ async function inspectAndPlan({
   const snapshot = await readSnapshotFacts(local.file, { title, progress, signal });
   progress.wait('connecting to the nodes');
   const reach = await open();
-  progress.wait(`checking ${reach.nodes.length} nodes`);
+  progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   const { nodeStates, unreached } = await inspectForOperation(reach, signal);
   const { cluster } = reach;
   const assertOurs = () => assertSameCluster({ cluster, snapshot, differentCluster: flags.differentCluster });

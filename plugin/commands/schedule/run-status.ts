@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
@@ -21,7 +22,7 @@ export async function runScheduleStatus({
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
-  progress.wait(`asking ${reach.nodes.length} nodes`);
+  progress.wait(`asking ${counted(reach.nodes.length, 'node')}`);
   const { states, unreached } = await backupStates(reach, signal);
   if (states.length === 0) for (const failure of unreached.values()) throw failure;
   progress.end();

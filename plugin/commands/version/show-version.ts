@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { MemberAnswer } from '../../../core/protocol/messages.ts';
 import { programVersion } from '../../../core/version.ts';
@@ -52,7 +53,7 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
-  progress.wait(`asking ${reach.nodes.length} nodes`);
+  progress.wait(`asking ${counted(reach.nodes.length, 'node')}`);
   const [reports, inspection] = await Promise.all([
     reportsFrom(reach, askable(reach), signal),
     inspectCluster(reach, signal).catch(() => undefined),

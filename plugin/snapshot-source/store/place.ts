@@ -38,6 +38,12 @@ export function parsePlace(given: string | undefined): Place {
 /** @throws {Failure} `bad-store-name`, exit code 2. */
 export function checkedStoreName(given: string): string {
   if (storeName.test(given)) return given;
+  if (isUrl(given))
+    throw wrongUsage({
+      reason: 'bad-store-name',
+      what: "this needs a store's name, not its URL",
+      next: 'give the store a name first: kubectl etcd store add NAME URL',
+    });
   throw wrongUsage({
     reason: 'bad-store-name',
     what: `${JSON.stringify(given)} is not a store name`,

@@ -1,6 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import { parsePlace, parseSnapshotPlace } from '../../../../plugin/snapshot-source/store/place.ts';
+import { checkedStoreName, parsePlace, parseSnapshotPlace } from '../../../../plugin/snapshot-source/store/place.ts';
 
 /** The parsed result as short text, or the failure's reason and exit code. */
 function told(read: () => unknown): string {
@@ -52,4 +52,10 @@ describe('SNAPSHOT', () => {
   ])('parses the SNAPSHOT argument %j with --store %j', (given, store, expected) => {
     expect(told(() => parseSnapshotPlace(given, store))).toBe(expected);
   });
+});
+
+test('advises store add when it gets a URL instead of a name', () => {
+  expect(() => checkedStoreName('node:///var/backups')).toThrow(
+    expect.objectContaining({ next: expect.stringContaining('store add NAME URL') }),
+  );
 });
