@@ -84,7 +84,9 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
     if ('why' in followed && followed.file !== undefined) return followed.why;
     return hasOtherKey('why' in followed ? [last] : followed) ? otherRecipients : last;
   };
-  const lastMerged = continuing(counted.find(({ manifest }) => manifest.increment?.merged === true));
+  // Never merge across the start of a chain: the increments before it may hold writes that a recovery has lost.
+  const landmark = counted.find(({ manifest: { increment } }) => increment?.merged ?? increment?.anew !== undefined);
+  const lastMerged = continuing(landmark?.manifest.increment?.merged === true ? landmark : undefined);
   return {
     links,
     newestFull: counted.find((entry) => entry.manifest.increment === undefined && !suspects.has(entry)),

@@ -108,3 +108,12 @@ test.each<[what: string, stored: Backup[], more: Partial<Found>, expected: Expec
     needsFull: expected.needsFull === true,
   });
 });
+
+test('merges since the last merged increment, unless a new chain has started after it', () => {
+  const merged = backupAt(5, { after: night, merged: true });
+  const small = backupAt(6, { after: merged });
+  const lastMerged = (...stored: Backup[]) =>
+    judgeChain({ stored, unusable: [], drills: [], recipients: [] }).lastMerged;
+  expect(lastMerged(small, merged, night)).toBe(merged);
+  expect(lastMerged(backupAt(7, { anew: 'etcd was restored' }), small, merged, night)).toBeUndefined();
+});
