@@ -93,6 +93,20 @@ const ofTwo: readonly Disaster[] = [
     },
   },
   {
+    symptom: 'Two databases are damaged, and the sound member was behind',
+    members: 3,
+    cure: 'Rebuilds the newest data from a damaged database and its log, and restores it (`salvage --exact --restore`).',
+    runs: /salvage/,
+    injure: async (scene) => {
+      await scene.powerCut('n3');
+      await scene.cluster.untilHealthy('n1', 'n2');
+      await scene.write(5);
+      for (const node of ['n1', 'n2']) await scene.flushed(node);
+      await scene.powerCut();
+      for (const node of ['n1', 'n2']) await zeroPage(scene, node);
+    },
+  },
+  {
     symptom: 'Two members have lost their data',
     members: 3,
     cure: recovers,

@@ -1,10 +1,12 @@
 /** Lists the ways to form a new cluster when a quorum can't be restored, and the data that each would lose. Pure. */
 import { defined } from '../../../core/defined.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumOf } from '../../../core/operation/quorum.ts';
 import { newestVerifiedOf } from '../../inspect/backup-states.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import { chooseSurvivor, type Candidate } from '../../plans/recover/choose-survivor.ts';
 import { newestEntry } from '../../plans/recover/rank.ts';
+import { bestToSalvage } from '../../plans/recover/surviving-log.ts';
 import type { Remedy } from './remedy.ts';
 
 export function newCluster(inspection: Inspection, dead: readonly string[]): Remedy[] {
@@ -14,8 +16,10 @@ export function newCluster(inspection: Inspection, dead: readonly string[]): Rem
   const backup = newestVerifiedOf(inspection.nodes.flatMap(({ backups }) => backups ?? []));
   const remedies: Remedy[] = [];
   if (survivor !== undefined) {
-    const loses = lostBy(survivor, inspection);
-    const kept = { keepsRevision: survivor.raft.revision, ...defined({ loses }) };
+    const { node, raft } = survivor;
+    const loses = lostBy(survivor, { node, last: newestEntry(raft), end: `revision ${raft.revision}` }, inspection);
+    if (loses !== undefined) remedies.push(...byNewerLog(survivor, bestToSalvage(states), inspection, without));
+    const kept = { keepsRevision: raft.revision, ...defined({ loses }) };
     remedies.push({ args: ['recover', ...without], ...kept });
     // A database above its quota cannot go on as it is. A restore compacts it.
     if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true)
@@ -30,9 +34,35 @@ export function newCluster(inspection: Inspection, dead: readonly string[]): Rem
   return remedies;
 }
 
+/** A member that cannot start may still have, in its log, the writes that the survivor lacks. */
+function byNewerLog(
+  survivor: Candidate,
+  best: NodeState | undefined,
+  inspection: Inspection,
+  without: readonly string[],
+): Remedy[] {
+  const log = best?.remains?.log;
+  if (best === undefined || log?.clusterId !== survivor.raft.clusterId) return [];
+  if (log.last.index <= newestEntry(survivor.raft).index) return [];
+  const loses = lostBy(survivor, { node: best.node, last: log.last, end: `log entry ${log.last.index}` }, inspection);
+  const args = ['salvage', '--node', best.node, '--restore', '--exact', ...without];
+  return [{ args, keepsRevision: survivor.raft.revision + 1, ...defined({ loses }) }];
+}
+
+/** The data that a new cluster is built from. */
+interface Source {
+  readonly node: string;
+  readonly last: { readonly term: number; readonly index: number };
+  /** Where it ends, for people. */
+  readonly end: string;
+}
+
 /** A write is acknowledged once a quorum has it, so nothing is lost if too few members can be ahead to form one. */
-function lostBy({ node, raft, nodeState }: Candidate, { nodes }: Inspection): string | undefined {
-  const own = newestEntry(raft);
+function lostBy(
+  { raft, nodeState }: Candidate,
+  { node, last: own, end }: Source,
+  { nodes }: Inspection,
+): string | undefined {
   const voters = (nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const mayBeAhead = voters.filter(({ id, name }) => {
     const { state } = nodes.find((each) => each.state?.etcd?.name === name) ?? {};
@@ -46,7 +76,7 @@ function lostBy({ node, raft, nodeState }: Candidate, { nodes }: Inspection): st
   });
   if (mayBeAhead.length < quorumOf(voters.length)) return undefined;
   const names = mayBeAhead.map(({ name, id }) => name || id).join(', ');
-  return `any writes that reached ${names} but not ${node}, whose data ends at revision ${raft.revision}`;
+  return `any writes that reached ${names} but not ${node}, whose data ends at ${end}`;
 }
 
 function isAlone(known: readonly unknown[] | undefined, voters: readonly unknown[]): boolean {

@@ -10,6 +10,9 @@ type Node = readonly [Change | undefined, NodeState?];
 
 const members = listed(['cp1', 'cp2', 'cp3']);
 
+const sizes = { usedBytes: 0, freeBytes: 9e9, stateFreeBytes: 9e9, oneFileSystem: true };
+const places = { ...sizes, dataDir: '/var/lib/etcd', besideData: '/beside', hasMember: true };
+
 function stateOf(at: number, more: Partial<NodeState>): NodeState {
   return { node: `cp${at + 1}`, etcd: details(at).etcd, members, workloads: [], obstacles: [], ...more };
 }
@@ -23,7 +26,8 @@ function sound(at: number, log = 'stopped by a signal', more: Partial<NodeState>
 /** A damaged member whose log doesn't mention the damage. */
 function damaged(at: number, logEnd?: number): Node {
   const remains = logEnd === undefined ? {} : { log: { clusterId: 'c0ffee', last: { term: 7, index: logEnd } } };
-  return [exits('x'), stateOf(at, { noRaft: { reason: 'member-damaged', what: 'its database is damaged' }, remains })];
+  const noRaft = { reason: 'member-damaged', what: 'its database is damaged' };
+  return [exits('x'), stateOf(at, { noRaft, remains, places })];
 }
 
 function findingsOf(nodes: readonly Node[], dead: readonly string[] = []) {
@@ -34,9 +38,7 @@ function findingsOf(nodes: readonly Node[], dead: readonly string[] = []) {
 }
 
 function wiped(at: number): Node {
-  const sizes = { usedBytes: 0, freeBytes: 9e9, stateFreeBytes: 9e9, oneFileSystem: true };
-  const places = { ...sizes, dataDir: '/var/lib/etcd', besideData: '/beside', hasMember: false };
-  return [exits('x', { disk: undefined }), stateOf(at, { places })];
+  return [exits('x', { disk: undefined }), stateOf(at, { places: { ...places, hasMember: false } })];
 }
 
 const well: Node = [undefined];
@@ -57,10 +59,10 @@ test.each<[string, Node[], string[], string[]]>([
     ['recover'],
   ],
   [
-    'extra entries on two members would be lost',
+    'extra entries on two members are salvaged, or would be lost',
     [damaged(0, 103), damaged(1, 103), sound(2)],
     [],
-    ['recover, with loss'],
+    ['salvage --node cp1 --restore --exact', 'recover, with loss'],
   ],
   ['two unreadable logs may hold lost writes', [damaged(0), damaged(1), sound(2)], [], ['recover, with loss']],
   ['never declares a node dead by itself', [damaged(0), off, sound(2)], [], []],
