@@ -1,19 +1,35 @@
+/** Changed addresses of etcd. Machines that really move, with a worker, need the lab: test/e2e/readdress.test.ts. */
 import type { Disaster } from './disaster.ts';
+import type { Scene } from './scene.ts';
+
+async function move(scene: Scene, nodes: readonly string[]): Promise<void> {
+  await scene.powerCut();
+  for (const [at, node] of nodes.entries())
+    await scene.configure(node, (command) =>
+      command.map((word) => (word.includes('-peer-urls=') ? word.replace('127.0.0.1', `127.0.0.1${at + 1}`) : word)),
+    );
+  await scene.start();
+}
+
+const rest = 'Certificates, kubeconfigs, ConfigMaps and the workers in `--ssh` follow.';
 
 export const addresses: readonly Disaster[] = [
   {
-    symptom: "All members have new peer addresses, which only etcd's flags know",
+    symptom: 'The only member has a new address',
+    members: 1,
+    cure: `Runs \`readdress\`, which updates the member list. ${rest}`,
+    injure: (scene) => move(scene, scene.nodes),
+  },
+  {
+    symptom: 'One member has a new address',
     members: 3,
-    cure: 'Runs `readdress`: the member with the newest data starts at its new address, and the others copy from it.',
-    injure: async (scene) => {
-      await scene.powerCut();
-      for (const [at, node] of scene.nodes.entries())
-        await scene.configure(node, (command) =>
-          command.map((word) =>
-            word.includes('-peer-urls=') ? word.replace('127.0.0.1', `127.0.0.1${at + 1}`) : word,
-          ),
-        );
-      await scene.start();
-    },
+    cure: `Runs \`readdress\`: the others update the member list, and it keeps its data. ${rest}`,
+    injure: (scene) => move(scene, scene.nodes.slice(-1)),
+  },
+  {
+    symptom: 'All members have new addresses',
+    members: 3,
+    cure: `Runs \`readdress\`: the member with the newest data starts at its new address, and the others copy from it. ${rest}`,
+    injure: (scene) => move(scene, scene.nodes),
   },
 ];

@@ -24,7 +24,7 @@ export const certificates: readonly Disaster[] = ([1, 3] as const).flatMap((memb
     error,
     members,
     etcdTls: true,
-    cure: "Renews them on all nodes, with the API server's, the kubeconfigs and the kubelet's if those have expired too.",
+    cure: "Renews them on all nodes, with the API server's, the kubeconfigs and the kubelet's if those have expired too. Then the workers in `--ssh`.",
     injure: (scene) => bootExpired(scene, ({ ca }) => !ca),
   },
   {
