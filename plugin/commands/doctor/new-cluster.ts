@@ -21,7 +21,7 @@ export function newCluster(inspection: Inspection, dead: readonly string[]): Rem
     if (loses !== undefined) remedies.push(...byNewerLog(survivor, bestToSalvage(states), inspection, without));
     const kept = { keepsRevision: raft.revision, ...defined({ loses }) };
     remedies.push({ args: ['recover', ...without], ...kept });
-    // A database above its quota cannot go on as it is. A restore compacts it.
+    // A database above its quota can't be recovered as it is, but a restore compacts it.
     if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true)
       remedies.push({ args: ['recover', '--method', 'restore', ...without], ...kept });
   }
