@@ -15,7 +15,6 @@ import { isConfirmed } from '../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { Installation } from '../access/installation.ts';
 import { MemberClient } from '../etcd/member-client.ts';
-import { isThere } from '../host/fs/durable.ts';
 import { Remembered } from '../host/fs/remembered.ts';
 import { backupFolder } from '../install/places.ts';
 import type { Operations } from '../operation/operations.ts';
@@ -94,7 +93,7 @@ export class Backups {
   async held(): Promise<string | undefined> {
     const { operations } = this.parts;
     if (operations.fenceKeeper.fence !== undefined) return 'this node is fenced';
-    if (await isThere(await operations.root.here(`${parkedFolder}/kube-apiserver.yaml`)))
+    if ((await operations.root.namesIn(parkedFolder))?.some((name) => name.startsWith('kube-apiserver.')) === true)
       return 'this node is being rebuilt';
     const open = await this.openOperation();
     return open === undefined ? undefined : `operation ${open} is open`;

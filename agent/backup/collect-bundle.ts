@@ -1,19 +1,22 @@
 /**
  * Collects the files for the recovery bundle: those that a control plane needs and etcd doesn't hold. Looks at the
- * paths in the static pods' flags, and at the standard paths of kubeadm and the kubelet.
+ * paths in the flags of static pods and units, and at the standard paths of kubeadm and the kubelet.
  */
 import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { BundleFile } from '../../core/backup/bundle/bundle.ts';
+import { contentsPath, type BundleEntry } from '../../core/backup/bundle/contents.ts';
 import { accessFolder } from '../../core/backup/bundle/lacks.ts';
-import { admissionFiles, isConfigurationMount } from '../../core/backup/bundle/other-files.ts';
+import { admissionFiles, isConfigurationMount, namesFile } from '../../core/backup/bundle/other-files.ts';
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
-import type { HostRoot } from '../host/fs/root.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { readFlags } from '../host/options/flags.ts';
 import { kubeletConfigurationFiles } from '../host/static-pod/kubelet.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
 import { containersOf, type PodContainer } from '../host/static-pod/static-manifest.ts';
+import { collectUnits } from './collect-units.ts';
+import { pathDescriber, withParents } from './describe-paths.ts';
 
 /** Directories that are included whole, if they exist. kubeadm's ConfigMaps are already in the snapshot. */
 const folders = [
@@ -32,15 +35,11 @@ const files = [
   '/etc/systemd/system/etcd.service',
   '/usr/lib/systemd/system/etcd.service',
 ];
-/** Flags that name a file to read: certificates and keys, the EncryptionConfiguration, policies, kubeconfigs. */
-const namesFile = /(file|config|kubeconfig)$/;
 
 const mostFileBytes = 1024 * 1024;
 const mostFiles = 5_000;
 const mostBytes = 64 * 1024 * 1024;
 const deepest = 16;
-/** The last file of a bundle. Lists the included files, and the omitted ones with reasons. */
-export const contentsPath = '/kubectl-etcd-bundle.json';
 
 /**
  * Yields each file once, reading it lazily. Unreadable or oversized files are listed in the contents file. A missing
@@ -56,19 +55,23 @@ export async function* collectBundle({
   readonly node: string;
   readonly signal: AbortSignal;
 }): AsyncGenerator<BundleFile, void, undefined> {
-  const collected: { path: string; mode: string; sizeBytes: number; sha256: string }[] = [];
+  const collected: (BundleEntry & { sizeBytes: number; sha256: string })[] = [];
   const omitted: { path: string; why: string }[] = [];
   let totalBytes = 0;
-  for (const path of await pathsOf(root, node, (at, why) => omitted.push({ path: at, why }))) {
+  const describe = await pathDescriber(root);
+  const pods = ((await readManifests(root))?.pods ?? []).map(({ file }) => posix.parse(file).name);
+  const units = await collectUnits({ root, node }, pods);
+  const ofUnits = units.flatMap(({ unit, reads }) => [...unit.files, ...reads]);
+  for (const path of await pathsOf({ root, node }, ofUnits, (at, why) => omitted.push({ path: at, why }))) {
     signal.throwIfAborted();
     try {
-      const { mode } = await stat(await root.here(path));
+      const entry = await describe(path);
       const bytes = await root.readFile(path, mostFileBytes);
       totalBytes += bytes.length;
       if (collected.length === mostFiles || totalBytes > mostBytes) throw tooMuch(node);
       const sha256 = createHash('sha256').update(bytes).digest('hex');
-      collected.push({ path, mode: (mode & 0o777).toString(8).padStart(4, '0'), sizeBytes: bytes.length, sha256 });
-      yield { path, mode: mode & 0o777, bytes };
+      collected.push({ ...entry, sizeBytes: bytes.length, sha256 });
+      yield { path, mode: Number.parseInt(entry.mode, 8), bytes };
     } catch (thrown) {
       if (thrown instanceof Failure && thrown.reason === 'bundle-incomplete') throw thrown;
       // Deleted since the directory was listed.
@@ -76,28 +79,40 @@ export async function* collectBundle({
       omitted.push({ path, why: messageOf(thrown) });
     }
   }
-  const isPki = (path: string) => /\.(key|crt)$/.test(path) && !path.startsWith(accessFolder);
+  const isPki = (path: string) => /\.(key|crt|pem)$/.test(path) && !path.startsWith(accessFolder);
   if (!collected.some(({ path }) => isPki(path))) throw withoutPki(node);
+  const parents = withParents([
+    ...collected.map(({ path }) => posix.dirname(path)),
+    ...units.flatMap((each) => each.folders),
+  ]);
+  const described = await Promise.all(parents.map((path) => describe(path).catch(() => [])));
   const contents = {
     format: 'kubectl-etcd.bundle/v1',
     node,
     time: new Date().toISOString(),
     files: collected,
+    folders: described.flat(),
+    units: units.map(({ unit }) => unit),
     omitted,
   };
   yield { path: contentsPath, mode: 0o600, bytes: Buffer.from(`${JSON.stringify(contents, null, 2)}\n`) };
 }
 
 async function pathsOf(
-  root: HostRoot,
-  node: string,
+  { root, node }: HostNode,
+  ofUnits: readonly string[],
   onOmitted: (path: string, why: string) => void,
 ): Promise<readonly string[]> {
   const found = new Set<string>();
   const manifests = await readManifests(root);
   const manifestFolder = manifests === undefined ? [] : [manifests.folder];
   for (const folder of [...folders, ...manifestFolder]) await walk(root, folder, { found, onOmitted, depth: 0 });
-  for (const file of [...files, ...(await kubeletConfigurationFiles(root)), ...(await configurations(root))])
+  for (const file of [
+    ...files,
+    ...ofUnits,
+    ...(await kubeletConfigurationFiles(root)),
+    ...(await configurations(root)),
+  ])
     if ((await kindOf(root, file)) === 'file') found.add(file);
   for (const { pod } of manifests?.pods ?? [])
     for (const container of containersOf(pod, node)) {
@@ -112,7 +127,7 @@ async function pathsOf(
 /** The host files referenced by a container's flags or by its admission configuration. */
 async function filesInFlags({ argv, hostPath }: PodContainer, root: HostRoot): Promise<string[]> {
   const flags = readFlags(argv[0]?.startsWith('-') === true ? argv : argv.slice(1));
-  const named = [...flags].filter(([flag]) => namesFile.test(flag)).map(([, value]) => value);
+  const named = [...flags].filter(([flag]) => namesFile(flag)).map(([, value]) => value);
   const admission = flags.get('admission-control-config-file');
   const textOf = async (inside: string) => {
     const path = hostPath(inside);

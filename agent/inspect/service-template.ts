@@ -2,6 +2,7 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { refusal } from '../../core/failure.ts';
 import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
+import { holdOf } from '../../core/operation/hold.ts';
 import type { TemplateRequest } from '../../core/operation/member-host.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import type { HostCommand } from '../host/host-commands.ts';
@@ -10,7 +11,6 @@ import { flagsFor, hostsExchanged } from '../host/options/configuration-for.ts';
 import { readEtcdUnit } from '../host/systemd/etcd-unit.ts';
 import { serviceFileFor, type ServiceFile } from '../host/systemd/service-for.ts';
 import { findUnit, readService } from '../host/systemd/service.ts';
-import { holdOf } from '../host/systemd/systemd-control.ts';
 
 /** etcd's binaries are 20 to 30 MB. */
 const mostProgramBytes = 128 * 1024 * 1024;

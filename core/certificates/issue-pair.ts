@@ -54,6 +54,8 @@ export function issuePair(options: {
   readonly names?: NameChanges | undefined;
   /** Make it valid for at least a year. The old certificate may have been capped by the CA's former expiry date. */
   readonly fullYear?: boolean;
+  /** Certifies the key of `old` again. The result's `key` is then empty. */
+  readonly keepsKey?: boolean;
   readonly nowMs?: number | undefined;
 }): IssuedPair {
   const { authority, old, profile, names, fullYear = false, nowMs = Date.now() } = options;
@@ -61,7 +63,8 @@ export function issuePair(options: {
   const before = old === undefined ? undefined : readOld(old);
   const model = before ?? (profile && modelOf(profile));
   if (model === undefined) throw new Error('neither a certificate to copy nor a profile');
-  const keys = newKeysLike(before?.x509);
+  const kept = options.keepsKey === true ? before?.x509.publicKey.export({ type: 'spki', format: 'pem' }) : undefined;
+  const keys = kept === undefined ? newKeysLike(before?.x509) : { key: '', publicKey: kept.toString() };
   const notBeforeMs = nowMs - backdatedMs;
   const inOneYearMs = nowMs + certificateLifeMs;
   const likeBeforeMs = before === undefined ? inOneYearMs : notBeforeMs + lifeMsOf(before.x509);

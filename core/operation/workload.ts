@@ -36,6 +36,8 @@ export const workload = v.variant('by', [
      * server's etcd servers.
      */
     configuration: v.optional(configuration),
+    /** In a rebuild: a file that exists until the unit is started. */
+    mark: v.optional(path),
   }),
   /** The local mode. */
   v.object({ by: v.literal('process'), component: v.string() }),

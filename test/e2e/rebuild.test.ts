@@ -9,6 +9,7 @@ import { makeBucket, startSwift } from '../stores/swift-server.ts';
 import type { SwiftServer } from '../stores/swift-server.ts';
 import { encrypts } from './encrypts.ts';
 import { makeLabAnew } from './injuries.ts';
+import { becomesAnother } from './rebuilding.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import type { SshToNodes } from './ssh-to-nodes.ts';
@@ -18,7 +19,7 @@ import { done } from '../local/expect-code.ts';
 
 const bucket = 's3://etcd-backups/demo';
 
-/** A workload that must survive the rebuild, and a Node object for a worker, since the lab has no workers. */
+/** A workload that must survive the rebuild, and a Node object for a worker, since the default lab has none. */
 const workload = {
   apiVersion: 'apps/v1',
   kind: 'Deployment',
@@ -37,19 +38,6 @@ const workload = {
   },
 };
 const worker = { apiVersion: 'v1', kind: 'Node', metadata: { name: 'worker-9' } };
-
-/** Gives a lab machine a new identity, such as new1 at 10.99.0.21. */
-const becomesAnother = (number: number) =>
-  [
-    `hostname new${number} && echo new${number} > /etc/hostname`,
-    `for n in 1 2 3; do echo 10.99.0.2$n new$n; done >> /etc/hosts`,
-    `link=$(ip -o address show scope global | awk '{ print $2; exit }')`,
-    // Deleting the address also deletes the route.
-    `gateway=$(ip route | awk '$1 == "default" { print $3 }')`,
-    `ip address del 10.99.0.1${number}/24 dev $link && ip address add 10.99.0.2${number}/24 dev $link`,
-    'ip route replace default via $gateway',
-    `sed -i 's/^NODE_NAME=.*/NODE_NAME=new${number}/; s/^NODE_ADDRESS=.*/NODE_ADDRESS=10.99.0.2${number}/' /opt/lab/node.env`,
-  ].join(' && ');
 
 describe('rebuild', () => {
   let stage: Stage;

@@ -1,21 +1,12 @@
 import { mkdir, rm, rmdir, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { asFailure, Failure } from '../../../core/failure.ts';
+import { holdOf } from '../../../core/operation/hold.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { shell } from '../../../core/shell.ts';
 import { syncPath } from '../fs/durable.ts';
 import { restoreOriginal, editKeepingOriginal } from '../options/edit-file.ts';
 import type { ControlOptions, ControlParts, WorkloadControl } from '../workload-control.ts';
-
-const held = `# Written by kubectl etcd while an operation keeps this stopped, and taken away when it is started again: kubectl etcd operation list
-[Unit]
-ConditionPathExists=/run/kubectl-etcd/an-operation-keeps-this-stopped
-`;
-
-/** The drop-in that keeps a unit from starting, even at boot, until an operation starts it. */
-export function holdOf(unit: string): { readonly path: string; readonly text: string } {
-  return { path: `/etc/systemd/system/${unit}.d/99-kubectl-etcd-stopped.conf`, text: held };
-}
 
 type SystemdUnit = Extract<Workload, { by: 'systemd' }>;
 
@@ -23,11 +14,13 @@ type SystemdUnit = Extract<Workload, { by: 'systemd' }>;
 export class SystemdControl implements WorkloadControl {
   readonly #unit: string;
   readonly #configuration: SystemdUnit['configuration'];
+  readonly #mark: string | undefined;
   readonly #parts: ControlParts;
 
-  constructor({ unit, configuration }: SystemdUnit, parts: ControlParts) {
+  constructor({ unit, configuration, mark }: SystemdUnit, parts: ControlParts) {
     this.#unit = unit;
     this.#configuration = configuration;
+    this.#mark = mark;
     this.#parts = parts;
   }
 
@@ -61,6 +54,7 @@ export class SystemdControl implements WorkloadControl {
 
   async undoStart(graceSeconds: number, options: ControlOptions): Promise<void> {
     await this.stop(graceSeconds, options);
+    if (this.#mark !== undefined) await writeFile(await this.#parts.root.here(this.#mark), '');
     if (this.#configuration !== undefined) await restoreOriginal(this.#configuration, this.#parts.root);
   }
 
@@ -68,6 +62,7 @@ export class SystemdControl implements WorkloadControl {
     progress(`starting ${this.#unit}`);
     if (edit !== undefined && this.#configuration !== undefined)
       await editKeepingOriginal(this.#configuration, edit, this.#parts.root);
+    if (this.#mark !== undefined) await rm(await this.#parts.root.here(this.#mark), { force: true });
     await this.#release();
     // systemd won't start a unit that hit its start limit until the failure is reset.
     await this.#parts.run(['systemctl', 'reset-failed', this.#unit]).catch(() => undefined);
@@ -78,7 +73,7 @@ export class SystemdControl implements WorkloadControl {
   async #hold(): Promise<void> {
     const path = await this.#parts.root.here(this.#dropIn);
     await mkdir(dirname(path), { recursive: true, mode: 0o755 });
-    await writeFile(path, held);
+    await writeFile(path, holdOf(this.#unit).text);
     await syncPath(path);
     await syncPath(dirname(path));
     await this.#parts.run(['systemctl', 'daemon-reload']);

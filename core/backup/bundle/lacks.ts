@@ -3,7 +3,9 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
-import { isConfigurationMount, pathsIn } from './other-files.ts';
+import { certificateIn, issuerOf } from './authorities.ts';
+import { contentsOf, unitOf } from './contents.ts';
+import { isConfigurationMount, namesFile, pathsIn } from './other-files.ts';
 
 /** Keyed by absolute path on the source node. */
 export type BundleFiles = ReadonlyMap<string, Buffer>;
@@ -32,17 +34,20 @@ const pod = v.object({
 
 /**
  * The host files that a control-plane component's flags refer to, keyed by flag. Undefined if the bundle has no
- * manifest for the component.
+ * manifest or unit for the component.
  */
 export function filesNamedBy(component: Component, files: BundleFiles): ReadonlyMap<string, string> | undefined {
+  const flags = unitOf(component, files)?.flags;
+  if (flags !== undefined)
+    return new Map(Object.entries(flags).filter(([flag, path]) => namesFile(flag) && path.startsWith('/')));
   const read = v.safeParse(pod, parsed(manifestOf(component, files)));
   if (!read.success) return undefined;
   const { containers, volumes } = read.output.spec;
   const named = new Map<string, string>();
   for (const { command, args, volumeMounts } of containers)
     for (const word of [...(command ?? []), ...(args ?? [])]) {
-      const [, flag, path] = /^--([a-z-]+(?:file|config|kubeconfig|cafile))=(\/.+)$/.exec(word) ?? [];
-      if (flag === undefined || path === undefined) continue;
+      const [, flag, path] = /^--([a-z-]+)=(\/.+)$/.exec(word) ?? [];
+      if (flag === undefined || path === undefined || !namesFile(flag)) continue;
       const mount = (volumeMounts ?? [])
         .filter(({ mountPath }) => path === mountPath || path.startsWith(`${mountPath}/`))
         .sort((one, other) => other.mountPath.length - one.mountPath.length)[0];
@@ -70,7 +75,49 @@ export function manifestOf(component: Component, files: BundleFiles): string | u
 export function lacksOf(files: BundleFiles, now = new Date()): readonly string[] {
   const apiServer = filesNamedBy('kube-apiserver', files);
   if (apiServer === undefined)
-    return [`there is no ${manifestFolder}/kube-apiserver.yaml: only a control plane made by kubeadm can be rebuilt`];
+    return [`there is neither ${manifestFolder}/kube-apiserver.yaml nor kube-apiserver.service`];
+  return [
+    ...components
+      .filter((component) => manifestOf(component, files) === undefined && unitOf(component, files) === undefined)
+      .map((component) => `there is no static manifest of ${component}, and no unit`),
+    ...(contentsOf(files).units.length === 0 ? kubeadmLacks(apiServer, files, now) : unitLacks(files)),
+    ...admissionLacks(apiServer.get('admission-control-config-file'), files),
+    ...mountLacks(files),
+    ...(files.has(`${accessFolder}/register.json`) && files.has(`${accessFolder}/ca.key`) ? [] : [withoutAgents]),
+  ];
+}
+
+const withoutAgents = "the agents' own keys, stores and schedules are missing: they would have to be set up again";
+const onlyOldAddresses = 'new machines could not get certificates from that CA, so they need the old addresses';
+
+/** Whether one of the sentences of `lacksOf` rules out a rebuild on any machines. */
+export function preventsRebuild(lack: string): boolean {
+  return lack !== withoutAgents && !lack.endsWith(onlyOldAddresses);
+}
+
+export function usesKms(files: BundleFiles): boolean {
+  const path = filesNamedBy('kube-apiserver', files)?.get('encryption-provider-config') ?? '';
+  return /^[^#\n]*\bkms"?:/m.test(files.get(path)?.toString('utf8') ?? '');
+}
+
+function unitLacks(files: BundleFiles): string[] {
+  const named = components.flatMap((component) =>
+    [...(filesNamedBy(component, files) ?? [])].map(([flag, path]) => ({ component, flag, path })),
+  );
+  const trusted = named.filter(
+    ({ flag, path }) => /^(?:client|(?:peer-)?trusted)-ca-file$/.test(flag) && files.has(path),
+  );
+  return [
+    ...named
+      .filter(({ path }) => !files.has(path))
+      .map(({ component, flag, path }) => `${path} is missing, which ${component} reads (--${flag})`),
+    ...[...new Set(trusted.map(({ path }) => path))]
+      .filter((path) => issuerOf(certificateIn(files.get(path)), files) === undefined)
+      .map((path) => `the key of ${path} is not beside it: ${onlyOldAddresses}`),
+  ];
+}
+
+function kubeadmLacks(apiServer: ReadonlyMap<string, string>, files: BundleFiles, now: Date): string[] {
   const pki = posix.dirname(apiServer.get('client-ca-file') ?? '/etc/kubernetes/pki/ca.crt');
   const tokenKeys = [
     apiServer.get('service-account-signing-key-file') ?? posix.join(pki, 'sa.key'),
@@ -82,9 +129,6 @@ export function lacksOf(files: BundleFiles, now = new Date()): readonly string[]
     ...issuedByKubeadm(pki),
   ]);
   return [
-    ...components
-      .filter((component) => manifestOf(component, files) === undefined)
-      .map((component) => `there is no static manifest of ${component}`),
     ...authorities.flatMap((name) => authorityLacks(posix.join(pki, name), files, now)),
     ...tokenKeys
       .filter((path) => !files.has(path))
@@ -92,11 +136,6 @@ export function lacksOf(files: BundleFiles, now = new Date()): readonly string[]
     ...[...apiServer]
       .filter(([, path]) => !files.has(path) && !told.has(path))
       .map(([flag, path]) => `${path} is missing, which the API server reads (--${flag})`),
-    ...admissionLacks(apiServer.get('admission-control-config-file'), files),
-    ...mountLacks(files),
-    ...(files.has(`${accessFolder}/register.json`) && files.has(`${accessFolder}/ca.key`)
-      ? []
-      : ["the agents' own keys, stores and schedules are missing: they would have to be set up again"]),
   ];
 }
 

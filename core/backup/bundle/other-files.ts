@@ -14,7 +14,13 @@ export async function admissionFiles(
   return [...found].slice(1);
 }
 
-const fileFields = 'path|kubeConfigFile|certificate-authority|client-certificate|client-key|tokenFile';
+/** Whether a flag names a file to read: a certificate or key, the EncryptionConfiguration, a policy, a kubeconfig. */
+export function namesFile(flag: string): boolean {
+  return /(?:file|config|-certificate|-key|-authority)$/.test(flag) && flag !== 'log-file';
+}
+
+const fileFields =
+  'path|kubeConfigFile|certificate-authority|client-certificate|client-key|tokenFile|kubeconfig|clientCAFile|tlsCertFile|tlsPrivateKeyFile';
 
 /**
  * The paths in an admission plugin's configuration or kubeconfig. Relative paths are resolved against the file's
@@ -31,5 +37,6 @@ export function pathsIn(text: string, file: string): string[] {
 export function isConfigurationMount(path: string): boolean {
   const isSystem =
     /^\/etc\/(?:ssl|pki|ca-certificates|kubernetes\/?$|(?:hosts|hostname|localtime|resolv\.conf|machine-id|os-release|passwd|group|shadow)$|cni|systemd)/;
-  return /^(?:\/usr\/local)?\/etc\/[^/]/.test(path) && !isSystem.test(path);
+  const looksLikeIt = /^(?:\/usr\/local)?\/etc\/[^/]|^\/(?!run\/|var\/run\/).*\.(?:cfg|conf|sh|ya?ml)$/;
+  return looksLikeIt.test(path) && !isSystem.test(path);
 }

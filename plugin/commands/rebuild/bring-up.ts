@@ -8,6 +8,7 @@ import { filesFor } from './files-for.ts';
 import { hasKubeadm, issueFiles, issueKubeletClient } from './issue-files.ts';
 import { reachMachines } from './reach-machines.ts';
 import type { Rebuild } from './rebuild.ts';
+import { reissueFiles } from './reissue-files.ts';
 import { setUp } from './set-up.ts';
 
 /**
@@ -35,9 +36,12 @@ export async function bringUp(
     const machine = machines.find((each) => each.destination === destination);
     if (machine === undefined) return;
     const target = { files, cluster, machines, ...rest };
-    const withKubeadm = hasKubeadm(machine, cluster);
-    const issued = withKubeadm ? issueKubeletClient(target) : issueFiles(machine, target);
-    await setUp(await logins.to(destination), { ...filesFor(machine, target), issued, withKubeadm });
+    const { old } = target;
+    const made = filesFor(machine, target);
+    const withKubeadm = old.units.length === 0 && hasKubeadm(machine, cluster);
+    const issue = () => (withKubeadm ? issueKubeletClient(target) : issueFiles(machine, target));
+    const issued = old.units.length === 0 ? issue() : reissueFiles(made.files, machine, target);
+    await setUp(await logins.to(destination), { ...made, issued, withKubeadm, old });
     progress.state(`${machine.name}: certificates, kubeconfigs and manifests are in place`);
   };
   const install = { name, ...(port === undefined ? {} : { port }), timeout: '120', life: '365d' };

@@ -11,10 +11,11 @@ import { issuePair } from '../../../core/certificates/issue-pair.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
 import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
-import { kubeletTextFor, type Target } from './files-for.ts';
+import { kubeletTextFor } from './kubeadm-configuration.ts';
 import type { Machine } from './machine.ts';
 import type { OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
+import type { Place, Target } from './target.ts';
 
 /** A kubeadm of another minor version doesn't count, because it would write different files. */
 export function hasKubeadm({ kubeadm }: Pick<Machine, 'kubeadm'>, cluster: RecordedCluster): boolean {
@@ -36,10 +37,8 @@ export function missingForIssue(files: BundleFiles, { pki }: OldNode): string | 
 }
 
 /** Generates new keys on every call. */
-export function issueFiles(
-  { name, address }: Pick<Machine, 'name' | 'address'>,
-  { files, old, endpoint }: Pick<Target, 'files' | 'old' | 'endpoint'>,
-): BundleFile[] {
+export function issueFiles({ name, address }: Place, target: Target): BundleFile[] {
+  const { files, old, endpoint } = target;
   const textOf = (path: string) => files.get(path)?.toString('utf8') ?? '';
   const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, mode, bytes: Buffer.from(text) });
   const renamed = (text: string) => (text === old.name ? name : text === old.address ? address : text);
@@ -81,7 +80,7 @@ export function issueFiles(
     kubeconfig('/etc/kubernetes/kubelet.conf', endpoint, { ...node, usages: ['client'] }),
     ...[...files]
       .filter(([path]) => ofKubelet.test(path))
-      .map(([path, bytes]) => file(path, kubeletTextFor(bytes.toString('utf8'), { name, address }, old), 0o644)),
+      .map(([path, bytes]) => file(path, kubeletTextFor(bytes.toString('utf8'), { name, address }, target), 0o644)),
   ];
 }
 

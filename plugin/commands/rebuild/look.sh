@@ -1,4 +1,5 @@
-# What a machine has for a control plane, in lines "FACT VALUE". It only looks. Argument: the host name or address of the API servers.
+# What a machine has for a control plane, in lines "FACT VALUE". Changes nothing.
+# Arguments: the host name or address of the API servers, etcd's data directory, and the programs that units will run.
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
 say() { [ -z "$2" ] || printf '%s %s\n' "$1" "$2"; }
@@ -24,14 +25,18 @@ for folder in /etc/kubernetes/manifests /etc/kubernetes/pki /var/lib/etcd /var/l
   while [ ! -e "$folder" ]; do folder=$(dirname "$folder"); done
   [ "$(id -u)" != 0 ] || [ -w "$folder" ] || echo "$folder"
 done | sort -u | each readonly
-for left in /etc/kubernetes/manifests/* /var/lib/etcd/member; do
+for left in /etc/kubernetes/manifests/* "$2/member"; do
   [ ! -e "$left" ] || say left "$left"
 done
 parked=/etc/kubernetes/kubectl-etcd/rebuild
-[ ! -e $parked/kube-apiserver.yaml ] || say begun "$(cat $parked/ready 2> /dev/null || echo half)"
+! ls $parked/kube-apiserver.* > /dev/null 2>&1 || say begun "$(cat $parked/ready 2> /dev/null || echo half)"
 [ ! -x /usr/local/bin/kubectl-etcd ] ||
   say operations "$(timeout 20 kubectl-etcd operation list -o json 2> /dev/null < /dev/null | tr -d '\n')"
 case $1 in
   *:*) say endpoint "$1" ;;
   *) getent ahosts "$1" | awk '{ print $1 }' | sort -u | each endpoint ;;
 esac
+shift 2
+for program in "$@"; do
+  command -v "$program" > /dev/null && [ -x "$(command -v "$program")" ] || say absent "$program"
+done

@@ -1,5 +1,5 @@
 /** Finds every reason why machines can't become the control plane. Pure. */
-import type { BundleFiles } from '../../../core/backup/bundle/lacks.ts';
+import { usesKms, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { isNewerMinor } from '../../../core/etcd-versions.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
 import { whyNoRoom } from '../../../core/files/room.ts';
@@ -9,6 +9,7 @@ import { hasKubeadm, missingForIssue } from './issue-files.ts';
 import type { Machine } from './machine.ts';
 import type { OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
+import { notIssuable } from './reissue-files.ts';
 
 export interface Wanted {
   readonly cluster: RecordedCluster;
@@ -51,8 +52,38 @@ function lackOf(node: string, { what, why, next }: Lack): Failure {
   return refusal({ reason: 'machine-not-ready', node, what, why, next });
 }
 
-function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): Lack[] {
-  const { kubelet, kubeadm, runtimes, ports, swap, left, begun, aheadMs } = machine;
+function lacksOf(machine: Machine, wanted: Wanted): Lack[] {
+  const { cluster, old, sizeBytes } = wanted;
+  const { runtimes, ports, swap, left, begun, aheadMs } = machine;
+  const lacks = old.units.length === 0 ? kubeadmLacks(machine, wanted) : unitLacks(machine, wanted);
+  if (runtimes.length === 0 && old.images.length > 0)
+    lacks.push({ what: 'no container runtime listens there', next: 'install and start containerd or CRI-O' });
+  if (begun === undefined && left.length > 0)
+    lacks.push({
+      what: 'it has files of a control plane',
+      why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
+      next: 'if a rebuild was interrupted: kubectl etcd operation list; if they are not needed: kubeadm reset',
+    });
+  const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
+  // Processes started by an earlier run may be using these ports.
+  if (begun === undefined && left.length === 0 && taken.length > 0)
+    lacks.push({
+      what: `something listens on port ${taken.join(', ')}`,
+      next: shell`ss -ltnp shows the process: stop it`,
+    });
+  if (swap.length > 0 && old.kubeletConf !== undefined && !/^failSwapOn: false$/m.test(cluster.kubelet ?? ''))
+    lacks.push({ what: `swap is on (${swap.join(', ')})`, next: 'swapoff -a, and take it out of /etc/fstab' });
+  lacks.push(...diskLacks(machine, sizeBytes));
+  if (Math.abs(aheadMs) > mostAheadMs)
+    lacks.push({
+      what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
+      next: 'set it: certificates and elections depend on it',
+    });
+  return lacks;
+}
+
+function kubeadmLacks(machine: Machine, { cluster, old, files }: Wanted): Lack[] {
+  const { kubelet, kubeadm } = machine;
   const version = cluster.kubeadm?.kubernetesVersion ?? '';
   const lacks: Lack[] = [];
   if (kubelet === undefined) lacks.push({ what: 'it has no kubelet', next: `install kubelet ${version}` });
@@ -68,30 +99,20 @@ function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): 
       why: `the recovery bundle lacks ${missing}, so kubeadm has to write it`,
       next: `install kubeadm ${version}`,
     });
-  if (runtimes.length === 0)
-    lacks.push({ what: 'no container runtime listens there', next: 'install and start containerd or CRI-O' });
-  if (begun === undefined && left.length > 0)
-    lacks.push({
-      what: 'it has files of a control plane',
-      why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
-      next: 'if a rebuild was interrupted: kubectl etcd operation list; if they are not needed: kubeadm reset',
-    });
-  const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
-  // Processes started by an earlier run may be using these ports.
-  if (begun === undefined && left.length === 0 && taken.length > 0)
-    lacks.push({
-      what: `something listens on port ${taken.join(', ')}`,
-      next: shell`ss -ltnp shows the process: stop it`,
-    });
-  if (swap.length > 0 && !/^failSwapOn: false$/m.test(cluster.kubelet ?? ''))
-    lacks.push({ what: `swap is on (${swap.join(', ')})`, next: 'swapoff -a, and take it out of /etc/fstab' });
-  lacks.push(...diskLacks(machine, sizeBytes));
-  if (Math.abs(aheadMs) > mostAheadMs)
-    lacks.push({
-      what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
-      next: 'set it: certificates and elections depend on it',
-    });
   return lacks;
+}
+
+function unitLacks(machine: Machine, wanted: Wanted): Lack[] {
+  const lacks: Lack[] = (machine.absent ?? []).map((program) => ({
+    what: `it has no ${program}`,
+    why: 'the old units run it, and the recovery bundle has no programs',
+    next: 'install the version that the old machines had',
+  }));
+  const path = notIssuable(machine, { ...wanted, machines: [machine] });
+  if (path === undefined) return lacks;
+  const why = 'the recovery bundle lacks the key of its CA';
+  const next = 'use a backup taken while the key was beside the CA, or machines with the old names and addresses';
+  return [...lacks, { what: `it needs a new ${path}`, why, next }];
 }
 
 function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Machine, sizeBytes: number): Lack[] {
@@ -137,7 +158,7 @@ function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }:
 }
 
 /** Warnings that may be harmless, but that the user should see before confirming. */
-export function doubtsOf(machines: readonly Machine[], { old, endpoint }: Wanted): string[] {
+export function doubtsOf(machines: readonly Machine[], { old, files, endpoint }: Wanted): string[] {
   const own = new Set(machines.flatMap(({ addresses }) => addresses));
   const beyond = [...new Set(machines.flatMap((machine) => machine.endpoint))].filter((address) => !own.has(address));
   return [
@@ -145,6 +166,7 @@ export function doubtsOf(machines: readonly Machine[], { old, endpoint }: Wanted
       const missing = images === undefined ? [] : old.images.filter((image) => !images.has(image));
       return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];
     }),
+    ...(usesKms(files) ? ['the API servers need a KMS plugin: start it first, unless it runs as a static pod'] : []),
     ...(beyond.length === 0
       ? []
       : [

@@ -1,6 +1,7 @@
 /** A future control-plane node, as reported by look.sh. */
 import * as v from 'valibot';
 import script from './look.sh';
+import type { OldNode } from './old-node.ts';
 import type { RecordedNode } from './recorded-cluster.ts';
 
 export interface Machine {
@@ -27,6 +28,8 @@ export interface Machine {
   readonly dataFreeBytes?: number | undefined;
   /** Read-only folders that the rebuild needs to write to. */
   readonly readOnly?: readonly string[];
+  /** Programs that the old units run, but this machine lacks. */
+  readonly absent?: readonly string[];
   /** Leftover files of another control plane. */
   readonly left: readonly string[];
   /** Set if an earlier run began setup: `half`, or the digest of the completed setup. */
@@ -40,8 +43,9 @@ export interface Machine {
 }
 
 /** The command that inspects a machine. @param endpoint the API servers' host name or address */
-export function inspectCommand(endpoint: string): string[] {
-  return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', endpoint];
+export function inspectCommand(endpoint: string, { dataDir, units }: OldNode): string[] {
+  const programs = units.map(({ program }) => program);
+  return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', endpoint, dataDir, ...programs];
 }
 
 /**
@@ -87,6 +91,7 @@ export function machineFrom(
     freeInodes: all('inodes').map(Number)[0],
     dataFreeBytes: all('datafree').map((kib) => Number(kib) * 1024)[0],
     readOnly: all('readonly'),
+    absent: all('absent'),
     left: all('left'),
     begun: all('begun')[0],
     operation: openRebuild(all('operations')[0]),

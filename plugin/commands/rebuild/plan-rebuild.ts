@@ -9,7 +9,7 @@ import { phaseOf } from '../../operation/plan-parts.ts';
 import { planRestore, type RestoreFacts } from '../../plans/restore/plan-restore.ts';
 import { controlPlane } from './files-for.ts';
 import type { Machine } from './machine.ts';
-import type { OldNode } from './old-node.ts';
+import { inUrl, type OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 
 export interface RebuildFacts extends RestoreFacts {
@@ -22,12 +22,16 @@ export interface RebuildFacts extends RestoreFacts {
 export function planRebuild(facts: RebuildFacts): Plan {
   const { cluster, snapshot, machines } = facts;
   const restored = planRestore(facts);
+  const isEtcdPod = !facts.old.units.some(({ component }) => component === 'etcd');
   const sorted = machines.toSorted((one, other) => (one.name < other.name ? -1 : 1));
   return {
     ...restored,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
     phases: [
-      ...restored.phases.flatMap((phase) => (phase.name === 'start-etcd' ? [restartKubelets(sorted), phase] : [phase])),
+      ...restored.phases
+        // A restore would stop the held units, and its rollback would then start them on the empty etcd.
+        .filter(({ name }) => !['stop-control-plane', 'start-api-server', 'start-control-plane'].includes(name))
+        .flatMap((phase) => (phase.name === 'start-etcd' && isEtcdPod ? [restartKubelets(sorted), phase] : [phase])),
       ...controlPlanePhases(sorted, facts),
     ],
   };
@@ -52,7 +56,7 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
     node: machine.name,
     does: {
       kind: 'start',
-      workloads: components.map((component) => parkedPod(component, machine.name)),
+      workloads: components.map((component) => parked(component, machine.name, facts.old)),
       ...(components.includes('kube-apiserver') ? { apiServer: apiServerOf(machine, facts.old) } : {}),
     } satisfies Step,
   });
@@ -82,8 +86,10 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
   ];
 }
 
-/** A static pod whose manifest set-up.sh has parked. */
-function parkedPod(component: string, node: string): Workload {
+/** A static pod whose manifest set-up.sh has parked, or a unit that it holds. */
+function parked(component: string, node: string, { units }: OldNode): Workload {
+  const unit = units.find((each) => each.component === component)?.name;
+  if (unit !== undefined) return { by: 'systemd', component, unit, mark: `${parkedFolder}/${component}.service` };
   return {
     by: 'static-pod',
     component,
@@ -95,13 +101,8 @@ function parkedPod(component: string, node: string): Workload {
   };
 }
 
-function apiServerOf({ address }: Pick<Machine, 'address'>, { port, pki }: OldNode): ApiServerPlace {
-  const host = address.includes(':') ? `[${address}]` : address;
-  return {
-    url: `https://${host}:${port}`,
-    certificateFile: `${pki}/apiserver-kubelet-client.crt`,
-    keyFile: `${pki}/apiserver-kubelet-client.key`,
-  };
+function apiServerOf({ address }: Pick<Machine, 'address'>, { port, kubeletClient }: OldNode): ApiServerPlace {
+  return { url: `https://${inUrl(address)}:${port}`, ...kubeletClient };
 }
 
 function updateRecords(
@@ -109,9 +110,12 @@ function updateRecords(
   apiServer: ApiServerPlace,
   { recorded, old, endpoint }: RebuildFacts,
 ): Step {
-  const before = recorded.nodes.filter(({ isControlPlane }) => isControlPlane);
+  const before = recorded.nodes.filter(({ isControlPlane, name }) => isControlPlane || name === old.name);
   const known = new Set(before.map(({ name }) => name));
   const names = machines.map(({ name }) => name);
+  // Without kubeadm, control-plane nodes often have no role label.
+  const isNew = (name: string) =>
+    !known.has(name) && (old.units.length === 0 || !recorded.nodes.some((node) => node.name === name));
   const like = before.find(({ name }) => name === old.name) ?? before[0];
   return {
     kind: 'update-records',
@@ -122,7 +126,7 @@ function updateRecords(
       port: old.port,
       ...(socket === undefined ? {} : { criSocket: `unix://${socket}` }),
     })),
-    joined: names.filter((name) => !known.has(name)),
+    joined: old.kubeletConf === undefined ? [] : names.filter(isNew),
     labels: { ...like?.roles },
     taints: [...(like?.taints ?? [])],
     gone: [...known].filter((name) => !names.includes(name)),

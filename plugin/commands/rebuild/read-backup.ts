@@ -1,6 +1,7 @@
 /** Reads a snapshot and its recovery bundle from the store, without a cluster. */
 import { basename, dirname, join } from 'node:path';
 import { readBundle } from '../../../core/backup/bundle/bundle.ts';
+import { contentsOf } from '../../../core/backup/bundle/contents.ts';
 import { lacksOf, filesNamedBy, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
 import { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
@@ -85,9 +86,9 @@ function bundleOf(given: string, store: string | undefined, hasBundle: boolean):
  */
 function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: RecordedCluster): readonly string[] {
   const lacks: string[] = [];
-  if (cluster.kubeadm === undefined)
+  if (cluster.kubeadm === undefined && contentsOf(files).units.length === 0)
     lacks.push(
-      'the snapshot has no readable ConfigMap kubeadm-config in kube-system: only clusters made by kubeadm can be rebuilt',
+      'the snapshot has no readable ConfigMap kubeadm-config in kube-system: static pods can be rebuilt only in clusters made by kubeadm',
     );
   if (snapshot.clusterUid === undefined) lacks.push('the snapshot does not say which cluster it is from');
   const path = filesNamedBy('kube-apiserver', files)?.get('encryption-provider-config');

@@ -1,3 +1,5 @@
+import { contentsOf } from '../../../core/backup/bundle/contents.ts';
+import { usesKms } from '../../../core/backup/bundle/lacks.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -20,6 +22,8 @@ export async function runRebuildCheck(
   const name = snapshot.manifest?.stored?.name ?? snapshot.file;
   const controlPlane = cluster.nodes.filter(({ isControlPlane }) => isControlPlane).map((node) => node.name);
   const { kubernetesVersion, controlPlaneEndpoint } = cluster.kubeadm ?? {};
+  const programs = contentsOf(files).units.map(({ program }) => program);
+  const hasKms = usesKms(files);
   if (format === 'json' || format === 'yaml')
     terminal.print(
       formatValue(
@@ -39,7 +43,13 @@ export async function runRebuildCheck(
     terminal.print(
       [
         `${name} and its recovery bundle have everything to rebuild the cluster`,
-        `  Kubernetes ${kubernetesVersion ?? ''}, control plane ${controlPlane.join(', ')}, API server ${controlPlaneEndpoint ?? 'of each node'}`,
+        ...(kubernetesVersion === undefined
+          ? []
+          : [
+              `  Kubernetes ${kubernetesVersion}, control plane ${controlPlane.join(', ')}, API server ${controlPlaneEndpoint ?? 'of each node'}`,
+            ]),
+        ...(programs.length === 0 ? [] : [`  The new machines need ${programs.join(', ')}`]),
+        ...(hasKms ? ['  The new machines need the KMS plugin too, unless it runs as a static pod'] : []),
         '',
       ].join('\n'),
     );

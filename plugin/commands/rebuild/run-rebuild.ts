@@ -1,4 +1,5 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
+import { preventsRebuild } from '../../../core/backup/bundle/lacks.ts';
 import { exitCode, refusal, wrongUsage, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { hostOf } from '../../../core/url.ts';
 import type { CommandContext, ReachFlags } from '../../connect/context.ts';
@@ -56,7 +57,7 @@ export async function runRebuild({
   const look = async (destination: string): Promise<Machine> => {
     const { host, root } = await logins.to(destination);
     const nowMs = Date.now();
-    const { stdout } = await root.run(inspectCommand(hostOf(`https://${endpoint}`)));
+    const { stdout } = await root.run(inspectCommand(hostOf(`https://${endpoint}`), old));
     return machineFrom(stdout, { destination, host, nodes: cluster.nodes, nowMs });
   };
   const machines = await Promise.all(destinations.map(look));
@@ -123,8 +124,7 @@ function documentOf({ name, backup, endpoint, machines }: Rebuild, doubts: reado
 }
 
 function refuseIncomplete({ snapshot, files, lacks }: Backup): void {
-  // The agents' own files aren't required, because they can be recreated.
-  const missing = lacks.filter((each) => !each.startsWith("the agents' own"));
+  const missing = lacks.filter(preventsRebuild);
   if (missing.length === 0 && files.size > 0) return;
   throw refusal({
     reason: 'backup-incomplete',

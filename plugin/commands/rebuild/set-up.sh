@@ -1,30 +1,43 @@
-# Makes a bare machine a control-plane node whose API server waits for etcd's data. Standard input: a tar of its files. Argument: what says that
-# these very files are in place. Can be run again at any point: until the API server's manifest leaves this folder, the machine serves nobody.
+# Turns a bare machine into a control-plane node whose API server waits for etcd's data. Safe to run again at any point.
+# Standard input: a tar of its files. Arguments: the digest of those files, `kubeadm` if that issues the certificates,
+# etcd's data directory, the kubelet's kubeconfig if there is a kubelet, and the units to enable.
 set -eu
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
 umask 077
-# What a run has left behind that was cut off may take a moment to end.
+digest=$1 issuer=$2 data=$3 conf=$4
+shift 4
+# An interrupted run may take a moment to end.
 exec 9> /run/kubectl-etcd-rebuild.lock
 flock -w 120 9
 parked=/etc/kubernetes/kubectl-etcd/rebuild
-if [ -e $parked/kube-apiserver.yaml ] && [ "$(cat $parked/ready 2> /dev/null)" = "$1" ]; then
+if ls $parked/kube-apiserver.* > /dev/null 2>&1 && [ "$(cat $parked/ready 2> /dev/null)" = "$digest" ]; then
   cat > /dev/null
   exit 0
 fi
-systemctl stop kubelet
+! systemctl cat kubelet > /dev/null 2>&1 || systemctl stop kubelet
 rm -f $parked/ready $parked/whole /etc/kubernetes/admin.conf /etc/kubernetes/super-admin.conf /etc/kubernetes/kubelet.conf \
   /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf
 mkdir -p $parked
 tar -xpf - -C / --no-same-owner
-# To tar, an archive that was cut off between two files is a good one.
+# tar accepts an archive that was cut off between two files.
 [ -e $parked/whole ]
 chmod 755 /etc/kubernetes
+[ ! -e $parked/accounts ] || while read -r user group; do
+  getent group "$group" > /dev/null || groupadd --system "$group"
+  getent passwd "$user" > /dev/null || useradd --system --gid "$group" --no-create-home --shell /sbin/nologin "$user"
+done < $parked/accounts
 # The kubelet would make it readable for everybody.
-data=$(sed -n 's/^ *- --data-dir=//p' /etc/kubernetes/manifests/etcd.yaml)
-[ -d "${data:=/var/lib/etcd}" ] || mkdir -p "$data"
-# With SELinux: the types that the policy has for them.
+mkdir -p "$data"
+# Folders that the machine already had are left alone: ours have mode 700. A file of an unknown user goes to root.
+[ ! -e $parked/owners ] || while read -r mode owner path; do
+  [ -e "$path" ] || mkdir -p "$path"
+  [ -f "$path" ] || [ "$path" = "$data" ] || [ "$(stat -L -c %a:%u "$path")" = 700:0 ] || continue
+  chown "$owner" "$path" 2> /dev/null || :
+  chmod "$mode" "$path"
+done < $parked/owners
+# Gives the files the SELinux types that the policy has for them.
 ! command -v restorecon > /dev/null || restorecon -R /etc/kubernetes "$data" || :
-if [ "$2" = kubeadm ]; then
+if [ "$issuer" = kubeadm ]; then
   # A certificate without its key would stop it.
   pki=$(sed -n 's/^certificatesDir: //p' $parked/kubeadm.yaml)
   pki=${pki:-/etc/kubernetes/pki}
@@ -33,19 +46,26 @@ if [ "$2" = kubeadm ]; then
   kubeadm init phase certs all --config $parked/kubeadm.yaml < /dev/null
   kubeadm init phase kubeconfig all --config $parked/kubeadm.yaml < /dev/null
 fi
-# Like kubeadm's phase kubelet-finalize: a kubelet that has its certificate embedded ignores the rotated one, and can't start after a year.
-conf=/etc/kubernetes/kubelet.conf current=/var/lib/kubelet/pki/kubelet-client-current.pem
-mkdir -p /var/lib/kubelet/pki
-for part in certificate key; do sed -n "s/^ *client-$part-data: //p" $conf | base64 -d; done > /var/lib/kubelet/pki/kubelet-client-rebuilt.pem
-ln -sf /var/lib/kubelet/pki/kubelet-client-rebuilt.pem $current
-sed -i -e "s|client-certificate-data: .*|client-certificate: $current|" -e "s|client-key-data: .*|client-key: $current|" $conf
-sync
-if [ "$2" = kubeadm ]; then
-  kubeadm init phase kubelet-start --config $parked/kubeadm.yaml < /dev/null
-else
-  systemctl daemon-reload
-  systemctl start kubelet
+systemctl daemon-reload
+if [ -n "$conf" ]; then
+  # Like kubeadm's phase kubelet-finalize: a kubelet that has its certificate embedded ignores the rotated one, and can't start after a year.
+  current=/var/lib/kubelet/pki/kubelet-client-current.pem
+  mkdir -p /var/lib/kubelet/pki
+  for part in certificate key; do sed -n "s/^ *client-$part-data: //p" "$conf" | base64 -d; done > /var/lib/kubelet/pki/kubelet-client-rebuilt.pem
+  ln -sf /var/lib/kubelet/pki/kubelet-client-rebuilt.pem $current
+  sed -i -e "s|client-certificate-data: .*|client-certificate: $current|" -e "s|client-key-data: .*|client-key: $current|" "$conf"
+  sync
+  if [ "$issuer" = kubeadm ]; then
+    kubeadm init phase kubelet-start --config $parked/kubeadm.yaml < /dev/null
+  else
+    systemctl start --no-block kubelet
+  fi
+  systemctl enable --quiet kubelet 2> /dev/null || :
 fi
-systemctl enable --quiet kubelet 2> /dev/null || :
-printf '%s\n' "$1" > $parked/ready
+# The held units don't start.
+for unit in "$@"; do
+  systemctl enable --quiet "$unit" 2> /dev/null || :
+  systemctl restart --no-block "$unit"
+done
+printf '%s\n' "$digest" > $parked/ready
 sync

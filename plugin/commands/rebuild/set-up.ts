@@ -4,10 +4,11 @@ import { writeTar } from '../../../core/files/archive/write-tar.ts';
 import { parkedFolder } from '../../../core/operation/paths.ts';
 import type { LoggedIn } from '../../connect/ssh/logins.ts';
 import { sendScript } from '../../connect/ssh/send-script.ts';
+import type { OldNode } from './old-node.ts';
 import script from './set-up.sh';
 
 /**
- * Copies the files to a bare machine, has kubeadm issue its certificates, and starts its kubelet. Idempotent.
+ * Copies the files to a bare machine, has kubeadm issue its certificates, and starts its kubelet and etcd. Idempotent.
  * @throws {Failure} `machine-not-set-up`, with kubeadm's error.
  */
 export async function setUp(
@@ -17,6 +18,7 @@ export async function setUp(
     digest,
     issued,
     withKubeadm,
+    old,
   }: {
     readonly files: readonly BundleFile[];
     /** Digest of `files`. A machine that already has them keeps them. */
@@ -24,6 +26,7 @@ export async function setUp(
     readonly issued: readonly BundleFile[];
     /** Whether kubeadm issues the remaining certificates and the kubeconfigs. */
     readonly withKubeadm: boolean;
+    readonly old: OldNode;
   },
 ): Promise<void> {
   // Include the script, so that a changed script runs again.
@@ -36,7 +39,13 @@ export async function setUp(
   const input = writeTar(all(), { modifiedAt: new Date() });
   await sendScript(machine, {
     script,
-    argv: [mark, withKubeadm ? 'kubeadm' : ''],
+    argv: [
+      mark,
+      withKubeadm ? 'kubeadm' : '',
+      old.dataDir,
+      old.kubeletConf ?? '',
+      ...old.units.map(({ name }) => name),
+    ],
     input,
     what: 'the machine could not be set up',
   });

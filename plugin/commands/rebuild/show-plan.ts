@@ -18,6 +18,7 @@ export function planLines(shown: {
   const { snapshot, cluster, lacks } = backup;
   const { manifest, revision, liveKeys } = snapshot;
   const age = manifest === undefined ? '' : `, ${formatAge(Date.now() - Date.parse(manifest.time))} ago`;
+  const version = cluster.kubeadm === undefined ? '' : `, Kubernetes ${cluster.kubeadm.kubernetesVersion}`;
   const names = new Set(machines.map((machine) => machine.name));
   const [open] = machines.flatMap(({ operation }) => operation ?? []);
   const isBegun = open !== undefined || machines.some(({ begun }) => begun !== undefined);
@@ -31,11 +32,11 @@ export function planLines(shown: {
     { header: 'was', cell: (machine: Machine) => before(machine, controlPlane) },
   ];
   return [
-    `Rebuild ${name} from ${snapshot.file} (revision ${revision}${age}, ${liveKeys} keys), Kubernetes ${cluster.kubeadm?.kubernetesVersion ?? ''}`,
+    `Rebuild ${name} from ${snapshot.file} (revision ${revision}${age}, ${liveKeys} keys)${version}`,
     '',
     ...renderTable(columns, machines).map((line) => `  ${line}`),
     '',
-    '  1 set up    certificates from the old CA, kubeconfigs, manifests; an agent',
+    `  1 set up    certificates from the old CA, kubeconfigs, ${old.units.length === 0 ? 'manifests' : 'units'}; an agent`,
     '  2 restore   the data; then the API servers start',
     "  3 tidy up   nodes, endpoints and kubeadm's records; a first backup",
     '',

@@ -32,12 +32,12 @@ test.each<[what: string, change: Readonly<Record<string, string | undefined>>, l
   [
     'reports a missing manifest',
     { '/etc/kubernetes/manifests/etcd.yaml': undefined },
-    ['there is no static manifest of etcd'],
+    ['there is no static manifest of etcd, and no unit'],
   ],
   [
-    'reports a bundle without a kubeadm control plane',
+    'reports a bundle without an API server',
     { '/etc/kubernetes/manifests/kube-apiserver.yaml': undefined },
-    [/only a control plane made by/],
+    [/neither \S+ nor kube-apiserver\.service/],
   ],
   ['reports a missing register', { [register]: undefined }, [/agents' own keys, stores and schedules/]],
 ])('%s', (_what, change, lacks) => {

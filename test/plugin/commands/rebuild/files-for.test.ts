@@ -1,8 +1,9 @@
 import { expect, test } from '@jest/globals';
 import { emptyRegister, presentNodes, standingFences, withNode } from '../../../../core/access/register.ts';
 import { parkedFolder } from '../../../../core/operation/paths.ts';
-import { filesFor, manifestFor, registerFor } from '../../../../plugin/commands/rebuild/files-for.ts';
+import { filesFor, manifestFor } from '../../../../plugin/commands/rebuild/files-for.ts';
 import { oldNodeOf } from '../../../../plugin/commands/rebuild/old-node.ts';
+import { registerFor } from '../../../../plugin/commands/rebuild/register-for.ts';
 import { bundleFiles } from '../../../core/backup/bundle/bundle-files.ts';
 
 const files = bundleFiles();

@@ -25,7 +25,10 @@ files.set('/var/lib/kubelet/kubeadm-flags.env', Buffer.from('ARGS="--node-ip=10.
 const kubeadm = { text: '', kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: undefined };
 const cluster = { kubeadm, kubelet: undefined, nodes: [] };
 const old = oldNodeOf(files, cluster);
-const issued = issueFiles({ name: 'new1', address: '10.1.0.1' }, { files, old, endpoint: 'new.example:7443' });
+const issued = issueFiles(
+  { name: 'new1', address: '10.1.0.1' },
+  { files, old, cluster, machines: [], endpoint: 'new.example:7443' },
+);
 const made = new Map(issued.map(({ path, bytes }) => [path, bytes.toString()]));
 
 test('issues certificates for the new name and address from their original CAs', () => {

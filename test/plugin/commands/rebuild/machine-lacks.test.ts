@@ -24,6 +24,10 @@ const old = {
   address: '10.0.0.11',
   port: 6443,
   pki: '/etc/kubernetes/pki',
+  dataDir: '/var/lib/etcd',
+  units: [],
+  kubeletConf: '/etc/kubernetes/kubelet.conf',
+  kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
   images: ['registry.example/etcd:1'],
   endpoint: 'api:6443',
 };

@@ -17,6 +17,10 @@ const old = {
   address: '10.0.0.1',
   port: 6443,
   pki: '/etc/kubernetes/pki',
+  dataDir: '/var/lib/etcd',
+  units: [],
+  kubeletConf: '/etc/kubernetes/kubelet.conf',
+  kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
   images: [],
   endpoint: 'api:6443',
 };
@@ -55,6 +59,19 @@ test('checks the data before starting an API server, and updates records last', 
     'update-records',
   ]);
   expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
+});
+
+test('never stops held units, because a rollback would start them on the empty etcd', () => {
+  const component = 'kube-apiserver';
+  const held = { by: 'systemd', component, unit: `${component}.service` } as const;
+  const nodes = facts.nodes.map((node) => ({
+    ...node,
+    nodeState: { ...node.nodeState, workloads: [...node.nodeState.workloads, held] },
+  }));
+  const units = [{ component, name: held.unit, program: `/usr/bin/${component}`, flags: {}, files: [] }];
+  const steps = allSteps(planRebuild({ ...facts, nodes, old: { ...old, units } })).map(({ does }) => does);
+  const kinds = steps.filter((step) => JSON.stringify(step).includes(held.unit)).map(({ kind }) => kind);
+  expect(kinds.filter((kind) => kind !== 'rehearse')).toEqual(['start', 'start']);
 });
 
 test.each([

@@ -1,0 +1,83 @@
+/** Finds the parts of the control plane that run as systemd units, and the files that they read. */
+import { posix } from 'node:path';
+import type { BundledUnit } from '../../core/backup/bundle/contents.ts';
+import { admissionFiles, namesFile } from '../../core/backup/bundle/other-files.ts';
+import { holdOf } from '../../core/operation/hold.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import { findFlags } from '../host/options/flags.ts';
+import { readEtcdUnit } from '../host/systemd/etcd-unit.ts';
+import { findUnit, readService } from '../host/systemd/service.ts';
+import { systemdEtcds } from '../host/systemd/systemd.ts';
+
+export interface FoundUnit {
+  readonly unit: BundledUnit;
+  /** The files that its options name, with the certificates and keys beside them. Some may not exist. */
+  readonly reads: readonly string[];
+  /** The folders that must exist when it starts. */
+  readonly folders: readonly string[];
+}
+
+const controlPlane = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
+const ofNode = ['kubelet', 'kube-proxy'];
+
+/**
+ * Returns nothing if the whole control plane runs as static pods. Otherwise the kubelet and kube-proxy are included,
+ * since their units are likely to be handwritten too.
+ * @param pods the names of the static pods, which win over leftover units.
+ */
+export async function collectUnits(host: HostNode, pods: readonly string[]): Promise<readonly FoundUnit[]> {
+  const read = async (component: string, name = `${component}.service`) =>
+    // An unreadable unit is left out, and the bundle is then reported as incomplete.
+    pods.includes(component) ? [] : await readUnit(component, name, host).catch(() => []);
+  const etcds = pods.includes('etcd') ? [] : await systemdEtcds(host).catch(() => []);
+  const etcd = etcds.find(({ isRunning }) => isRunning) ?? etcds.find(({ isIdle }) => !isIdle);
+  const found = [
+    ...(etcd === undefined ? [] : await read('etcd', `${etcd.name}.service`)),
+    ...(await Promise.all(controlPlane.map((each) => read(each)))).flat(),
+  ];
+  return found.length === 0 ? [] : [...found, ...(await Promise.all(ofNode.map((each) => read(each)))).flat()];
+}
+
+async function readUnit(component: string, name: string, host: HostNode): Promise<FoundUnit[]> {
+  const { root } = host;
+  const file = await findUnit(root, name);
+  const service = file === undefined ? undefined : await readService(file, { ...host, name });
+  if (file === undefined || service?.program === undefined) return [];
+  const etcd = component === 'etcd' ? await readEtcdUnit({ ...host, file, name }) : undefined;
+  const words = findFlags(service.argv.slice(service.argv.findIndex((word) => word.startsWith('-'))));
+  const options = etcd?.options ?? new Map(words.map((flag) => [flag.name.replaceAll('_', '-'), flag.value]));
+  const flags = {
+    ...Object.fromEntries(options),
+    ...(etcd && { name: etcd.etcd.name, 'data-dir': etcd.etcd.dataDir }),
+  };
+  const own = service.files.filter(({ path }) => path !== holdOf(name).path && !path.startsWith('/run/'));
+  const setting = (key: string) =>
+    own.flatMap(({ text }) => [...text.matchAll(new RegExp(`^${key}=(\\S+)`, 'gm'))]).at(-1)?.[1];
+  const user = setting('User') ?? 'root';
+  const paths = (fits: (flag: string) => boolean) =>
+    Object.entries(flags).flatMap(([flag, value]) => (fits(flag) && value.startsWith('/') ? [value] : []));
+  const unit = {
+    component,
+    name,
+    program: service.program,
+    flags,
+    files: [...own.map(({ path }) => path), ...[etcd?.etcd.configFile ?? []].flat()],
+    ...(user === 'root' ? {} : { account: `${user}:${setting('Group') ?? user}` }),
+  };
+  const logs = paths((flag) => /log-(?:file|path)$/.test(flag)).map((path) => posix.dirname(path));
+  const folders = [service.workingDirectory, ...paths((flag) => /^(?:data|wal|log|cert)-dir$/.test(flag)), ...logs];
+  return [{ unit, reads: await withRelatives(paths(namesFile), root), folders }];
+}
+
+/** Adds the files that these name in turn, and the keys in their folders: no flag names the key of etcd's CA. */
+async function withRelatives(named: readonly string[], root: HostRoot): Promise<readonly string[]> {
+  const textOf = (path: string) => root.readTextIfThere(path).catch(() => undefined);
+  const all = [...named, ...(await Promise.all(named.map((path) => admissionFiles(path, textOf)))).flat()];
+  const isPem = (path: string) => /\.(?:pem|crt|key)$/.test(path);
+  const isOwn = (folder: string) => !/^\/etc\/(?:ssl|pki\/tls)\/(?:certs|private)$|^\/var\/lib\/kubelet\//.test(folder);
+  const folders = [...new Set(all.filter(isPem).map((path) => posix.dirname(path)))].filter(isOwn);
+  const beside = folders.map(async (folder) =>
+    ((await root.namesIn(folder).catch(() => undefined)) ?? []).filter(isPem).map((name) => posix.join(folder, name)),
+  );
+  return [...all, ...(await Promise.all(beside)).flat()];
+}

@@ -1,0 +1,28 @@
+/** Records modes and owners for a bundle, so that a service that doesn't run as root can read its files after a rebuild. */
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import type { BundleEntry } from '../../core/backup/bundle/contents.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+
+/** Returns a function that describes a path on the host. Owners are names, because numbers differ between machines. */
+export async function pathDescriber(root: HostRoot): Promise<(path: string) => Promise<BundleEntry>> {
+  const namesIn = async (file: string) => {
+    const lines = ((await root.readTextIfThere(file).catch(() => undefined)) ?? '')
+      .split('\n')
+      .map((line) => line.split(':'));
+    return (id: number) => lines.find(([, , each]) => each === String(id))?.[0] ?? String(id);
+  };
+  const [user, group] = await Promise.all([namesIn('/etc/passwd'), namesIn('/etc/group')]);
+  return async (path) => {
+    const { mode, uid, gid } = await stat(await root.here(path));
+    const owned = uid === 0 && gid === 0 ? {} : { owner: `${user(uid)}:${group(gid)}` };
+    return { path, mode: (mode & 0o777).toString(8).padStart(4, '0'), ...owned };
+  };
+}
+
+/** The folders and all their parents except `/`, parents first. */
+export function withParents(folders: readonly string[]): readonly string[] {
+  const all = new Set(folders.map((folder) => posix.resolve(folder)));
+  for (const folder of all) all.add(posix.dirname(folder));
+  return [...all].filter((folder) => folder !== '/').sort();
+}

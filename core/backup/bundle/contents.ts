@@ -1,0 +1,42 @@
+/** The last file of a bundle, which describes the others. */
+import * as v from 'valibot';
+
+export const contentsPath = '/kubectl-etcd-bundle.json';
+
+/** `mode` is octal. `owner` is `USER:GROUP`, and absent for root. */
+const entry = v.object({ path: v.string(), mode: v.string(), owner: v.optional(v.string()) });
+export type BundleEntry = v.InferOutput<typeof entry>;
+
+const unit = v.object({
+  /** `etcd`, `kube-apiserver`, `kubelet` ... */
+  component: v.string(),
+  /** `etcd.service` */
+  name: v.string(),
+  program: v.string(),
+  /** The options in effect, wherever they are set. */
+  flags: v.record(v.string(), v.string()),
+  /** The unit, its drop-ins and environment files, and etcd's configuration file. */
+  files: v.array(v.string()),
+  /** `USER:GROUP`, unless it runs as root. */
+  account: v.optional(v.string()),
+});
+export type BundledUnit = v.InferOutput<typeof unit>;
+
+/** Older bundles list only files. */
+const contents = v.object({
+  node: v.optional(v.string()),
+  files: v.optional(v.array(entry), []),
+  /** The folders of those files, and those that the units work in. */
+  folders: v.optional(v.array(entry), []),
+  /** Empty unless a part of the control plane runs under systemd. */
+  units: v.optional(v.array(unit), []),
+});
+
+export function contentsOf(files: ReadonlyMap<string, Buffer>): v.InferOutput<typeof contents> {
+  const read = v.safeParse(contents, JSON.parse(files.get(contentsPath)?.toString('utf8') ?? '{}'));
+  return read.success ? read.output : v.parse(contents, {});
+}
+
+export function unitOf(component: string, files: ReadonlyMap<string, Buffer>): BundledUnit | undefined {
+  return contentsOf(files).units.find((each) => each.component === component);
+}

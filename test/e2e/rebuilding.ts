@@ -1,0 +1,84 @@
+/** The fixture for stories that lose the whole control plane of a lab with a worker and a virtual IP. */
+import { generateIdentity, identityToRecipient } from 'age-encryption';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { down } from '../lab/down.ts';
+import { describeShape } from '../lab/lab-shape.ts';
+import type { LabShape } from '../lab/lab-shape.ts';
+import { currentState } from '../lab/state.ts';
+import { up } from '../lab/up.ts';
+import { untilWorkloadsWork } from '../lab/worker/workloads.ts';
+import { done } from '../local/expect-code.ts';
+import type { Ran } from '../local/run-plugin.ts';
+import { consent } from './restoring.ts';
+import { sshToNodes } from './ssh-to-nodes.ts';
+import { openStage } from './stage.ts';
+
+export const admin = ['kubectl', '--kubeconfig=/etc/kubernetes/admin.conf'];
+
+/** Gives a lab machine a new identity, such as new1 at 10.99.0.21. */
+export const becomesAnother = (number: number): string =>
+  [
+    `hostname new${number} && echo new${number} > /etc/hostname`,
+    `for n in 1 2 3; do echo 10.99.0.2$n new$n; done >> /etc/hosts`,
+    // Deleting the address also deletes the route.
+    `gateway=$(ip route | awk '$1 == "default" { print $3 }')`,
+    `ip address del 10.99.0.1${number}/24 dev eth0 && ip address add 10.99.0.2${number}/24 dev eth0`,
+    'ip route replace default via $gateway',
+    `sed -i 's/^NODE_NAME=.*/NODE_NAME=new${number}/; s/^NODE_ADDRESS=.*/NODE_ADDRESS=10.99.0.2${number}/' /opt/lab/node.env`,
+  ].join(' && ');
+
+export type Rebuilding = Awaited<ReturnType<typeof openRebuilding>>;
+
+/** Without a `count`, keeps the number of control-plane nodes. `close` brings the previous lab back. */
+export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}) {
+  const before = await currentState();
+  const wanted = { ...before, ...size, worker: true, virtualIp: true };
+  if (describeShape(before) !== describeShape(wanted)) await down().then(() => up(wanted));
+  const stage = await openStage();
+  const ssh = await sshToNodes(stage);
+  const names = stage.lab.nodes.map(({ name }) => name);
+  const identity = await generateIdentity();
+  await writeFile(join(stage.work, 'key.txt'), `${identity}\n`, { mode: 0o600 });
+  const plugin = (...argv: string[]): Promise<Ran> => stage.plugin(argv, { environment: { PATH: ssh.PATH } });
+  const onAll = (line: string | ((number: number) => string)): Promise<string[]> =>
+    Promise.all(names.map((name, at) => stage.shell(name, typeof line === 'string' ? line : line(at + 1))));
+  return {
+    stage,
+    names,
+    plugin,
+    onAll,
+    /** Runs kubectl on the first machine, whatever its address is now. */
+    kubectl: (line: string): Promise<string> => stage.shell('cp1', `${admin.join(' ')} ${line}`),
+    untilWorkloadsWork: () => untilWorkloadsWork((argv, options) => stage.lab.on('cp1', [...admin, ...argv], options)),
+    /** Saves a snapshot with its bundle, and returns what `drill --rebuild` says about them. */
+    backUp: async (): Promise<string> => {
+      const recipient = await identityToRecipient(identity);
+      done(await plugin('store', 'add', 'own', 'node:///var/backups/etcd'));
+      done(await plugin('snapshot', 'save', '--store', 'own', '--with-pki', '--encrypt-to', recipient));
+      done(await plugin('snapshot', 'copy', 'latest', '--store', 'own', './copies/'));
+      return done(await plugin('drill', 'latest', '--store', './copies/', '--rebuild', '--identity', 'key.txt')).stdout;
+    },
+    /** Succeeds with exit code 3, because no schedule takes a first backup. */
+    rebuild: (...more: string[]): Promise<Ran> => {
+      const machines = names.map((name) => `root@${name}`).join();
+      return plugin(
+        'rebuild',
+        '--snapshot',
+        './copies/',
+        '--ssh',
+        machines,
+        '--identity',
+        'key.txt',
+        ...consent,
+        ...more,
+      );
+    },
+    close: async (): Promise<void> => {
+      await ssh[Symbol.asyncDispose]();
+      await stage.close();
+      await down();
+      await up(before);
+    },
+  };
+}

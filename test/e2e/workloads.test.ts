@@ -1,0 +1,36 @@
+/** After a restore and after a recovery, the workloads on a worker must work without anybody's help. */
+import { afterAll, beforeAll } from '@jest/globals';
+import { done } from '../local/expect-code.ts';
+import { openRebuilding, type Rebuilding } from './rebuilding.ts';
+import { consent, restoreCaseMs as caseMs } from './restoring.ts';
+import { testAll } from './stage.ts';
+
+let story: Rebuilding;
+beforeAll(async () => {
+  if (process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes') story = await openRebuilding({ count: 3 });
+}, 2 * caseMs);
+afterAll(() => (process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? story.close() : undefined), caseMs);
+
+testAll(
+  'workloads work after a restore',
+  async () => {
+    done(await story.plugin('snapshot', 'save', 'before.db'));
+    // The worker sees changes that the restore then takes back.
+    await story.untilWorkloadsWork();
+    done(await story.plugin('restore', 'before.db', ...consent));
+    await story.untilWorkloadsWork();
+  },
+  2 * caseMs,
+);
+
+testAll(
+  'workloads work after a recovery from one survivor',
+  async () => {
+    await story.stage.lab.happens('power-cut', 'cp2', 'cp3');
+    done(
+      await story.plugin('recover', '--dead', 'cp2', '--dead', 'cp3', '--access', story.stage.accessFile, ...consent),
+    );
+    await story.untilWorkloadsWork();
+  },
+  2 * caseMs,
+);
