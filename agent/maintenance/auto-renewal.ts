@@ -8,6 +8,7 @@ import { autoRenewalBy } from '../../core/access/auto-renewal.ts';
 import { messageOf } from '../../core/failure.ts';
 import { scaled } from '../../core/time-scale.ts';
 import type { Installation } from '../access/installation.ts';
+import { isThere } from '../host/fs/durable.ts';
 import type { Operations } from '../operation/operations.ts';
 
 const checkEveryMs = 6 * 3_600_000;
@@ -52,9 +53,11 @@ async function renewIfDue({ node, socketPath, installation, operations, say }: P
   if (autoRenewal === undefined || cluster === undefined) return;
   // Finish an interrupted renewal even if the setting is off by now: etcd may be stopped on this node.
   if (!autoRenewal.enabled && (await operations.store.open())?.plan.by !== autoRenewalBy(node)) return;
-  const program = join(dirname(await realpath(process.argv[1] ?? '')), 'kubectl-etcd');
+  const launcher = join(dirname(await realpath(process.argv[1] ?? '')), 'kubectl-etcd');
+  // On a host, the launcher picks the loader that Node.js needs. The agent's image has no shell to run it.
+  const [program, ...script] = (await isThere('/bin/sh')) ? [launcher] : [process.execPath, `${launcher}.cjs`];
   const argv = ['certs', 'renew', node, '--all', '--automatic', '--yes', '--cluster-name', cluster.name];
-  const { stdout } = await promisify(execFile)(program, [...argv, '--access', socketPath], { signal });
+  const { stdout } = await promisify(execFile)(program, [...script, ...argv, '--access', socketPath], { signal });
   say(`automatic renewal: ${stdout.split('\n', 1).join('')}`);
 }
 

@@ -4,11 +4,13 @@ import type { CertificateReport, NodeDetails } from '../../../core/protocol/insp
 import { factsOf } from '../../inspect/facts.ts';
 import type { InspectedNode, Inspection } from '../../inspect/inspection.ts';
 import { allCertificates, isAuthority, isUnusable, judge } from '../../inspect/judge-certificates.ts';
+import { signerOf } from './renewed-control-plane.ts';
 
 export const dueDays = 90;
 
 /** Whether a renewable certificate has less than 90 days, and less than a third of its lifetime, left. */
 export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
+  const { controlPlane = [] } = details;
   const reports = allCertificates(details);
   const untilMs = ({ facts }: CertificateReport) => Date.parse(facts?.notAfter ?? '');
   return reports.some((report) => {
@@ -18,6 +20,7 @@ export function isRenewalDue(details: NodeDetails, nowMs: number): boolean {
     const dueMs = Math.min(dueDays * 24 * 3_600_000, (untilMs(report) - Date.parse(facts.notBefore)) / 3);
     // Skip a certificate that this node can't sign or that expires with its CA. It would be due again after every
     // renewal.
+    if (controlPlane.includes(report) && typeof signerOf(report, controlPlane) === 'string') return false;
     const canProlong = reports.some(
       (ca) =>
         isAuthority(ca.role) &&

@@ -55,7 +55,10 @@ export function renewedControlPlane({ name, details }: ReachedNode, nowMs: numbe
 }
 
 /** The CA that can renew this certificate, or why there is none. */
-function signerOf(report: CertificateReport, all: readonly CertificateReport[]): IssuedPair['authority'] | string {
+export function signerOf(
+  report: CertificateReport,
+  all: readonly CertificateReport[],
+): IssuedPair['authority'] | string {
   const { role, file, keyFile, facts } = report;
   const ca = all.find((each) => each.role === (role === 'front-proxy-client' ? 'front-proxy-ca' : 'kubernetes-ca'));
   if (ca?.facts === undefined) return `its CA ${ca === undefined ? 'is not configured' : `${ca.file} cannot be read`}`;

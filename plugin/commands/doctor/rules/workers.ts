@@ -2,8 +2,10 @@
 import { describeWorkerMoves, movesOfWorker } from '../../../plans/readdress/worker-moves.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { commandLine } from '../remedy.ts';
+import { readdress } from './addresses.ts';
 
-export const workersCutOff: Rule = ({ ssh, nowMs }) => {
+export const workersCutOff: Rule = (inspection) => {
+  const { ssh, nowMs } = inspection;
   if (ssh === undefined) return [];
   const workers = ssh.workers.map((worker) => {
     const { machine, node = machine, expiresAtMs } = worker;
@@ -31,7 +33,7 @@ export const workersCutOff: Rule = ({ ssh, nowMs }) => {
         where,
         evidence: found.flatMap((worker) => worker[trouble].map((text) => `${worker.node}: ${text}`)),
         commands: [commandLine({ args })],
-        remedies: [trouble === 'certificate' ? { args, unconfirmed: true } : { args }],
+        remedies: [trouble === 'certificate' ? { args, unconfirmed: true } : { ...readdress(inspection, []), args }],
       },
     ];
   };

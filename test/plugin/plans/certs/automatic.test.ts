@@ -33,6 +33,15 @@ test.each<[string, CertificateReport['role'], Facts, Facts, boolean]>([
   expect(isRenewalDue(details(0, { certificates: reports }), now)).toBe(isDue);
 });
 
+test('is never due for certificates that a renewal skips because they share a key', () => {
+  const ca = changed('kubernetes-ca', { ...valid(-300, 3000), key: 'matches' });
+  const server = { ...changed('apiserver', valid(-276, 89)), file: '/pki/server.crt', keyFile: '/pki/shared.key' };
+  const client = { ...server, role: 'apiserver-kubelet-client' as const, file: '/pki/client.crt' };
+  const isDue = (...controlPlane: CertificateReport[]) => isRenewalDue(details(0, { controlPlane }), now);
+  expect(isDue({ ...ca, keyFile: '/pki/ca.key' }, server)).toBe(true);
+  expect(isDue({ ...ca, keyFile: '/pki/ca.key' }, server, client)).toBe(false);
+});
+
 test('accepts a healthy cluster', () => {
   expect(() => assertHealthy(inspected())).not.toThrow();
 });
