@@ -1,5 +1,5 @@
-# What a machine has for a control plane, in lines "FACT VALUE". Changes nothing.
-# Arguments: the host name or address of the API servers, etcd's data directory, and the programs that units will run.
+# Reports what this machine has for running a control plane, as "FACT VALUE" lines. Changes nothing. Argument: the host
+# name or address of the API servers.
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
 say() { [ -z "$2" ] || printf '%s %s\n' "$1" "$2"; }

@@ -26,7 +26,7 @@ chmod 755 /etc/kubernetes
   getent group "$group" > /dev/null || groupadd --system "$group"
   getent passwd "$user" > /dev/null || useradd --system --gid "$group" --no-create-home --shell /sbin/nologin "$user"
 done < $parked/accounts
-# The kubelet would make it readable for everybody.
+# Create it now, because the kubelet would make it world-readable.
 mkdir -p "$data"
 # Folders that the machine already had are left alone: ours have mode 700. A file of an unknown user goes to root.
 [ ! -e $parked/owners ] || while read -r mode owner path; do
@@ -38,7 +38,7 @@ done < $parked/owners
 # Gives the files the SELinux types that the policy has for them.
 ! command -v restorecon > /dev/null || restorecon -R /etc/kubernetes "$data" || :
 if [ "$issuer" = kubeadm ]; then
-  # A certificate without its key would stop it.
+  # kubeadm fails on a certificate that has no key.
   pki=$(sed -n 's/^certificatesDir: //p' $parked/kubeadm.yaml)
   pki=${pki:-/etc/kubernetes/pki}
   rm -f "$pki"/apiserver.* "$pki"/apiserver-etcd-client.* "$pki"/front-proxy-client.* \

@@ -77,7 +77,7 @@ test('never stops held units, because a rollback would start them on the empty e
 test.each([
   ['api:6443', undefined],
   ['new:6443', { from: 'api:6443', to: 'new:6443' }],
-])('updates the node records with the API servers at %s', (endpoint, moved) => {
+])('records an endpoint change only if the endpoint is new: %s', (endpoint, moved) => {
   const step = allSteps(planRebuild({ ...facts, endpoint })).find(({ does }) => does.kind === 'update-records')?.does;
   expect(step).toMatchObject({ gone: ['cp9'], joined: ['new2'], labels: { [role]: '' } });
   expect(step?.kind === 'update-records' ? step.endpoint : 'no step').toEqual(moved);
