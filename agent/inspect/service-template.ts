@@ -88,7 +88,7 @@ async function factsOf(path: string, root: HostRoot): Promise<Omit<FileToArchive
   return { path: `root${path}`, mode: mode & 0o7777, uid, gid };
 }
 
-/** `700 998 998 /var/lib/etcd` */
+/** Formats a path's mode, owner and group, as in `700 998 998 /var/lib/etcd`. */
 async function line(path: string, root: HostRoot): Promise<string> {
   const { mode, uid, gid } = await stat(await root.here(path));
   return `${(mode & 0o7777).toString(8)} ${uid} ${gid} ${path}\n`;
