@@ -33,6 +33,8 @@ export const networkAccess = v.object({
     v.array(v.object({ name: nodeName, addresses: v.array(v.string()), port })),
     v.minLength(1, 'it lists no nodes'),
   ),
+  /** For each node whose port is closed to this machine, the SSH destination that `install --ssh` used. */
+  ssh: v.optional(v.record(v.string(), v.string())),
   /** The name that `access list` shows and `access revoke` takes. */
   holder: v.string(),
   issuedAt: v.string(),

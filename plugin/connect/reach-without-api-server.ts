@@ -8,12 +8,17 @@ import { findAccess } from './find-access.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { loadKubeConfig } from './kubeconfig/connection.ts';
 import { isOfThisCluster, lookForOwnNode } from './own-node.ts';
+import { withSshFallback } from './reach.ts';
 
 /**
  * Connects to the agents without the API server, for commands that stop it: by --access, else this node's own agent, else the access file for the
  * kubeconfig. @throws {Failure} `no-way-past-api-server`.
  */
 export async function reachWithoutApiServer(flags: ReachFlags, context: CommandContext): Promise<Reach> {
+  return await withSshFallback(await reachOnPorts(flags, context), context);
+}
+
+async function reachOnPorts(flags: ReachFlags, context: CommandContext): Promise<Reach> {
   const { environment, signal } = context;
   if (flags.access !== undefined && flags.access !== '') return reachByAccessFile(flags.access, signal);
   const { own } = await lookForOwnNode(environment, signal);

@@ -14,6 +14,17 @@ export function withEtcd(found: Reach, { etcd }: ReachFlags): Reach {
  * @param isQuick use the fast path for short reads; see `reachQuickly`.
  */
 export async function reach(flags: ReachFlags, context: CommandContext, isQuick = false): Promise<Reach> {
+  return await withSshFallback(await reachWithoutSsh(flags, context, isQuick), context);
+}
+
+/** Uses SSH for the agents that would be reached on a port that is closed to this machine. */
+export async function withSshFallback(found: Reach, context: CommandContext): Promise<Reach> {
+  const usesPorts = found.access !== undefined || found.nodes.some(({ isOutside }) => isOutside === true);
+  if (!usesPorts || found.ahead !== undefined) return found;
+  return await (await import('./past-firewall.ts')).pastFirewall(found, context);
+}
+
+async function reachWithoutSsh(flags: ReachFlags, context: CommandContext, isQuick: boolean): Promise<Reach> {
   // An empty variable counts as unset, as with KUBECONFIG.
   if (flags.access !== undefined && flags.access !== '')
     return (await import('./agent/access-file.ts')).reachByAccessFile(flags.access, context.signal);

@@ -4,6 +4,7 @@ import type { NetworkAccess } from '../../../core/access/access-file.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { presentNodes, type ApiServer, type Register } from '../../../core/access/register.ts';
 import { holderRoleOf } from '../../../core/access/roles.ts';
+import { defined } from '../../../core/defined.ts';
 import type { Failure } from '../../../core/failure.ts';
 import { accessDirectory, accessFiles, usualHolder, type FoundAccess } from '../../connect/agent/access-directory.ts';
 import { followed } from '../../connect/agent/follow-agents.ts';
@@ -49,8 +50,9 @@ export async function enrolAndSave(options: {
     return { enrolled, failures, file: { path: good.path, access }, written: false };
   }
 
-  const { access } = await issueAccess({ reach, holder: usualHolder(), lifeSeconds, apiServer, signal });
-  const path = pathFor(access, found, directory);
+  const issued = await issueAccess({ reach, holder: usualHolder(), lifeSeconds, apiServer, signal });
+  const path = pathFor(issued.access, found, directory);
+  const access = { ...issued.access, ...defined({ ssh: found.find((file) => file.path === path)?.access.ssh }) };
   await writeAccessFile(path, access, 'always');
   return { enrolled, failures, file: { path, access }, written: true };
 }

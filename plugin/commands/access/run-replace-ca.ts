@@ -3,13 +3,15 @@ import { accessState, authorityMessage, type AuthorityMessage } from '../../../c
 import { accessPath } from '../../../core/access/paths.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { emptyRegister, mergeRegisters, type Register } from '../../../core/access/register.ts';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, refusal, type ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { askAgent, askEach } from '../../connect/agent/ask-agents.ts';
-import { nodeNamed } from '../../connect/agent/reach.ts';
+import { nodeNamed, type NodeView } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { consent, type ConsentFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
+import { sshDestinations, withSshMachines } from '../install/ssh-machines.ts';
 import { enrolAndSave } from './enrol-and-save.ts';
 import { lifeFlag, usualLife } from './life-flag.ts';
 
@@ -17,11 +19,13 @@ import { lifeFlag, usualLife } from './life-flag.ts';
  * Replaces a possibly compromised CA on all agents. Stores, schedules and fences stay; all earlier certificates become
  * invalid. Each node switches atomically. If interrupted, running it again gives all nodes yet another CA.
  */
-export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise<ExitCode> {
+export async function runReplaceCa(
+  options: CommandInput<ConsentFlags & { readonly ssh?: readonly string[] }>,
+): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await options.open();
+  const reach = await withSshMachines(await options.open(), flags.ssh, context);
   // Like the replacement itself, this is allowed only over the nodes' sockets.
   const answers = await askEach(reach, { target: accessPath.authority, schema: authorityMessage }, signal);
   progress.end();
@@ -34,6 +38,10 @@ export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise
   // Run from a node, only the local agent would get the new CA, which would cut it off from the others.
   if (overNetwork !== undefined && (present.size === 0 || reach.fromNode !== undefined))
     throw onlyThroughApiServer(overNetwork);
+  const outside = reach.nodes.filter(
+    ({ name, isOutside }) => isOutside === true && missed.get(name)?.reason === 'socket-only',
+  );
+  if (outside.length > 0) throw needLogin(outside, flags.ssh ?? []);
   if (present.size === 0) throw [...missed.values()][0] ?? new Error('a cluster without nodes');
   // These nodes get the new CA when they are enrolled.
   for (const [node, { reason }] of missed) if (reason === 'not-enrolled') missed.delete(node);
@@ -105,6 +113,16 @@ function tooOld(node: string, cause: Failure): Failure {
     next: 'nothing was changed; update the agents first: kubectl etcd install',
     exit: exitCode.refused,
     cause,
+  });
+}
+
+/** Without the etcd machines, the installation would be split in two. */
+function needLogin(machines: readonly NodeView[], named: readonly string[]): Failure {
+  return refusal({
+    reason: 'socket-only',
+    what: `the CA on ${machines.map(({ name }) => name).join(', ')} can only be replaced through SSH`,
+    why: 'its key is never sent over the port of the agents',
+    next: `nothing was touched; ${shell`kubectl etcd access replace-ca --ssh ${[...named, sshDestinations(machines)].join(',')}`}`,
   });
 }
 

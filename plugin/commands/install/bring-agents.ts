@@ -13,6 +13,7 @@ import type { LoggedIn } from '../../connect/ssh/logins.ts';
 import { resumable } from '../../connect/ssh/resumable.ts';
 import type { Progress } from '../../report/progress.ts';
 import { enrolAndSave, type EnrolledAndSaved } from '../access/enrol-and-save.ts';
+import { closedPorts, rememberLogins } from './closed-ports.ts';
 import { defaultName } from './cluster-name.ts';
 import { arriveCommand, deliver } from './deliver.ts';
 import { metricsFlag } from './metrics-flag.ts';
@@ -27,6 +28,8 @@ export interface BroughtAgents {
   /** Uses the SSH connections, so it is valid only while they are open. */
   readonly reach: Reach;
   readonly access: EnrolledAndSaved;
+  /** The nodes whose port doesn't answer from this machine. */
+  readonly closed: readonly string[];
   readonly refused: readonly { readonly destination: string; readonly failure: Failure }[];
   readonly apiServer: ReturnType<typeof apiServerFrom>;
   /** The first machine on which an agent was installed. */
@@ -166,7 +169,10 @@ export async function bringAgents(options: {
     signal,
     isWhole: false,
   });
-  return { reach, access, refused, apiServer, first: first.destination };
+  const closed = await closedPorts(access.file.access, signal);
+  const logins = new Map(settled.map(({ node, destination }) => [node.name, destination]));
+  const file = await rememberLogins(access.file, { closed, logins });
+  return { reach, access: { ...access, file }, closed, refused, apiServer, first: first.destination };
 }
 
 /** @throws {Failure} if an agent was not installed, or one of these nodes was not enrolled. */
@@ -175,11 +181,11 @@ export function checkBrought({ refused, access }: BroughtAgents, nodes: readonly
   if (failure !== undefined) throw failure;
 }
 
-/** The environment that manifests/daemonset.yaml would give the agent's pod. */
+/** The settings that the flags change. An agent that is already installed keeps its others. */
 function agentVariables(flags: InstallFlags): string[] {
   const port = flags.port === undefined ? [] : [`KUBECTL_ETCD_PORT=${portFlag(flags.port)}`];
-  const metrics = flags.metrics === undefined ? '127.0.0.1:2382' : metricsFlag(flags.metrics);
-  return [...port, `KUBECTL_ETCD_METRICS=${metrics}`];
+  const metrics = flags.metrics === undefined ? [] : [`KUBECTL_ETCD_METRICS=${metricsFlag(flags.metrics)}`];
+  return [...port, ...metrics];
 }
 
 async function stateOf(stream: Duplex, host: string, signal: AbortSignal) {

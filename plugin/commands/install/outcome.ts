@@ -5,14 +5,20 @@ import type { NodeView, Reach } from '../../connect/agent/reach.ts';
 import { renderTable } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import type { EnrolledAndSaved } from '../access/enrol-and-save.ts';
+import { accessNotes } from './closed-ports.ts';
 import { isAgent, type Agents } from './wait-for-agents.ts';
 
 /** @returns whether every agent responds and is reachable without the API server. */
 export function showOutcome(
   terminal: Terminal,
-  outcome: { readonly clusterName: string; readonly agents: Agents; readonly access: EnrolledAndSaved },
+  outcome: {
+    readonly clusterName: string;
+    readonly agents: Agents;
+    readonly access: EnrolledAndSaved /** The nodes whose port doesn't answer from this machine. */;
+    readonly closed: readonly string[];
+  },
 ): boolean {
-  const { clusterName, access } = outcome;
+  const { clusterName, access, closed } = outcome;
   const { reach, reports } = outcome.agents;
   const answering = reach.nodes.filter((node) => isAgent(reports.get(node.name)));
   terminal.print(`${clusterName}: ${answering.length} of ${reach.nodes.length} agents answer\n\n`);
@@ -23,7 +29,7 @@ export function showOutcome(
     terminal.note(
       `warning: ${node}: cannot be reached without the API server: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
     );
-  terminal.note(`\n${accessLine(access)}`);
+  terminal.note(`\n${accessNotes(access.file, access.written, closed).join('\n')}`);
   terminal.note(
     'Anyone who has it, or can exec into pods in the namespace kubectl-etcd, is root on the control plane.',
   );
@@ -57,10 +63,4 @@ function etcdCell(report: AgentReport | Failure | undefined): string {
   if (report.etcd !== undefined) return `${report.etcd.name}, ${report.etcd.host}, ${report.etcd.source}`;
   if (report.noEtcd?.reason === 'etcd-external') return 'external';
   return report.noEtcd === undefined ? '' : [report.noEtcd.what, report.noEtcd.why].filter(Boolean).join(': ');
-}
-
-function accessLine({ file, written, enrolled }: EnrolledAndSaved): string {
-  const { path, access } = file;
-  const until = access.expiresAt.slice(0, 10);
-  return `${written ? 'Wrote' : 'Kept'} ${path}: connects to ${enrolled.join(', ')} when the API server is down, valid until ${until}.`;
 }

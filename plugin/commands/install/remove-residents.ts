@@ -25,7 +25,8 @@ export async function removeResidents(reach: Reach, signal: AbortSignal): Promis
   for (const [node, answer] of await askEach(withAgent, request, signal))
     if (answer instanceof Failure) failed.set(node, answer);
     else if (answer.kept.length > 0) kept.set(node, answer.kept);
-  if (withAgent.nodes.length > 0)
+  // If no node has a pod, nothing is installed on them.
+  if (withAgent.nodes.some(({ agent }) => agent?.pod !== ''))
     for (const { name, agent } of reach.nodes) if (agent === undefined) failed.set(name, withoutPod(name));
   return { kept, failed };
 }

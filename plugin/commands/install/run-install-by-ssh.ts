@@ -1,10 +1,10 @@
 import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { agentReport } from '../../../core/protocol/messages.ts';
+import { path } from '../../../core/protocol/paths.ts';
 import { shell } from '../../../core/shell.ts';
-import type { FoundAccess } from '../../connect/agent/access-directory.ts';
-import { reachDirectly } from '../../connect/agent/reach-directly.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { Logins } from '../../connect/ssh/logins.ts';
-import { reportsFrom } from '../../inspect/ask-agent.ts';
 import { Progress } from '../../report/progress.ts';
 import { lifeFlag } from '../access/life-flag.ts';
 import { bringAgents } from './bring-agents.ts';
@@ -12,7 +12,6 @@ import { checkedClusterName } from './objects.ts';
 import { showOutcome } from './outcome.ts';
 import type { InstallFlags } from './run-install.ts';
 import { checkBackupFlags } from './set-up-backups.ts';
-import { isAgent } from './wait-for-agents.ts';
 
 /**
  * Installs the agents over SSH, for a cluster whose API server is down: copies the program, gives all nodes one CA, and writes the access file.
@@ -37,12 +36,17 @@ export async function runInstallBySsh(options: {
   using progress = new Progress(terminal, `logging in to ${destinations.join(', ')}`);
   using logins = new Logins(context);
   const brought = await bringAgents({ destinations, logIn: logins.to, flags, lifeSeconds, progress, context });
-  const { reach, access, refused, apiServer, first } = brought;
-  const reports = await reportsFrom(reach, reach.nodes, signal);
-  const closed = await closedFromHere(access.file, signal);
+  const { reach, access, closed, refused, apiServer } = brought;
+  // Not with the short timeout of `status`: each request starts a process over SSH.
+  const reports = await askEach(reach, { target: path.agent, schema: agentReport }, signal);
   progress.end();
 
-  const complete = showOutcome(terminal, { clusterName: reach.cluster.name, agents: { reach, reports }, access });
+  const complete = showOutcome(terminal, {
+    clusterName: reach.cluster.name,
+    agents: { reach, reports },
+    access,
+    closed,
+  });
   for (const {
     destination,
     failure: { what, why, next },
@@ -50,20 +54,8 @@ export async function runInstallBySsh(options: {
     terminal.note(
       `warning: ${destination}: no agent: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
     );
-  if (closed.length > 0)
-    terminal.note(
-      `warning: the agents on ${closed.join(', ')} cannot be reached from here: is their port open? They work on the nodes themselves: ${shell`ssh ${first} kubectl-etcd doctor`}`,
-    );
   terminal.note(
     `Next: kubectl etcd doctor${apiServer?.isOfKubeconfig === true ? '' : shell` --access ${access.file.path}`}`,
   );
   return complete && refused.length === 0 ? exitCode.done : exitCode.degraded;
-}
-
-/** Nodes whose agents aren't directly reachable from this machine, which later commands require. */
-async function closedFromHere({ path, access }: FoundAccess, signal: AbortSignal): Promise<string[]> {
-  const reach = await reachDirectly({ path, access, signal }).catch(() => undefined);
-  if (reach === undefined) return access.nodes.map(({ name }) => name);
-  const reports = await reportsFrom(reach, reach.nodes, signal);
-  return [...reports].filter(([, report]) => !isAgent(report)).map(([node]) => node);
 }

@@ -7,12 +7,14 @@ import { withEtcdMachines } from '../../connect/etcd-machines.ts';
 import { apiServerOf } from '../../connect/kubeconfig/api-server.ts';
 import { Cluster } from '../../connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
+import { withSshFallback } from '../../connect/reach.ts';
 import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
 import { checkConsentFlags, type ConsentFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { enrolAndSave } from '../access/enrol-and-save.ts';
 import { lifeFlag } from '../access/life-flag.ts';
 import { showStatus } from '../status/show.ts';
+import { closedPorts } from './closed-ports.ts';
 import { defaultName } from './cluster-name.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
 import { Courier } from './courier.ts';
@@ -102,9 +104,10 @@ export async function runInstall(options: {
   progress.wait('enrolling the nodes');
   const confirmNew = confirmNewNodes(flags, context, clusterName);
   const access = await enrolAndSave({ reach, clusterName, apiServer, lifeSeconds, confirmNew, signal });
+  const closed = await closedPorts(access.file.access, signal);
   progress.end();
 
-  const complete = showOutcome(terminal, { clusterName, agents, access });
+  const complete = showOutcome(terminal, { clusterName, agents, access, closed });
   const noPod = reach.nodes.some(({ agent }) => agent === undefined) ? await cluster.whyNoPod() : undefined;
   if (noPod !== undefined) terminal.note(`warning: Kubernetes does not create the agent's pod: ${noPod}`);
   if (!complete) {
@@ -115,7 +118,7 @@ export async function runInstall(options: {
     );
     return exitCode.degraded;
   }
-  const known = await withEtcdMachines({ ...reach, apiServer }, signal);
+  const known = await withSshFallback(await withEtcdMachines({ ...reach, apiServer }, signal), context);
   terminal.print('\n');
   const backups =
     flags.backupTo === undefined

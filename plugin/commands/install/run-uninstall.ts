@@ -1,21 +1,24 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
 import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
 import { withEtcdMachines } from '../../connect/etcd-machines.ts';
 import { apiServerOf } from '../../connect/kubeconfig/api-server.ts';
 import { Cluster } from '../../connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { reachOf } from '../../connect/reach-through-api.ts';
+import { withSshFallback } from '../../connect/reach.ts';
 import { Progress } from '../../report/progress.ts';
 import { installationObjects } from './objects.ts';
 import { removeByHand, removeResidents } from './remove-residents.ts';
+import { sshDestinations, withSshMachines } from './ssh-machines.ts';
 import { timeoutFlag } from './timeout-flag.ts';
 
 const pollEveryMs = 500;
 
 /** Removes the agents from their nodes, then all objects that install has created. Exit code 3 if a node could not be cleaned. */
 export async function runUninstall(options: {
-  readonly flags: ConnectionFlags & { readonly timeout: string };
+  readonly flags: ConnectionFlags & { readonly timeout: string; readonly ssh?: readonly string[] };
   readonly context: CommandContext;
 }): Promise<ExitCode> {
   const { flags, context } = options;
@@ -38,10 +41,10 @@ export async function runUninstall(options: {
   };
 
   const reach = reachOf(cluster, await cluster.discover());
-  const { kept, failed } = await removeResidents(
-    await withEtcdMachines({ ...reach, apiServer: apiServerOf(cluster.config) }, signal),
-    signal,
-  );
+  const known = await withEtcdMachines({ ...reach, apiServer: apiServerOf(cluster.config) }, signal);
+  const all = await withSshMachines(await withSshFallback(known, context), flags.ssh, context);
+  const { kept, failed } = await removeResidents(all, signal);
+  const outside = all.nodes.filter(({ name }) => failed.get(name)?.reason === 'socket-only');
   const objects = installationObjects({ clusterName: '' }).reverse();
   const deleted = [];
   for (const object of objects) {
@@ -55,17 +58,21 @@ export async function runUninstall(options: {
   for (const object of deleted)
     await untilGone(`the ${object.kind ?? ''} ${object.metadata?.name ?? ''} is`, () => cluster.exists(object));
   progress.end();
+  const isEmpty = deleted.length === 0 && (flags.ssh ?? []).length === 0;
+  const but = failed.size === 0 ? '' : `, except on ${[...failed.keys()].join(', ')}`;
   terminal.print(
-    deleted.length === 0 ? 'nothing is installed\n' : 'the agents are gone; etcd and its snapshots were not touched\n',
+    isEmpty ? 'nothing is installed\n' : `the agents are gone${but}; etcd and its snapshots were not touched\n`,
   );
   // The objects may have been deleted with kubectl or lost in a restore, leaving agents that we can't reach.
-  if (deleted.length === 0)
+  if (isEmpty)
     terminal.note('to remove agents that still run on their nodes: kubectl etcd install, then kubectl etcd uninstall');
   for (const [node, names] of kept)
     terminal.note(
       `${node}: /var/lib/kubectl-etcd still has ${names.join(', ')}: old data from operations, which you can delete`,
     );
-  for (const [node, { what, why }] of failed)
+  if (outside.length > 0)
+    terminal.note(`the etcd machines need a login: ${shell`kubectl etcd uninstall --ssh ${sshDestinations(outside)}`}`);
+  for (const [node, { what, why }] of [...failed].filter(([, { reason }]) => reason !== 'socket-only'))
     terminal.note(
       `${node}: the agent may still be on the node: ${[what, why].filter(Boolean).join(': ')}\n  there, as root: ${removeByHand}`,
     );

@@ -1,4 +1,5 @@
 import { defineCommand, type Given } from '../command.ts';
+import { sshFlag } from '../flags.ts';
 
 export const uninstall = defineCommand({
   name: 'uninstall',
@@ -10,13 +11,14 @@ export const uninstall = defineCommand({
       text: 'How long to wait until everything is removed: 5m, or a number of seconds',
       default: '120',
     },
+    ...sshFlag('Also remove the agents from these machines of an external etcd, through SSH'),
   },
   examples: { 'Remove the agents': 'kubectl etcd uninstall' },
   exits: {
     done: 'removed, or there was nothing to remove',
     degraded: 'removed, but something may be left on the nodes named in the output',
   },
-  run: async ({ flags, context }: Given<{ readonly timeout: string }>) => {
+  run: async ({ flags, context }: Given<{ readonly timeout: string; readonly ssh?: readonly string[] }>) => {
     const { runUninstall } = await import('./run-uninstall.ts');
     const { throughApiAlone } = await import('../../connect/kubeconfig/api-failure.ts');
     return await throughApiAlone('uninstall', () => runUninstall({ flags, context }));

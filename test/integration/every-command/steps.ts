@@ -151,6 +151,7 @@ const installation: readonly Step[] = [
   [`install ${apiDown}`, 1, noAnswer],
   [`install --name local --ssh 127.0.0.1:{closedPort} ${yes}`, 1, /cannot reach .* by SSH/],
   [`uninstall ${apiDown}`, 1, noAnswer],
+  ['access replace-ca --access {sockets} --ssh 127.0.0.1:{closedPort}', 1, /cannot reach .* by SSH/],
   [`access replace-ca --access {sockets} ${yes}`, 0, /Replaced the CA/],
 ];
 

@@ -1,0 +1,52 @@
+import { readCertificate } from '../../core/access/read-certificate.ts';
+import { Failure, orFailure } from '../../core/failure.ts';
+import { shell } from '../../core/shell.ts';
+import { accessFiles, accessFor } from './agent/access-directory.ts';
+import { readAccessFile } from './agent/access-file.ts';
+import type { NodeView, Reach } from './agent/reach.ts';
+import type { CommandContext } from './context.ts';
+
+/**
+ * Reaches through SSH the agents whose port `install --ssh` found closed, unless it answers now. Logs in before it
+ * returns, because a password prompt would outlast the timeout of a request.
+ */
+export async function pastFirewall(reach: Reach, context: CommandContext): Promise<Reach> {
+  const access = await accessOf(reach);
+  if (access === undefined || !('authority' in access) || access.ssh === undefined) return reach;
+  const { ssh, authority } = access;
+  const ways = new Map<string, Reach['open']>();
+  const findWay = async (node: NodeView) => {
+    const destination = ssh[node.name];
+    if (destination === undefined || (reach.access === undefined && node.isOutside !== true)) return;
+    const direct = await orFailure(reach.open(node, context.signal));
+    if (!(direct instanceof Failure)) return void direct.destroy();
+    const agent = await orFailure((await import('./ssh/agent-behind.ts')).agentBehind(destination, context));
+    context.signal.throwIfAborted();
+    const fail = (why: string) => () => Promise.reject(unreachable(node.name, destination, why));
+    if (agent instanceof Failure) ways.set(node.name, fail([agent.what, agent.why].filter(Boolean).join(': ')));
+    // The destination may lead to another machine by now.
+    else if (
+      agent.state.node !== node.name ||
+      agent.state.authority?.fingerprint !== readCertificate(authority).fingerprint
+    )
+      ways.set(node.name, fail(`${destination} is another node, or belongs to another installation`));
+    else ways.set(node.name, agent.open);
+  };
+  await Promise.all(reach.nodes.map(findWay));
+  return { ...reach, open: (node, signal) => (ways.get(node.name) ?? reach.open)(node, signal) };
+}
+
+async function accessOf({ access, apiServer }: Reach) {
+  if (access !== undefined) return await readAccessFile(access.path);
+  return apiServer && accessFor(apiServer, (await accessFiles()).found)?.access;
+}
+
+function unreachable(node: string, destination: string, why: string): Failure {
+  return new Failure({
+    reason: 'agent-unreachable',
+    what: 'the agent answers neither on its port nor through SSH',
+    node,
+    why,
+    next: `is the node up? If its login has changed from ${destination}: ${shell`kubectl etcd install --ssh USER@${node}`}`,
+  });
+}
