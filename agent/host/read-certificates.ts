@@ -81,6 +81,15 @@ export async function certificatePlaces(options: {
   return places.filter((place) => place !== undefined);
 }
 
+/** etcd's certificates on a node that runs only an API server. */
+export function clientPlaces(apiServer: ApiServerTls | undefined): CertificatePlace[] {
+  if (apiServer === undefined) return [];
+  const { certFile: file, keyFile, caFile } = apiServer;
+  // That CA verifies the servers. Another one may have signed the client's certificate.
+  const authority = caFile === undefined ? [] : [{ role: 'apiserver-etcd-ca', file: caFile } as const];
+  return [{ role: 'apiserver-etcd-client', file, keyFile }, ...authority];
+}
+
 /** Finds a CA's key next to its certificate, under the usual names. The key need not be on the node. */
 export async function keyBeside(file: string, root: HostRoot, missingToo: boolean): Promise<string | undefined> {
   const [key, dashed] = [file.replace(/\.(?:crt|pem)$/, '.key'), file.replace(/\.(?:crt|pem)$/, '-key.pem')];

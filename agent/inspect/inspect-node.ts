@@ -17,7 +17,7 @@ import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
 import { hasMember } from '../host/fs/durable.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import type { EtcdOnHost } from '../host/host.ts';
-import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
+import { certificatePlaces, clientPlaces, readCertificateAt } from '../host/read-certificates.ts';
 import { readManifests, type Manifests } from '../host/static-pod/manifest-directory.ts';
 import { etcdContainer } from '../host/static-pod/static-manifest.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
@@ -141,7 +141,9 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
     // The last container's state is most useful precisely when its manifest is gone.
     const process = await etcd.process().catch(() => undefined);
     const state = defined({ process });
-    return { noEtcd: failureToRecord(thrown, node), warnings: [], certificates: [], ...state };
+    const places = thrown.reason === 'etcd-external' ? clientPlaces(server?.etcdTls) : [];
+    const certificates = await Promise.all(places.map((place) => readCertificateAt(place, { root, node })));
+    return { noEtcd: failureToRecord(thrown, node), warnings: [], certificates, ...state };
   }
 }
 

@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import { extendAuthority, parseCertificates, signerAmong } from '../../core/certificates/authority.ts';
 import { issuePair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
-import { Failure, messageOf, refusal } from '../../core/failure.ts';
+import { Failure, messageOf, orFailure, refusal } from '../../core/failure.ts';
 import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
 import {
   authorityRequest,
@@ -16,7 +16,7 @@ import { askApiServer } from '../host/api-server/ask-api-server.ts';
 import { controlPlaneCertificates } from '../host/control-plane-certificates.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { EtcdOnHost } from '../host/host.ts';
-import { certificatePlaces } from '../host/read-certificates.ts';
+import { certificatePlaces, clientPlaces } from '../host/read-certificates.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
 import type { Routes } from '../serve/server.ts';
 
@@ -40,10 +40,12 @@ export function certificateRoutes(parts: Parts): Routes {
 /** Serves only CAs that etcd or the API server uses, so that no other file can be read or signed. */
 async function authorityIn({ file, extend }: v.InferOutput<typeof authorityRequest>, parts: Parts): Promise<string> {
   const { root, node } = parts;
-  const [{ etcd, tls }, server] = await Promise.all([parts.find(), apiServerOf(parts)]);
+  const [found, server] = await Promise.all([orFailure(parts.find()), apiServerOf(parts)]);
+  if (found instanceof Failure && found.reason !== 'etcd-external') throw found;
+  const apiServer = server?.etcdTls;
   const known = [
-    ...(await certificatePlaces({ root, etcd, tls, apiServer: server?.etcdTls })),
-    ...(await controlPlaneCertificates(server, etcd, parts)),
+    ...(found instanceof Failure ? clientPlaces(apiServer) : await certificatePlaces({ ...found, root, apiServer })),
+    ...(await controlPlaneCertificates(server, found instanceof Failure ? undefined : found.etcd, parts)),
   ].find((each) => each.file === file && each.role.endsWith('-ca'));
   const unknown = () => refusal({ reason: 'authority-unusable', what: `${file} is not a CA that is in use`, node });
   if (known === undefined) throw unknown();

@@ -1,10 +1,15 @@
 import { text } from 'node:stream/consumers';
 import { defined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
-import { authoritiesReply, type ConfigurationDraft, type MemberHost } from '../../core/operation/member-host.ts';
+import {
+  authoritiesReply,
+  pairReply,
+  type ConfigurationDraft,
+  type MemberHost,
+} from '../../core/operation/member-host.ts';
 import type { KeptOperation, NodeState } from '../../core/operation/messages.ts';
 import type { NeedsReply, NeedsRequest } from '../../core/operation/needs.ts';
-import { authorityPath, filePath } from '../../core/operation/paths.ts';
+import { authorityPath, filePath, pairPath } from '../../core/operation/paths.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import { stateOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
@@ -206,6 +211,10 @@ export class Operations implements NodeOperations {
       fetchAuthorities: async (from) => {
         const reply = await text(fromPeer(from, authorityPath(operation), signal, 'POST'));
         return decodeJson(authoritiesReply, reply, { what: 'the authorities', node: from }).authorities;
+      },
+      fetchPair: async (from, request) => {
+        const reply = await text(fromPeer(from, pairPath(operation), signal, 'POST', request));
+        return decodeJson(pairReply, reply, { what: 'the new certificate', node: from });
       },
     };
   }

@@ -15,7 +15,7 @@ import { findAddresses } from '../inspect/addresses.ts';
 import type { Asked } from '../serve/asked.ts';
 import { snapshotReply } from '../serve/routes.ts';
 import type { Reply, Routes } from '../serve/server.ts';
-import { authoritiesFor } from './authorities.ts';
+import { authoritiesFor, pairFor } from './authorities.ts';
 import { closeOperation } from './close.ts';
 import { deleteKept, listKept, type Served } from './kept.ts';
 import type { Operations } from './operations.ts';
@@ -132,6 +132,8 @@ async function ofOne(operations: Operations, asked: Asked): Promise<Reply> {
       return { json: await store.read(id) };
     case 'POST authority':
       return { json: await authoritiesFor(kept.plan, asked, operations) };
+    case 'POST pair':
+      return { json: await pairFor(kept.plan, asked, operations) };
     case 'POST close': {
       const ending = await asked.json(closeRequest);
       await operations.changes.run(() => closeOperation(operations, kept.plan, ending));

@@ -1,5 +1,6 @@
 /** The schemas of the steps that replace certificates and kubeconfigs. New files are first staged, then exchanged. */
 import * as v from 'valibot';
+import { nodeName } from '../protocol/names.ts';
 import { path, shortText } from '../protocol/values.ts';
 import { certificateProfile } from './certificate-profile.ts';
 import { apiServerPlace } from './places.ts';
@@ -13,6 +14,8 @@ const issueCertificates = v.object({
     v.object({
       ...pairFiles,
       authority: v.object(pairFiles),
+      /** The node that has the CA's files, and issues the pair. Default: this node. */
+      issuedOn: v.optional(nodeName),
       /**
        * Used if the old certificate is missing or unreadable. Otherwise the new one copies the old one's attributes.
        */

@@ -32,6 +32,8 @@ export const planPath = (id: string) => `${operationsPrefix}${id}/plan`;
 export const closePath = (id: string) => `${operationsPrefix}${id}/close`;
 /** POST, only by the agent of another node: the CAs that a fetch-authority step copies from here. */
 export const authorityPath = (id: string) => `${operationsPrefix}${id}/authority`;
+/** POST with a pairRequest, only by the agent of another node: issues a pair that the plan has this node issue for it. */
+export const pairPath = (id: string) => `${operationsPrefix}${id}/pair`;
 
 /**
  * During a rebuild, the control-plane manifests wait here until etcd has its data. Until then, the node has nothing

@@ -3,6 +3,7 @@ import { posix } from 'node:path';
 import { parseCertificates, withExtended } from '../../../core/certificates/authority.ts';
 import { issuePair } from '../../../core/certificates/issue-pair.ts';
 import { Failure } from '../../../core/failure.ts';
+import type { PairReply } from '../../../core/operation/member-host.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
 import { discardStaged, readAuthority, readStaged, stage } from './staged-files.ts';
 import type { StepContext, StepDriver } from './step.ts';
@@ -33,15 +34,16 @@ export const issueCertificatesStep: StepDriver<'issue-certificates'> = {
 /** @returns the certificate's expiry time. */
 async function issueOne(pair: Pair, context: StepContext): Promise<string> {
   const { root, node } = context;
-  const { certFile, keyFile, profile, names } = pair;
+  const { certFile, keyFile, issuedOn } = pair;
   const whole = await stagedUntil(pair, context);
   if (whole !== undefined) return whole;
-  const authority = await readAuthority(pair.authority, context);
   const old = parseChain(await root.readTextIfThere(certFile).catch(() => undefined));
   const like = pair.anew === true ? undefined : old?.leaf;
-  const issued = issuePair({ authority, old: like, profile, names, fullYear: authority.isExtended });
+  const issued = await (issuedOn === undefined
+    ? issueHere(pair, like, context)
+    : context.fetchPair(issuedOn, { certFile, old: like }));
   // Keep any CA certificates that followed the leaf in the old file.
-  const chain = issued.certificate + withExtended((old?.above ?? []).join(''), authority.certificate);
+  const chain = issued.certificate + withExtended((old?.above ?? []).join(''), issued.authority);
   // The kubelet keeps its certificate and key in one file.
   if (certFile === keyFile) await stage(certFile, chain + issued.key, 0o600, context);
   else {
@@ -57,6 +59,17 @@ async function issueOne(pair: Pair, context: StepContext): Promise<string> {
       node,
     });
   return written;
+}
+
+/** Issues a pair from a CA on this node. @param old the certificate to copy. */
+export async function issueHere(
+  { authority: files, profile, names }: Pair,
+  old: string | undefined,
+  context: Pick<StepContext, 'root' | 'node' | 'operation'>,
+): Promise<PairReply> {
+  const authority = await readAuthority(files, context);
+  const { certificate, key } = issuePair({ authority, old, profile, names, fullYear: authority.isExtended });
+  return { certificate, key, authority: authority.certificate };
 }
 
 /** Splits a PEM file into the leaf and the rest of the chain. Undefined if it holds no valid certificate. */

@@ -39,7 +39,7 @@ export async function discardStaged(files: readonly string[], context: Staging):
 /** The CA as it will be after this operation, which may extend it. @throws {Failure} `authority-unusable`. */
 export async function readAuthority(
   { certFile, keyFile }: { readonly certFile: string; readonly keyFile: string },
-  context: StepContext,
+  context: Staging & Pick<StepContext, 'node'>,
 ): Promise<Credentials & { readonly isExtended: boolean }> {
   const { root, node } = context;
   try {

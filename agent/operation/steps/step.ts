@@ -1,4 +1,5 @@
 import type { DataPlaces } from '../../../core/operation/places.ts';
+import type { PairReply, PairRequest } from '../../../core/operation/member-host.ts';
 import type { Step, StepKind, StepOf } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { EtcdProcess, FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -38,6 +39,8 @@ export interface StepContext extends HostNode {
   readonly fetchAuthorities: (
     node: string,
   ) => Promise<readonly { readonly certificate: string; readonly key: string }[]>;
+  /** Has the node with the CA's key issue one of this operation's pairs. */
+  readonly fetchPair: (node: string, request: PairRequest) => Promise<PairReply>;
   /** Reports progress. Cheap enough to call in a tight loop. */
   readonly progress: (text: string, doneBytes?: number, totalBytes?: number) => void;
   readonly signal: AbortSignal;

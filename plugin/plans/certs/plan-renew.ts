@@ -7,9 +7,10 @@ import { addAssumptions, servingAssumptions } from '../../operation/assumptions.
 import { participatingNodes } from '../../operation/participating-nodes.ts';
 import { isApiServer, isEtcd, phaseOf, touchesNode } from '../../operation/plan-parts.ts';
 import { settleFirst } from '../member/settle-first.ts';
+import { apiServerNodes } from './external-etcd.ts';
 import { extendedKubernetesCa, renewAftermath } from './renew-aftermath.ts';
 import { isController, prepare, renewKubelet, start, stopAndExchange } from './renew-steps.ts';
-import { apiServerNodes, assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
+import { assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
 
 /**
  * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with
@@ -35,11 +36,7 @@ export function planRenew(facts: RenewFacts): Plan {
     by,
     nodes: takesPart,
     phases: [
-      phaseOf(
-        'prepare',
-        'new keys and certificates, signed by the CA on the node, beside the old ones',
-        onEach(nodes, prepare),
-      ),
+      ...preparePhases(nodes),
       ...(rolling ? stillSpare(nodes, seen) : []),
       phaseOf(
         'kubelets',
@@ -52,12 +49,33 @@ export function planRenew(facts: RenewFacts): Plan {
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
       ...renewAftermath(facts, nodes),
-      ...apiServerNodes(facts.inspection).map((node) => ({
-        what: `the API server's client certificate for etcd on ${node} was not renewed`,
-        next: `on ${node}: openssl x509 -noout -enddate -in /etc/kubernetes/pki/apiserver-etcd-client.crt`,
-      })),
+      ...nodes
+        .filter((each) => !hasEtcd(each) && each.pairs.length === 0 && each.node.details.certificates.length > 0)
+        .map(({ node: { name: node } }) => ({
+          what: `the API server's client certificate for etcd on ${node} was not renewed: no etcd machine that answers has the CA's key`,
+        })),
     ],
   };
+}
+
+function hasEtcd({ node }: Renewed): boolean {
+  return node.details.etcd !== undefined;
+}
+
+/** A node that issues certificates for others must have staged its extended CA before they ask. */
+function preparePhases(nodes: readonly Renewed[]): Phase[] {
+  const steps = onEach(nodes, prepare);
+  const issuers = [...new Set(nodes.flatMap(({ pairs }) => pairs.flatMap(({ issuedOn }) => issuedOn ?? [])))];
+  const early = issuers.length === 0 ? [] : steps.filter(({ does }) => does.kind === 'stage-authorities');
+  const where = issuers.length === 0 ? 'the node' : `the node or on ${issuers.join(', ')}`;
+  return [
+    phaseOf('extend', 'the extended CAs, beside the old ones', early),
+    phaseOf(
+      'prepare',
+      `new keys and certificates, signed by the CA on ${where}, beside the old ones`,
+      steps.filter((step) => !early.includes(step)),
+    ),
+  ];
 }
 
 function onEach(nodes: readonly Renewed[], stepsOf: (renewed: Renewed) => readonly Step[]) {
@@ -74,7 +92,8 @@ function publish(nodes: readonly Renewed[]): Phase[] {
 
 /** With too few nodes etcd won't serve, so the plan must not wait for it. */
 function willServe({ inspection }: RenewFacts, nodes: readonly Renewed[], seen: Facts): boolean {
-  return nodes.length >= (seen.main === undefined ? Math.floor(inspection.nodes.length / 2) + 1 : seen.needed);
+  const withEtcd = inspection.nodes.length - apiServerNodes(inspection).length;
+  return nodes.filter(hasEtcd).length >= (seen.main === undefined ? Math.floor(withEtcd / 2) + 1 : seen.needed);
 }
 
 /**
@@ -106,23 +125,30 @@ function othersKeepServing(own: string, { members, answering }: Facts) {
   );
 }
 
-function oneByOne({ id, all }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+function oneByOne({ id, all, inspection }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+  const others = all === true ? 'the control plane' : 'the API server';
   const phases = nodes.map((renewed, at) => {
     const { node } = renewed;
     // Check the earlier nodes first, which also covers a resume days later and a rollback. Skip this on a node that is
     // down: it can't ask, and stopping it costs nothing.
-    const asks = at > 0 && seen.answering.some(({ name }) => name === node.name);
+    const asks = at > 0 && hasEtcd(renewed) && seen.answering.some(({ name }) => name === node.name);
     const before: Step[] = asks
       ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), seen), whenUndone: true }]
       : [];
     return phaseOf(
       `renew-${at + 1}`,
-      `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates; start both and wait for them`,
+      renewed.nodeState.workloads.some(isApiServer) || apiServerNodes(inspection).length === 0
+        ? hasEtcd(renewed)
+          ? `stop etcd and ${others}, replace the certificates; start both and wait for them`
+          : `stop ${others}, replace the certificates; start it and wait for it`
+        : 'stop etcd, replace the certificates; start it and wait for it',
       [
         ...before,
         ...stopAndExchange(id, renewed),
         ...start(id, renewed, isEtcd),
-        { kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) },
+        ...(hasEtcd(renewed)
+          ? [{ kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) }]
+          : []),
         ...start(id, renewed, isApiServer, 'wait'),
         ...start(id, renewed, isController),
       ].map((does) => ({ node: node.name, does })),

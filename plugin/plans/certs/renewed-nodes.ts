@@ -4,13 +4,14 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { shell } from '../../../core/shell.ts';
-import { factsOf, reachedNodes, type ReachedNode, type Facts } from '../../inspect/facts.ts';
+import { reachedNodes, type ReachedNode, type Facts } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import { isUnusable, judge } from '../../inspect/judge-certificates.ts';
 import type { RenewScope } from '../../inspect/renew-command.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { leftoverForce } from '../../operation/refusals.ts';
 import type { ExtendedAuthority } from './extended-authorities.ts';
+import { apiServerNodes, issuerFor } from './external-etcd.ts';
 import { renewedControlPlane, type RenewedControlPlane } from './renewed-control-plane.ts';
 import { renewedPairs, type RenewedPairs } from './renewed-pairs.ts';
 
@@ -51,26 +52,18 @@ export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
       if (only === undefined && seen.quorum !== 'kept') return [];
       throw notReached(name, facts);
     }
-    // Renewing everything, or the CA, must not skip a node.
-    const isOnlyEtcd = only === undefined && facts.all !== true && (facts.extended ?? []).length === 0;
-    return isOnlyEtcd && apiServerNodes(inspection).includes(name) ? [] : [renewedNode(node, nodeState, facts)];
+    return [renewedNode(node, nodeState, facts)];
   });
   if (found.length === 0) throw notReached(wanted[0]?.name ?? '', facts);
   return found.sort((one, other) => rank(one, seen) - rank(other, seen));
 }
 
-/** The nodes that run only the API server of an external etcd whose members answer elsewhere. */
-export function apiServerNodes(inspection: Inspection): string[] {
-  const { members } = factsOf(inspection);
-  return reachedNodes(inspection)
-    .filter(({ details }) => details.noEtcd?.reason === 'etcd-external' && members.length > 0)
-    .flatMap(({ name }) => (members.some(({ node }) => node === name) ? [] : [name]));
-}
-
 /**
- * Members that are down go first, since they have nothing to lose. The leader goes last, to avoid repeated elections.
+ * Members that are down go first, since they have nothing to lose. The leader goes last, to avoid repeated elections,
+ * and is followed only by the nodes without etcd.
  */
 function rank({ node }: Renewed, { members }: Facts): number {
+  if (node.details.etcd === undefined) return 3;
   const member = members.find((each) => each.node === node.name);
   if (member?.status === undefined) return 0;
   return member.status.leader === member.id ? 2 : 1;
@@ -86,7 +79,7 @@ function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = 
       node: name,
       next: `it gets new ones when it rejoins: ${shell`kubectl etcd member rejoin ${name}`}; the others one by one: kubectl etcd certs renew NODE`,
     });
-  if (etcd === undefined)
+  if (etcd === undefined && !apiServerNodes(inspection).includes(name))
     throw refusal({
       reason: noEtcd?.reason ?? 'etcd-not-found',
       what: noEtcd?.what ?? 'no etcd here',
@@ -104,8 +97,10 @@ function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = 
     files.filter((each) => each.node === name).map(({ file }) => ({ file, certificate })),
   );
   // A cluster whose etcd doesn't use TLS still has the other certificates.
-  const hasOnlyOthers = details.certificates.length === 0 && (controlPlane?.pairs.length ?? 0) > 0;
-  const pairs = hasOnlyOthers ? { pairs: [], exchanged: [] } : renewedPairs(node, etcd);
+  // So does an API server whose client certificate nobody here can issue.
+  const hasIssuer = etcd !== undefined || issuerFor('apiserver-etcd-client', undefined, inspection) !== undefined;
+  const hasOnlyOthers = (details.certificates.length === 0 || !hasIssuer) && (controlPlane?.pairs.length ?? 0) > 0;
+  const pairs = hasOnlyOthers ? { pairs: [], exchanged: [] } : renewedPairs(node, inspection);
   return { node, nodeState, authorities, controlPlane, ...pairs };
 }
 

@@ -1,8 +1,8 @@
 /** Chooses which of a node's certificates to renew, and the CA that signs each. */
 import { refusal } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import type { ReachedNode } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { isAuthority } from '../../inspect/judge-certificates.ts';
 import {
   authorityFor,
@@ -11,6 +11,7 @@ import {
   type ExchangedPair,
   type IssuedPair,
 } from '../../operation/new-pair.ts';
+import { apiServerNodes, issuerFor } from './external-etcd.ts';
 
 export interface RenewedPairs {
   readonly pairs: IssuedPair[];
@@ -18,7 +19,7 @@ export interface RenewedPairs {
 }
 
 /** @throws {Failure} `nothing-to-renew`, `certificate-shares-key`, `authority-unusable`; exit code 5. */
-export function renewedPairs(node: ReachedNode, etcd: FoundEtcd): RenewedPairs {
+export function renewedPairs(node: ReachedNode, inspection: Inspection): RenewedPairs {
   const { certificates } = node.details;
   const leaves = certificates.filter(({ role, keyFile }) => !isAuthority(role) && keyFile !== undefined);
   if (leaves.length === 0)
@@ -41,16 +42,28 @@ export function renewedPairs(node: ReachedNode, etcd: FoundEtcd): RenewedPairs {
     // A pair that serves several roles is renewed only once.
     if (known === undefined) renewed.push(report);
   }
-  return { pairs: renewed.map((report) => pairOf(report, node, etcd)), exchanged: renewed.map(exchangedPair) };
+  return { pairs: renewed.map((report) => pairOf(report, node, inspection)), exchanged: renewed.map(exchangedPair) };
 }
 
 function pairOf(
   { role, file, keyFile = '' }: CertificateReport,
   { name, details }: ReachedNode,
-  etcd: FoundEtcd,
+  inspection: Inspection,
 ): IssuedPair {
   const authority = authorityFor(role, details.certificates);
-  if (authority?.keyFile === undefined || authority.facts?.key !== 'matches')
+  const issuer =
+    authority?.keyFile !== undefined && authority.facts?.key === 'matches'
+      ? { authority: { certFile: authority.file, keyFile: authority.keyFile } }
+      : issuerFor(role, authority, inspection);
+  if (issuer === undefined && apiServerNodes(inspection).length > 0)
+    throw refusal({
+      reason: 'authority-unusable',
+      what: `cannot issue ${file} from etcd's CA`,
+      node: name,
+      why: "none of the etcd machines that answer has the CA's key",
+      next: "put the key beside the CA's certificate on one of them; if they have no agents: kubectl etcd install --ssh MACHINES",
+    });
+  if (issuer === undefined)
     throw refusal({
       reason: 'authority-unusable',
       what: "cannot issue a certificate from etcd's CA",
@@ -58,12 +71,8 @@ function pairOf(
       why: authorityProblem(authority),
       next: `copy etcd's ca.crt and ca.key to the node, as kubeadm has them in /etc/kubernetes/pki/etcd; or renew the certificates where the CA is`,
     });
-  return {
-    certFile: file,
-    keyFile,
-    authority: { certFile: authority.file, keyFile: authority.keyFile },
-    profile: profileFor(role, name, etcd),
-  };
+  const profile = profileFor(role, name, details.etcd ?? { advertisedClientUrls: [], peerUrls: [] });
+  return { certFile: file, keyFile, ...issuer, profile };
 }
 
 function authorityProblem(authority: CertificateReport | undefined): string {

@@ -3,11 +3,14 @@
  * sent.
  */
 import { describe, expect, test } from '@jest/globals';
+import { X509Certificate } from 'node:crypto';
+import * as v from 'valibot';
 import type { EtcdOnHost } from '../../../agent/host/host.ts';
-import { authoritiesFor } from '../../../agent/operation/authorities.ts';
-import type { Caller } from '../../../agent/serve/asked.ts';
+import { authoritiesFor, pairFor } from '../../../agent/operation/authorities.ts';
+import type { Asked, Caller } from '../../../agent/serve/asked.ts';
 import { makeAuthority } from '../../../core/access/certificates.ts';
 import { Failure } from '../../../core/failure.ts';
+import { clientProfile } from '../../../core/operation/certificate-profile.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { phaseOf } from '../../../plugin/operation/plan-parts.ts';
 import { nodeStateOf } from '../../plugin/plans/restore/facts.ts';
@@ -67,5 +70,30 @@ describe('a request for the CA key', () => {
     ['is refused if the plan names another source node', agent('cp3'), planOf(undefined, 'cp2'), 'authority-withheld'],
   ])('%s', async (_, caller, plan, gets) => {
     expect(await asked(caller, plan)).toBe(gets);
+  });
+});
+
+describe('a request for a new pair', () => {
+  async function askFor(caller: Caller, certFile: string) {
+    await using host = await scratchRoot({ [`${pki}/ca.crt`]: certificate, [`${pki}/ca.key`]: key });
+    const authority = { certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` };
+    const pairs = [{ certFile: '/a.crt', keyFile: '/a.key', authority, issuedOn: 'cp1', profile: clientProfile('a') }];
+    const phases = [phaseOf('prepare', '', [{ node: 'cp3', does: { kind: 'issue-certificates', pairs } }])];
+    const json: Asked['json'] = (schema) => Promise.resolve(v.parse(schema, { certFile }));
+    return await pairFor({ ...planOf(), phases }, { caller, json }, { node: 'cp1', root: host.root });
+  }
+
+  test("gives the plan's node a certificate from the CA, without the CA's key", async () => {
+    const issued = await askFor(agent('cp3'), '/a.crt');
+    expect(new X509Certificate(issued.certificate).verify(new X509Certificate(certificate).publicKey)).toBe(true);
+    expect(Object.values(issued)).not.toContain(key);
+  });
+
+  test.each<[string, Caller, string]>([
+    ["another node's agent", agent('cp2'), '/a.crt'],
+    ['a file that the plan does not name', agent('cp3'), '/b.crt'],
+    ['a caller on the socket', { by: 'socket' }, '/a.crt'],
+  ])('is refused for %s', async (_, caller, certFile) => {
+    await expect(askFor(caller, certFile)).rejects.toMatchObject({ reason: 'authority-withheld' });
   });
 });

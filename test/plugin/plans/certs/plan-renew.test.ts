@@ -257,3 +257,36 @@ describe('refusals', () => {
     expect(shown(plan(two, 'cp1'))).toHaveLength(3);
   });
 });
+
+describe('with an external etcd', () => {
+  const names = ['cp1', 'cp2', 'cp3'];
+  const etcdMachine = (at: number, hasKey: boolean, identity = 'ca') => {
+    const ca = certificate('etcd-ca', { identity, ...(hasKey ? { key: 'matches' as const } : {}) });
+    const own = [certificate('etcd-server'), { ...ca, ...(hasKey ? { keyFile: '/ca.key' } : {}) }];
+    return { member: member(at, names), certificates: own };
+  };
+  const apiServer = {
+    etcd: gone,
+    member: gone,
+    noEtcd: { reason: 'etcd-external', what: 'elsewhere' },
+    certificates: [certificate('apiserver-etcd-client')],
+  };
+
+  test("the machine with the CA's key issues for the others, and API servers come last", () => {
+    const made = plan([etcdMachine(0, true), etcdMachine(1, false), etcdMachine(2, false), apiServer]);
+    const issuers = made.phases[0]?.steps.flatMap(({ node, does }) =>
+      does.kind === 'issue-certificates' ? does.pairs.map(({ issuedOn = node }) => `${node} ${issuedOn}`) : [],
+    );
+    expect(issuers).toEqual(['cp2 cp1', 'cp3 cp1', 'cp1 cp1', 'cp4 cp1']);
+    expect(shown(made).at(-1)).toMatch(/^renew-4: cp4 stop, cp4 exchange-certificates, cp4 start/);
+  });
+
+  test.each([
+    ['no machine has the key', etcdMachine(0, false)],
+    ['the key belongs to another CA', etcdMachine(0, true, 'another')],
+  ])('refuses if %s', (_, first) => {
+    expect(() => plan([first, etcdMachine(1, false), etcdMachine(2, false), apiServer], 'cp2')).toThrow(
+      expect.objectContaining({ reason: 'authority-unusable', node: 'cp2', exit: 5 }),
+    );
+  });
+});

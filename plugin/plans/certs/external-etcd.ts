@@ -1,0 +1,35 @@
+/** With an external etcd, some nodes run only an API server, and the key of etcd's CA is often on a single machine. Pure. */
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import { factsOf, reachedNodes } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import { authorityFor, type IssuedPair } from '../../operation/new-pair.ts';
+
+/** The nodes that run only the API server of an external etcd. */
+export function apiServerNodes(inspection: Inspection): string[] {
+  const { members } = factsOf(inspection);
+  return reachedNodes(inspection)
+    .filter(({ details }) => details.noEtcd?.reason === 'etcd-external')
+    .flatMap(({ name }) => (members.some(({ node }) => node === name) ? [] : [name]));
+}
+
+/**
+ * Finds the etcd machine that can issue a certificate of this role for another node. Undefined with stacked etcd, where
+ * every node should have the key.
+ * @param trusted the node's own copy of the CA. An API server has none: it needs the CA that etcd trusts for clients.
+ */
+export function issuerFor(
+  role: CertificateReport['role'],
+  trusted: CertificateReport | undefined,
+  inspection: Inspection,
+): Pick<IssuedPair, 'authority' | 'issuedOn'> | undefined {
+  if (apiServerNodes(inspection).length === 0) return undefined;
+  const isClient = role === 'apiserver-etcd-client' && trusted === undefined;
+  for (const { name, details } of reachedNodes(inspection)) {
+    const { file, keyFile, facts } = authorityFor(role, details.certificates) ?? {};
+    if (file === undefined || keyFile === undefined || facts?.key !== 'matches' || details.fencedBy !== undefined)
+      continue;
+    if (isClient || (facts.identity !== undefined && facts.identity === trusted?.facts?.identity))
+      return { authority: { certFile: file, keyFile }, issuedOn: name };
+  }
+  return undefined;
+}
