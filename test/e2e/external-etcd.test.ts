@@ -1,5 +1,7 @@
-/** One control-plane node, and etcd on three machines of its own. The lab is recreated before and after. */
+/** One control-plane node, and etcd on three machines of its own. A lab of another shape is replaced, and brought back
+ * afterwards. The stories build on each other. */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { down } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { externalSetups, possibleMachinesOf } from '../lab/machines.ts';
@@ -30,13 +32,15 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     if (!isWanted) return;
     await ssh[Symbol.asyncDispose]();
     await stage.close();
+    if (before.externalEtcd === externalEtcd) return;
     await down();
     await up(before);
   }, 2 * caseTimeoutMs);
 
-  const story = (title: string, play: () => Promise<void>) => testAll(title, play, caseTimeoutMs);
+  const story = (title: string, play: () => Promise<void>) => testAll(title, play, 2 * caseTimeoutMs);
+  const plugin = (...argv: string[]) => stage.plugin(argv, { environment: { PATH: ssh.PATH } });
   const run = async (...argv: string[]) => {
-    const ran = await stage.plugin(argv, { environment: { PATH: ssh.PATH } });
+    const ran = await plugin(...argv);
     expectCode(ran, 0);
     return ran.stdout + ran.stderr;
   };
@@ -51,18 +55,28 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     expect(document.nodesWithoutMember).not.toContain('cp1');
   };
 
+  const scheduledBackup = async (name: string, ...nodes: string[]) => {
+    await run('store', 'add', name, `node:///var/backups/${name}`);
+    await run('schedule', 'set', name, '--store', name, '--cron', '* * * * *', '--jitter', '1s');
+    const isStored = async (node: string) =>
+      (await stage.shell(node, `ls /var/backups/${name} || :`)).includes('.json');
+    const endMs = Date.now() + 120_000;
+    while (!(await Promise.all(nodes.map(isStored))).includes(true)) {
+      if (Date.now() > endMs) throw new Error(await run('schedule', 'status'));
+      await sleep(2_000);
+    }
+    await run('schedule', 'remove', name);
+  };
+
   story('install names the etcd machines, and backups work without them', async () => {
     expect(await run('install', '--name', clusterName)).toMatch(/install --ssh '?root@10.99.0.21,root@10.99.0.22/);
     await stage.kubectl('create', 'configmap', 'saved');
     await run('snapshot', 'save', 'before.db');
-    await run('store', 'add', 'disk', 'node:///var/backups/etcd');
-    await run('schedule', 'set', 'main', '--store', 'disk', '--every', '1m', '--jitter', '1s');
-    const stored = 'for i in $(seq 90); do ls /var/backups/etcd/*.json 2> /dev/null && exit; sleep 1; done; exit 1';
-    expect(await stage.shell('cp1', stored)).toContain('demo-main-');
-    await run('schedule', 'remove', 'main');
     const refused = await stage.plugin(['restore', 'before.db', '--dry-run']);
     expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('install --ssh') });
   });
+
+  story('the control plane takes the scheduled backups until then', () => scheduledBackup('alone', 'cp1'));
 
   story('the etcd machines join the installation, and stay in it', async () => {
     await run('install', '--ssh', 'root@etcd1,root@etcd2,root@etcd3');
@@ -71,10 +85,48 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     expect(await run('snapshot', 'save', 'second.db')).toMatch(/from etcd\d/);
   });
 
-  story('doctor, certs and defrag accept a node without etcd', async () => {
+  story("certs renew covers the API server's client certificate, and leaves the CA's key where it is", async () => {
+    const folder = externalEtcd === 'systemd' ? '/etc/etcd/ssl' : '/etc/kubernetes/pki/etcd';
+    const read = () =>
+      Promise.all([
+        stage.shell('cp1', 'cat /etc/kubernetes/pki/apiserver-etcd-client.crt'),
+        stage.shell('etcd2', `cat ${folder}/peer.crt`),
+      ]);
+    const old = await read();
+    await run('certs', 'renew', ...consent);
+    for (const certificate of await read()) expect(old).not.toContain(certificate);
+    await stage.shell('etcd2', `test ! -e ${folder}/ca.key`);
+    expect(await run('certs', 'check', '-o', 'wide')).toMatch(/cp1 +apiserver-etcd-client/);
+    expect(await configMaps()).toContain('saved');
+  });
+
+  story('a closed port is noticed, and SSH is used instead', async () => {
+    const rule = 'to 10.99.0.1 ipproto tcp sport 2378 blackhole';
+    await stage.shell('etcd2', `ip rule add ${rule}`);
+    try {
+      const { stderr } = await plugin('install');
+      expect(stderr).toMatch(/port 2378 of etcd2 does not answer from this machine/);
+      expect(await run('install', '--ssh', 'root@etcd2')).toContain('through SSH to etcd2');
+      expect(await run('member', 'list')).not.toContain('does not answer');
+      await run('restore', 'before.db', '--dry-run');
+    } finally {
+      await stage.shell('etcd2', `ip rule del ${rule}`);
+    }
+  });
+
+  story('replace-ca reaches the etcd machines through SSH', async () => {
+    const refused = await plugin('access', 'replace-ca', ...consent);
+    expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('replace-ca --ssh root@10.99.0.21') });
+    const replaced = await run('access', 'replace-ca', '--ssh', 'root@etcd1,root@etcd2,root@etcd3', ...consent);
+    expect(replaced).toContain('Replaced the CA on cp1, etcd1, etcd2, etcd3');
+    await expectMembers('etcd1', 'etcd2', 'etcd3');
+  });
+
+  story('the etcd machines take the scheduled backups', () => scheduledBackup('joined', 'etcd1', 'etcd2', 'etcd3'));
+
+  story('doctor and defrag accept a node without etcd', async () => {
     const doctor = await stage.plugin(['doctor']);
     expect(doctor.stdout).not.toMatch(/CRITICAL|cp1/);
-    expect(await run('certs', 'check')).toContain('30 certificates are fine');
     await run('defrag', ...consent);
   });
 
@@ -123,5 +175,29 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     await run('member', 'replace', 'etcd2', '--ssh', 'root@etcd2', ...consent);
     await expectMembers('etcd1', 'etcd2', 'etcd4');
     expect(await configMaps()).toContain('last');
+  });
+
+  story('behind a load balancer, the real members are found, and a plan says what to change in it', async () => {
+    const proxy = '/lib/systemd/systemd-socket-proxyd 10.99.0.21:2379';
+    await stage.shell('etcd1', `systemd-run --unit balancer --socket-property ListenStream=12379 ${proxy}`);
+    const edit = 's|etcd-servers=.*|etcd-servers=https://10.99.0.21:12379|';
+    await stage.shell(
+      'cp1',
+      `cd /etc/kubernetes; sed '${edit}' manifests/kube-apiserver.yaml > new; mv new manifests/kube-apiserver.yaml`,
+    );
+    await stage.shell('cp1', 'until grep -qas 1237[9] /proc/$(pidof -s kube-apiserver)/cmdline; do sleep 1; done');
+    while ((await stage.lab.kubectl(['get', '--raw', '/readyz'])).code !== 0) await sleep(1_000);
+    await expectMembers('etcd1', 'etcd2', 'etcd4');
+    const plan = await run('member', 'remove', 'etcd4', '--dry-run');
+    expect(plan).toContain('in that load balancer or DNS name: remove 10.99.0.24:2379');
+  });
+
+  story('uninstall names the etcd machines, and removes their agents through SSH', async () => {
+    expect(await plugin('uninstall')).toMatchObject({
+      code: 3,
+      stderr: expect.stringContaining('uninstall --ssh root@10.99.0.21'),
+    });
+    await run('uninstall', '--ssh', 'root@etcd1,root@etcd2');
+    for (const node of ['cp1', 'etcd1', 'etcd2']) await stage.shell(node, 'test ! -e /var/lib/kubectl-etcd/access');
   });
 });
