@@ -1,3 +1,4 @@
+import { stat } from 'node:fs/promises';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import { Failure, orFailure } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
@@ -37,8 +38,9 @@ export async function pastFirewall(reach: Reach, context: CommandContext): Promi
 }
 
 async function accessOf({ access, apiServer }: Reach) {
-  if (access !== undefined) return await readAccessFile(access.path);
-  return apiServer && accessFor(apiServer, (await accessFiles()).found)?.access;
+  if (access === undefined) return apiServer && accessFor(apiServer, (await accessFiles()).found)?.access;
+  // A pipe can be read only once.
+  return (await stat(access.path)).isFile() ? await readAccessFile(access.path) : undefined;
 }
 
 function unreachable(node: string, destination: string, why: string): Failure {

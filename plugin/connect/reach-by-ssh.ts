@@ -1,17 +1,10 @@
-import { accessState } from '../../core/access/messages.ts';
-import { accessPath } from '../../core/access/paths.ts';
 import { refusal } from '../../core/failure.ts';
-import { AgentSession } from './agent/agent-session.ts';
 import { reachThroughAgent } from './agent/from-node.ts';
 import type { Reach } from './agent/reach.ts';
 import type { CommandContext } from './context.ts';
-import { Logins } from './ssh/logins.ts';
+import { agentBehind, agentProgram, sharedLogin } from './ssh/agent-behind.ts';
 
-const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
 const isWorker = 'dir=/etc/kubernetes; [ -e $dir/kubelet.conf ] && [ ! -e $dir/manifests/kube-apiserver.yaml ]';
-const answersWithinMs = 20_000;
-/** Caches SSH logins, so a command that connects repeatedly (such as `doctor --fix`) asks for passwords only once. */
-const loginsOf = new WeakMap<CommandContext, Logins>();
 
 /**
  * Reaches the agents on these machines through SSH, and the cluster's other agents at their recorded addresses. Needs no
@@ -25,11 +18,9 @@ export async function reachBySsh(
   usual: () => Promise<Reach>,
 ): Promise<Reach> {
   const { signal } = context;
-  const logins = loginsOf.get(context) ?? new Logins(context);
-  loginsOf.set(context, logins);
   const found = await Promise.all(
     [...new Set(destinations)].map(async (destination) => {
-      const { host, root } = await logins.to(destination);
+      const { host, root } = await sharedLogin(destination, context);
       if ((await root.run(['test', '-x', agentProgram])).code !== 0) {
         if ((await root.run(['/bin/sh', '-c', isWorker])).code === 0) return { machine: destination, host, root };
         throw refusal({
@@ -39,9 +30,7 @@ export async function reachBySsh(
           next: 'to install an agent on a control-plane node: kubectl etcd install --ssh MACHINES',
         });
       }
-      const open = () => root.open([agentProgram, 'bridge']);
-      using session = new AgentSession(await open(), host);
-      const state = await session.get(accessPath.state, accessState, { timeoutMs: answersWithinMs, signal });
+      const { open, state } = await agentBehind(destination, context);
       return { destination, open, state };
     }),
   );

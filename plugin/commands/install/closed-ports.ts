@@ -58,7 +58,7 @@ export function accessNotes({ path, access }: FoundAccess, written: boolean, clo
     ...(lost.length === 0
       ? []
       : [
-          `warning: port ${lost[0]?.port} of ${names(lost)} does not answer from this machine, so restore, recover and other commands that work without the API server would fail here\n  next  open the port, or use SSH instead: ${shell`kubectl etcd install --ssh ${sshDestinations(lost)}`}`,
+          `warning: port ${lost[0]?.port} of ${names(lost)} does not answer from this machine, so restore, recover and other commands that work without the API server would fail here\n  next  if the node is up, open the port, or use SSH instead: ${shell`kubectl etcd install --ssh ${sshDestinations(lost)}`}`,
         ]),
     `${written ? 'Wrote' : 'Kept'} ${path}: ${connects}valid until ${access.expiresAt.slice(0, 10)}.`,
   ];

@@ -18,8 +18,12 @@ export function showOutcome(
     readonly closed: readonly string[];
   },
 ): boolean {
-  const { clusterName, access, closed } = outcome;
+  const { clusterName, access } = outcome;
   const { reach, reports } = outcome.agents;
+  // If an agent doesn't answer at all, its port is not the problem.
+  const closed = outcome.closed.filter(
+    (node) => !reach.nodes.some(({ name }) => name === node) || isAgent(reports.get(node)),
+  );
   const answering = reach.nodes.filter((node) => isAgent(reports.get(node.name)));
   terminal.print(`${clusterName}: ${answering.length} of ${reach.nodes.length} agents answer\n\n`);
   for (const line of nodeTable(reach, reports)) terminal.print(`${line}\n`);
