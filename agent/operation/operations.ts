@@ -93,7 +93,7 @@ export class Operations implements NodeOperations {
   readonly nodeState = async (): Promise<NodeState> =>
     await this.#withOwn(await explainMissingEtcd(await inspectNodeState(this.#nodeStateParts()), this));
 
-  /** Like `survey`, for a member that is about to run here. See agent/inspect/inspect-member-host.ts. */
+  /** Inspects this node for a member that is about to run here. See agent/inspect/inspect-member-host.ts. */
   readonly host = async (draft: ConfigurationDraft | undefined): Promise<MemberHost> => {
     const { node, root, store } = this;
     const { processDirectory } = this.parts.configuration;
@@ -118,7 +118,7 @@ export class Operations implements NodeOperations {
     };
   }
 
-  /** Adds the agent's own state to a survey. */
+  /** Adds the agent's own state to an inspection. */
   async #withOwn(nodeState: NodeState): Promise<NodeState> {
     const { fences, inPod, configuration } = this.parts;
     const { installedAt } = configuration;

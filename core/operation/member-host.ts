@@ -31,7 +31,7 @@ export const memberHostReply = v.object({
   parked: v.array(workload),
   /**
    * The certificates of etcd and of the API server's etcd client, including missing ones. They aren't among the
-   * survey's obstacles.
+   * inspection's obstacles.
    */
   certificates: v.array(certificateReport),
 });

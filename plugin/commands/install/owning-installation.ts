@@ -61,7 +61,7 @@ export async function owningInstallation(
   throw refusal({
     reason: 'other-agents',
     what: `this etcd belongs to ${reach.cluster.name}, and its machines must be enrolled with that cluster's agents`,
-    why: 'the API server, which would hand over their CA, does not answer',
+    why: 'their CA has to be fetched through the API server, which does not answer',
     next: `name a control-plane node too: ${shell`kubectl etcd install --ssh ${all}`}`,
   });
 }
