@@ -81,7 +81,7 @@ function servedBy(query: URLSearchParams): Served | undefined {
   return { revision, members: count('members') ?? 0, clusters: query.getAll('cluster') };
 }
 
-/** `/v1/operations/ID/...` */
+/** Handles the requests under `/v1/operations/ID/`. */
 async function ofOne(operations: Operations, asked: Asked): Promise<Reply> {
   const { store, runner, node } = operations;
   const [id = '', what, name = '', ...more] = asked.rest.replace(/\?.*$/, '').split('/').map(decodeURIComponent);

@@ -11,8 +11,9 @@ import { isOfThisCluster, lookForOwnNode } from './own-node.ts';
 import { withSshFallback } from './reach.ts';
 
 /**
- * Connects to the agents without the API server, for commands that stop it: by --access, else this node's own agent, else the access file for the
- * kubeconfig. @throws {Failure} `no-way-past-api-server`.
+ * Connects to the agents without the API server, for commands that stop it. Uses --access, else this node's own agent,
+ * else the access file that matches the kubeconfig.
+ * @throws {Failure} `no-way-past-api-server`.
  */
 export async function reachWithoutApiServer(flags: ReachFlags, context: CommandContext): Promise<Reach> {
   return await withSshFallback(await reachOnPorts(flags, context), context);

@@ -1,4 +1,4 @@
-/** Plans a certificate renewal from the observation, or explains why it is refused. Pure. */
+/** Plans a certificate renewal from the inspection, or explains why it is refused. Pure. */
 import { defined } from '../../../core/defined.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step, StepOf } from '../../../core/operation/steps.ts';
@@ -129,8 +129,8 @@ function oneByOne({ id, all, inspection }: RenewFacts, nodes: readonly Renewed[]
   const others = all === true ? 'the control plane' : 'the API server';
   const phases = nodes.map((renewed, at) => {
     const { node } = renewed;
-    // Check the earlier nodes first, which also covers a resume days later and a rollback. Skip this on a node that is
-    // down: it can't ask, and stopping it costs nothing.
+    // Check the previously renewed nodes first; this also covers a rollback or a resume days later. Skip it if this
+    // node's member is down: it can't query the others, and stopping it costs nothing.
     const asks = at > 0 && hasEtcd(renewed) && seen.answering.some(({ name }) => name === node.name);
     const before: Step[] = asks
       ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), seen), whenUndone: true }]

@@ -81,7 +81,7 @@ function plan(
 const shown = ({ phases }: Plan) =>
   phases.map(({ name, steps }) => `${name}: ${steps.map(({ node, does }) => `${node} ${does.kind}`).join(', ')}`);
 const one = (at: number, node: string) => {
-  // Each later node begins with a `settle` step. For the first node, that is a separate phase that touches nothing.
+  // Every node but the first begins with a `settle` step. The first node settles in a separate, earlier phase.
   const kinds = [...(at === 1 ? [] : ['settle']), 'stop', 'exchange-certificates', 'start', 'settle', 'start'];
   return `renew-${at}: ${kinds.map((kind) => `${node} ${kind}`).join(', ')}`;
 };
@@ -244,7 +244,7 @@ describe('refusals', () => {
     );
   });
 
-  test('reports why an agent is silent, whether the observation or the survey failed', () => {
+  test('reports why an agent is unreachable, whichever of the two inspections failed', () => {
     const why = agentSilent.message;
     expect(() => plan([agentSilent])).toThrow(expect.objectContaining({ node: 'cp1', why }));
     expect(() => plan([], undefined, new Map([['cp2', agentSilent]]))).toThrow(
