@@ -1,9 +1,10 @@
 import { expect, test } from '@jest/globals';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import { workersCutOff } from '../../../../plugin/commands/doctor/rules/workers.ts';
 import { parseWorker, type InspectedWorker } from '../../../../plugin/inspect/inspect-workers.ts';
 import { abandonedAddresses, movesOfWorker } from '../../../../plugin/plans/readdress/worker-moves.ts';
-import { inspected, now } from '../../commands/doctor/inspections.ts';
+import { exits, inspected, now } from '../../commands/doctor/inspections.ts';
 
 /** `1>2 3>4` moves 10.0.0.1 to 10.0.0.2, and 10.0.0.3 to 10.0.0.4. */
 const moves = (text: string) =>
@@ -60,4 +61,15 @@ test('doctor proposes remedies only for the workers that need them', () => {
     'kubectl etcd readdress --ssh root@cp1,root@w1',
     'kubectl etcd certs workers --ssh root@cp1,root@w1',
   ]);
+});
+
+test('warns that moving a worker can lose writes while most members have no readable data', () => {
+  const ssh = {
+    nodes: ['root@cp1'],
+    workers: [{ ...workerWith(''), expiresAtMs: now + 1 }],
+    abandonedAddresses: moves('1>2'),
+  };
+  const down = [exits('crash'), exits('crash'), exits('crash')];
+  expect(workersCutOff(inspected([], { ssh }))[0]?.remedies?.[0]).not.toHaveProperty('loses');
+  expect(workersCutOff(inspected(down, { ssh }))[0]?.remedies?.[0]).toHaveProperty('loses');
 });
