@@ -61,6 +61,18 @@ export class KubernetesApi {
     });
   }
 
+  /**
+   * Unlike `apply`, it accepts lists with duplicate keys, such as a container's `env`, and fails with HTTP 409 if the
+   * object exists. A Service gets a new address or port if its old one is taken. @returns the result, as JSON.
+   */
+  async create(object: NamedObject, { dryRun }: { readonly dryRun: boolean }): Promise<unknown> {
+    const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;
+    return await withFreeAddresses(object, async (form) => {
+      const body = Buffer.from(stringifyExactly(form));
+      return await this.#ofObject('create', object, query, { method: 'POST', type: 'application/json', body });
+    });
+  }
+
   /** Replaces the whole object. Fails with HTTP 409 unless its `resourceVersion` is the current one. @returns the result, as JSON. */
   async replace(object: NamedObject, { dryRun }: { readonly dryRun: boolean }): Promise<unknown> {
     const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;
@@ -87,6 +99,11 @@ export class KubernetesApi {
     await this.#ofObject('patch the status of', object, '/status?fieldManager=kubectl-etcd', send);
   }
 
+  /** Whether objects of this kind live in namespaces; undefined if the API server doesn't serve the kind. */
+  async isNamespaced(object: NamedObject): Promise<boolean | undefined> {
+    return (await orNone(this.#resourceOf(object, `look up the kind ${object.kind ?? ''}`)))?.namespaced;
+  }
+
   /** Forgets which kinds the API server has. Call it after creating a CustomResourceDefinition. */
   forgetKinds(): void {
     this.#resources.clear();
@@ -103,17 +120,23 @@ export class KubernetesApi {
   }
 
   async #ofObject(verb: string, object: NamedObject, query = '', send?: Sent): Promise<unknown> {
-    const { apiVersion = '', kind = '', metadata: { name = '', namespace = 'default' } = {} } = object;
+    const { kind = '', metadata: { name = '', namespace = 'default' } = {} } = object;
     const doing = `${verb} the ${kind} ${name}`;
+    const { root, ...resource } = await this.#resourceOf(object, doing);
+    const folder = resource.namespaced ? `${root}/namespaces/${encodeURIComponent(namespace)}` : root;
+    const item = verb === 'create' ? '' : `/${encodeURIComponent(name)}`;
+    return await this.#ask(doing, `${folder}/${resource.name}${item}${query}`, send);
+  }
+
+  /** Only the API server knows the plural of a kind. */
+  async #resourceOf({ apiVersion = '', kind = '' }: NamedObject, doing: string) {
     const root = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
-    // Only the API server knows the plural of a kind.
     const listed = this.#resources.get(root) ?? this.get(doing, root, resourceList);
     this.#resources.set(root, listed);
     const resource = (await listed).resources.find((each) => each.kind === kind && !each.name.includes('/'));
     if (resource === undefined)
       throw apiFailure(new ApiRefusal(404, `${apiVersion} has no ${kind}`), doing, this.server);
-    const folder = resource.namespaced ? `${root}/namespaces/${encodeURIComponent(namespace)}` : root;
-    return await this.#ask(doing, `${folder}/${resource.name}/${encodeURIComponent(name)}${query}`, send);
+    return { ...resource, root };
   }
 
   async #ask(doing: string, path: string, send?: Sent): Promise<unknown> {
@@ -139,20 +162,17 @@ export function httpStatusOf(thrown: unknown): number | undefined {
   return thrown instanceof Failure && thrown.cause instanceof ApiRefusal ? thrown.cause.code : undefined;
 }
 
-/** Retries a Service without its cluster IPs and node ports if one of them is taken or immutable. */
+/** Retries a Service without the cluster IPs, the node ports, or both, if they are taken, out of range or immutable. */
 async function withFreeAddresses(object: NamedObject, send: (form: object) => Promise<unknown>): Promise<unknown> {
   return await send(object).catch(async (thrown: unknown) => {
-    const isTaken = thrown instanceof Failure && /already allocated|may not change once set/.test(thrown.why ?? '');
-    if (object.kind !== 'Service' || !isTaken) throw thrown;
-    return await send(withoutAllocated(object));
+    const why = (object.kind === 'Service' && thrown instanceof Failure && thrown.why) || '';
+    if (!/already allocated|not in the valid range|does not match the current range|may not change once set/.test(why))
+      throw thrown;
+    const fields = /clusterIP/.test(why) ? ['clusterIP', 'clusterIPs'] : ['nodePort', 'healthCheckNodePort'];
+    const text = JSON.stringify(object, (name, value: unknown) =>
+      fields.includes(name) && String(value) !== 'None' ? undefined : value,
+    );
+    if (text === JSON.stringify(object)) throw thrown;
+    return await withFreeAddresses(JSON.parse(text) as NamedObject, send);
   });
-}
-
-function withoutAllocated(service: object): object {
-  const allocated = new Set(['clusterIP', 'clusterIPs', 'nodePort', 'healthCheckNodePort']);
-  return JSON.parse(
-    JSON.stringify(service, (name, value: unknown) =>
-      allocated.has(name) && String(value) !== 'None' ? undefined : value,
-    ),
-  ) as object;
 }

@@ -23,7 +23,7 @@ const definitionKind = { apiVersion: 'apiextensions.k8s.io/v1', kind: 'CustomRes
 
 /**
  * Returns the same keys, with values that `decodeObject` reads completely and in a version that the cluster serves.
- * Values that are encrypted, have unknown fields or can't be converted here are read by a scratch API server on a node.
+ * Values that are encrypted, have an unknown encoding or unknown fields, or can't be converted here are read by a scratch API server on a node.
  * Starting it takes seconds, so pass as many keys at once as possible. A value that can't be read stays as it is, and
  * `unread` says why.
  */
@@ -52,8 +52,8 @@ export async function asServed<Key extends StoredValue>(
   const unsure = new Map<number, Key>();
   for (const [at, key] of keys.entries()) {
     const stored = decodeObject(key.value);
-    if (stored.form === 'other') continue;
-    const isKnown = stored.form !== 'encrypted' && stored.unknown.length === 0;
+    if (key.value.length === 0) continue;
+    const isKnown = 'unknown' in stored && stored.unknown.length === 0;
     const converted = isKnown ? await inServedVersion(key, stored) : undefined;
     if (converted === undefined) unsure.set(at, key);
     else results[at] = converted;

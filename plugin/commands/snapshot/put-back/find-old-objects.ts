@@ -1,8 +1,10 @@
 import { defined } from '../../../../core/defined.ts';
-import { Failure, refusal, wrongUsage } from '../../../../core/failure.ts';
+import { Failure, orFailure, refusal, wrongUsage } from '../../../../core/failure.ts';
 import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
-import { keyPrefixesOf, keysOf, parseKeyName } from '../../../../core/kubernetes/key-name.ts';
+import { keyPrefixesOf, keysOf, parseKeyName, type KeyName } from '../../../../core/kubernetes/key-name.ts';
 import type { CommandInput, ReachFlags } from '../../../connect/context.ts';
+import { loadKubeConfig } from '../../../connect/kubeconfig/connection.ts';
+import { KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
 import type { SnapshotFlags } from '../../../snapshot-source/flags.ts';
 import { findObject } from '../../keys/custom-resources.ts';
 import { LiveKeys } from '../../keys/live-keys.ts';
@@ -10,8 +12,10 @@ import { keyText, type KeyReader, type KeyWithValue, type ListedKey } from '../.
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
 import { asServed } from '../open/as-served.ts';
 import { SnapshotKeys } from '../snapshot-keys.ts';
+import { findDependents } from './find-dependents.ts';
 import { objectOf, titleOf, type Decoding, type OldObject } from './old-object.ts';
-import { definitionsResource, dependentsOf, isClaimOf, orderOf, withReasonsToLeaveOut } from './put-back-selection.ts';
+import { readLive } from './put-back-owners.ts';
+import { definitionsResource, isClaimOf, mayHoldData, orderOf, withReasonsToLeaveOut } from './put-back-selection.ts';
 
 export type PutBackFlags = ReachFlags &
   SnapshotFlags & {
@@ -63,7 +67,7 @@ export async function oldObjectsIn(
   options: Decoding & {
     readonly resource: string;
     readonly name: string;
-    readonly flags: { readonly namespace?: string };
+    readonly flags: Pick<PutBackFlags, 'namespace' | 'toNamespace'>;
   },
 ): Promise<OldObjects> {
   const { flags, resource, name, context } = options;
@@ -79,46 +83,95 @@ export async function oldObjectsIn(
   const holdsOthers = ['namespaces', definitionsResource].includes(wanted.resource);
   const finalizers = [valueAt(wanted.object, ['metadata', 'finalizers'])].flat();
   if (holdsOthers || finalizers.includes('foregroundDeletion')) assertNotBegun(wanted, reader);
-  const objects = await withRelated(wanted);
-  const custom = [...new Set(objects.map((each) => each.resource))].filter((each) => each.includes('.'));
+  const isCopy = flags.toNamespace !== undefined;
+  // Setting back an object that was only changed must not touch what it owns or defines.
+  const isDeleted = wanted.unreadable === undefined && (isCopy || !(await wasNotDeleted(wanted)));
+  const contents = isDeleted || wanted.resource === 'namespaces' ? await contentsOf(wanted) : [];
+  const owners = wanted.resource === definitionsResource ? [wanted, ...contents] : [wanted];
+  const dependents = isDeleted ? await dependentsOf(owners) : [];
+  for (const each of dependents.filter(({ resource }) => resource === 'namespaces'))
+    contents.push(...(await contentsOf(each)));
+  const others = [...contents, ...dependents];
+  const objects = [...(await claimsOf([wanted, ...dependents])), ...others, wanted];
+  const custom = new Set(objects.map((each) => each.resource).filter((each) => each.includes('.')));
+  if (wanted.resource === definitionsResource) custom.delete(name);
   const definitions: OldObject[] = [];
-  for (const each of wanted.resource === definitionsResource ? [] : custom)
-    definitions.push(...(await named('crd', each)));
+  for (const each of custom) definitions.push(...(await named('crd', each)));
   context.signal.throwIfAborted();
-  const before = definitions.map((definition) => ({ ...definition, isDependency: true }));
-  // The namespace comes first, so that nothing is touched if it is still terminating.
-  return { wanted, all: objects.toSpliced(wanted.resource === 'namespaces' ? 1 : 0, 0, ...before) };
+  const once = new Map([...objects, ...definitions.map(asDependency)].map((each) => [each.key, each]));
+  // A namespace or a definition comes first, so that nothing is touched if it is still being deleted.
+  const rankOf = (each: OldObject) => (each === wanted && holdsOthers ? -Infinity : orderOf(each.resource));
+  return { wanted, all: [...once.values()].sort((one, other) => rankOf(one) - rankOf(other)) };
 
-  async function withRelated(own: OldObject): Promise<OldObject[]> {
-    const inOrder = (objects: OldObject[]) =>
-      objects.sort((one, other) => orderOf(one.resource) - orderOf(other.resource));
-    const dependent = (each: OldObject) => ({ ...each, isDependency: true, isDependent: true });
-    if (own.resource === 'namespaces') return [own, ...inOrder(withReasonsToLeaveOut(await objectsIn(name)))];
-    if (own.resource === definitionsResource) {
-      const prefixes = keyPrefixesOf({ typed: name, namespace: undefined, prefix }).slice(0, 1);
-      const instances = await objectsOf(await Array.fromAsync(reader.keysWithValues(prefixes)));
-      return [own, ...withReasonsToLeaveOut(instances).map(dependent)];
-    }
-    const within = own.object.metadata.namespace;
-    if (within === undefined) return [own];
-    if (own.resource === 'statefulsets') {
-      for (const each of await named('namespace', within)) assertNotBegun(each, reader);
-      // Without its old claims, a StatefulSet would create new ones and start on empty volumes.
-      const claims = await objectsIn(within, `${prefix}/persistentvolumeclaims/`);
-      const used = claims.filter((claim) => isClaimOf(own.object, claim.object.metadata.name));
-      return [...used.map((claim) => ({ ...claim, isDependency: true })), own];
-    }
-    if (!own.resource.includes('.')) return [own];
-    // Include owned objects, or the operator would create a new password or an empty volume.
-    const owned = dependentsOf(own, withReasonsToLeaveOut(await objectsIn(within)));
-    return [...inOrder(owned).map(dependent), own];
+  async function contentsOf(own: OldObject): Promise<OldObject[]> {
+    const ownName = own.object.metadata.name;
+    if (own.resource === 'namespaces')
+      return withReasonsToLeaveOut(await objectsIn(await listed(({ namespace: within }) => within === ownName)));
+    if (own.resource !== definitionsResource) return [];
+    const prefixes = keyPrefixesOf({ typed: ownName, namespace: undefined, prefix }).slice(0, 1);
+    return withReasonsToLeaveOut(await objectsOf(await Array.fromAsync(reader.keysWithValues(prefixes))));
   }
 
-  async function objectsIn(within: string, keyPrefix = `${prefix}/`): Promise<OldObject[]> {
-    const listed: ListedKey[] = [];
-    for await (const each of reader.keys([keyPrefix]))
-      if (parseKeyName(keyText(each), prefix)?.namespace === within) listed.push(each);
-    return await objectsOf(await Array.fromAsync(reader.withValues(listed)));
+  /** Without them an operator would create a new password or an empty volume, and nothing would create the others. */
+  async function dependentsOf(owners: readonly OldObject[]): Promise<OldObject[]> {
+    const scopes = new Set(owners.map(({ object }) => object.metadata.namespace));
+    // A custom resource without a namespace usually owns objects in namespaces. Built-in kinds hardly ever do.
+    const isAnywhere = owners.some(
+      (each) =>
+        each.object.metadata.namespace === undefined &&
+        each.resource.includes('.') &&
+        each.resource !== definitionsResource,
+    );
+    if (isCopy) scopes.delete(undefined);
+    const candidates = await listed(
+      (each) => (isAnywhere || scopes.has(each.namespace)) && !['events', 'leases'].includes(each.resource),
+    );
+    const uids = owners.flatMap(({ object }) => object.metadata.uid ?? []);
+    const found = await findDependents(uids, { reader, candidates, decrypt: served });
+    const unknown = found.unreadable.filter((each) => mayHoldData(parseKeyName(keyText(each), prefix))).map(keyText);
+    if (unknown.length > 0)
+      context.terminal.note(
+        `warning: cannot tell whether these were deleted with ${resource}/${name}, because they cannot be read: ${unknown.slice(0, 10).join(', ')}${unknown.length > 10 ? ` and ${unknown.length - 10} more` : ''}`,
+      );
+    return withReasonsToLeaveOut(await objectsOf(found.dependents))
+      .filter(({ leftOut }) => leftOut === undefined)
+      .map((each) => (each.resource === 'persistentvolumeclaims' ? asDependency(each) : each));
+  }
+
+  /** Also true if the API server can't say. Putting the object back then fails with better advice. */
+  async function wasNotDeleted({ object }: OldObject): Promise<boolean> {
+    const api = new KubernetesApi(loadKubeConfig(flags, context), context.signal);
+    const live = await orFailure(readLive(api, object, object.metadata));
+    return live instanceof Failure || (live !== undefined && live.metadata.uid === object.metadata.uid);
+  }
+
+  /** Without its old claims, a StatefulSet would create new ones and start on empty volumes. */
+  async function claimsOf(owners: readonly OldObject[]): Promise<OldObject[]> {
+    const claims: OldObject[] = [];
+    for (const { object } of owners.filter((each) => each.resource === 'statefulsets')) {
+      const within = object.metadata.namespace ?? '';
+      for (const each of await named('namespace', within)) assertNotBegun(each, reader);
+      const used = await listed((each) => isClaimOf(object, each.name), `${prefix}/persistentvolumeclaims/${within}/`);
+      claims.push(...(await objectsIn(used)).map(asDependency));
+    }
+    return claims;
+  }
+
+  async function listed(isWanted: (name: KeyName) => boolean, keyPrefix = `${prefix}/`): Promise<ListedKey[]> {
+    const keys: ListedKey[] = [];
+    for await (const each of reader.keys([keyPrefix])) {
+      const own = parseKeyName(keyText(each), prefix);
+      if (own !== undefined && isWanted(own)) keys.push(each);
+    }
+    return keys;
+  }
+
+  async function objectsIn(keys: readonly ListedKey[]): Promise<OldObject[]> {
+    return await objectsOf(await Array.fromAsync(reader.withValues(keys)));
+  }
+
+  async function served(keys: readonly KeyWithValue[]) {
+    return await asServed(keys, { ...options, find: (names) => reader.find(names) });
   }
 
   async function named(typed: string, own: string): Promise<OldObject[]> {
@@ -128,7 +181,7 @@ export async function oldObjectsIn(
 
   async function objectsOf(keys: readonly KeyWithValue[]): Promise<OldObject[]> {
     const objects: OldObject[] = [];
-    for (const each of await asServed(keys, { ...options, find: (names) => reader.find(names) })) {
+    for (const each of await served(keys)) {
       const found = objectOf(each, options);
       const volumeName = found?.resource === 'persistentvolumeclaims' && textAt(found.object, 'spec', 'volumeName');
       const [volume] = typeof volumeName === 'string' ? await named('pv', volumeName) : [];
@@ -136,6 +189,10 @@ export async function oldObjectsIn(
     }
     return objects;
   }
+}
+
+function asDependency(old: OldObject): OldObject {
+  return { ...old, isDependency: true };
 }
 
 function assertNotBegun(old: OldObject, { title }: KeyReader): void {

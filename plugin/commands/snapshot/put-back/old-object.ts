@@ -25,8 +25,6 @@ export interface OldObject {
   readonly volume?: OldObject;
   /** Set if it is included only because the named object needs it. Such an object is never overwritten. */
   readonly isDependency?: boolean;
-  /** Set if it was deleted along with the named object. It is restored only if the named object has to be recreated. */
-  readonly isDependent?: boolean;
   /** Printed when the object is created. */
   readonly notes?: readonly string[];
   /** What will be missing if the object is created from this state. Any entry makes the command fail. */

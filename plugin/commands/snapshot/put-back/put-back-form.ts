@@ -15,6 +15,7 @@ export interface ObjectToApply {
     readonly uid?: string;
     readonly resourceVersion?: string;
     readonly deletionTimestamp?: string;
+    readonly finalizers?: readonly string[];
     readonly ownerReferences?: readonly Owner[];
   };
   readonly [field: string]: unknown;
@@ -106,9 +107,9 @@ function assignedFields(object: ObjectToApply): readonly Path[] {
   }
 }
 
-/** Keeps what a user can set: drops the status, and all metadata but the name, labels, annotations and owners. */
+/** Keeps what a user can set: drops the status, and all metadata but the name, labels, annotations, owners and finalizers. */
 export function contentOf(object: unknown): ObjectToApply {
-  const kept = ['name', 'namespace', 'labels', 'annotations', 'ownerReferences'];
+  const kept = ['name', 'namespace', 'labels', 'annotations', 'ownerReferences', 'finalizers'];
   const metadata = Object.fromEntries(
     kept.map((name) => [name, valueAt(object, ['metadata', name]) ?? undefined]).filter(([, value]) => value),
   ) as unknown;
@@ -116,16 +117,31 @@ export function contentOf(object: unknown): ObjectToApply {
 }
 
 /** Temporary finalizers, which belong to a particular deletion or to a Job's tracking of its pods. */
-const passingFinalizers: readonly unknown[] = ['foregroundDeletion', 'orphan', 'batch.kubernetes.io/job-tracking'];
+const passingFinalizers = [
+  'foregroundDeletion',
+  'orphan',
+  'customresourcecleanup.apiextensions.k8s.io',
+  'batch.kubernetes.io/job-tracking',
+];
+
+function withFinalizers(object: ObjectToApply, finalizers: readonly string[]): ObjectToApply {
+  return withValue(object, ['metadata', 'finalizers'], finalizers.length === 0 ? undefined : [...new Set(finalizers)]);
+}
+
+/** The entries of `managedFields` for the object itself, without those for its status. */
+export function managersOf(object: unknown): Json[] {
+  const entries = [valueAt(object, ['metadata', 'managedFields']) ?? []].flat();
+  return entries.filter((entry) => textAt(entry, 'subresource') !== 'status');
+}
 
 /** The form in which an object is created. Owners still have their old UIDs. */
 export function formToApply(object: Readonly<Fields>): ObjectToApply {
-  const finalizers = [valueAt(object, ['metadata', 'finalizers']) ?? []]
-    .flat()
-    .filter((each) => !passingFinalizers.includes(each));
   const named = withValuesOf(contentOf(object), object, [['metadata', 'generateName']]);
-  const content = withValue(named, ['metadata', 'finalizers'], finalizers.length === 0 ? undefined : finalizers);
-  return withValuesOf(content, undefined, assignedFields(content));
+  const lasting = (named.metadata.finalizers ?? []).filter((each) => !passingFinalizers.includes(each));
+  const form = withValuesOf(withFinalizers(named, lasting), undefined, assignedFields(named));
+  // The scheduler is not a field manager, so a node that has one was chosen by whoever created the pod.
+  const isPinned = managersOf(object).some((entry) => valueAt(entry, ['fieldsV1', 'f:spec', 'f:nodeName']));
+  return isPinned ? withValuesOf(form, object, [['spec', 'nodeName']]) : form;
 }
 
 /** The form in which an object replaces `now`: it keeps what Kubernetes has assigned to `now`, and fails if `now` has changed since. */
@@ -135,8 +151,10 @@ export function formToReplace(form: ObjectToApply, now: ObjectToApply): ObjectTo
   const isHeadless = (service: ObjectToApply) => textAt(service, 'spec', 'clusterIP') === 'None';
   const isSameType = textAt(form, 'spec', 'type') === textAt(now, 'spec', 'type');
   const defaultClass = ['spec', 'storageClassName'];
-  return withValuesOf(form, now, [
-    ...['uid', 'resourceVersion', 'generateName', 'finalizers'].map((name) => ['metadata', name]),
+  // Kubernetes adds and removes its own finalizers as needed.
+  const missing = (form.metadata.finalizers ?? []).filter((each) => !/(^|\.)kubernetes\.io\//.test(each));
+  return withValuesOf(withFinalizers(form, [...(now.metadata.finalizers ?? []), ...missing]), now, [
+    ...['uid', 'resourceVersion', 'generateName'].map((name) => ['metadata', name]),
     // Not every custom resource has a subresource that protects its status.
     ['status'],
     ...assignedFields(form),
@@ -156,6 +174,25 @@ export function differences(now: unknown, then: unknown, path = ''): string[] {
   if (Array.isArray(one) && Array.isArray(other) && one.length === other.length)
     return one.flatMap((value, at) => differences(value, other[at], `${path}[${at}]`));
   return [`${path}: ${short(now)} -> ${short(then)}`];
+}
+
+/**
+ * Lists what was sent but is not in the API server's result, because a schema has pruned it or a webhook has changed it.
+ * What the server has added doesn't count.
+ */
+export function notAccepted(sent: unknown, result: unknown, path = ''): string[] {
+  const [one, other] = [sent as Json | undefined, result as Json | undefined];
+  if (one === undefined || one === null) return [];
+  if (isObject(one))
+    return Object.keys(one).flatMap((name) =>
+      notAccepted(one[name], valueAt(other, [name]), path === '' ? name : `${path}.${name}`),
+    );
+  if (!Array.isArray(one)) return differences(one, other, path);
+  const items = Array.isArray(other) ? other : [];
+  return one.flatMap((item, at) => {
+    const lost = notAccepted(item, items[at], `${path}[${at}]`);
+    return lost.length > 0 && items.some((each) => notAccepted(item, each).length === 0) ? [] : lost;
+  });
 }
 
 /** Hides the values in the differences of a Secret. Its annotations may repeat its data. */

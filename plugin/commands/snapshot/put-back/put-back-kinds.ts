@@ -66,7 +66,7 @@ async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun
   const isOfCronJob = old.metadata.ownerReferences?.some((owner) => kindOf(owner) === 'CronJob') === true;
   // A CronJob would delete it as surplus history, or take it for an active Job and start no others.
   const suspended = withValue(isOfCronJob && isFinished ? withValue(form, owners, undefined) : form, suspend, true);
-  if (valueAt(await run.api.apply(suspended, { dryRun: true }), suspend) !== true)
+  if (valueAt(await run.api.create(suspended, { dryRun: true }), suspend) !== true)
     throw harmful(
       form,
       'it would run again, and this Kubernetes cannot suspend it',
@@ -98,7 +98,7 @@ async function fitCustom(form: ObjectToApply, { old, now }: States, run: PutBack
   const end = endTimes.find((name) => textAt(old, 'status', name) !== undefined);
   // A copy must not inherit the original's status.
   if (end === undefined) return { form: run.isCopy ? form : withStatus };
-  const isKept = textAt(await run.api.apply(withStatus, { dryRun: true }), 'status', end) !== undefined;
+  const isKept = textAt(await run.api.create(withStatus, { dryRun: true }), 'status', end) !== undefined;
   return isKept ? { form: withStatus } : { form, leftOut: `it had finished (status.${end}), and would run again` };
 }
 

@@ -45,14 +45,20 @@ export async function withLiveOwners(
 }
 
 /** Says why an object that exists is about to disappear; undefined if it will stay. */
-async function whyBeingDeleted(live: ObjectToApply, api: KubernetesApi): Promise<string | undefined> {
+async function whyBeingDeleted(live: ObjectToApply, api: KubernetesApi, depth = 0): Promise<string | undefined> {
   const { namespace, deletionTimestamp, ownerReferences = [] } = live.metadata;
   if (deletionTimestamp !== undefined) return `its deletion began at ${deletionTimestamp}`;
-  if (namespace === undefined || ownerReferences.length === 0) return undefined;
+  // Owners may form a cycle.
+  if (ownerReferences.length === 0 || depth === 8) return undefined;
   for (const owner of ownerReferences) {
+    // The garbage collector never deletes an object whose owner it cannot look up.
+    const isNamespaced = await api.isNamespaced(owner);
+    if (isNamespaced === undefined || (isNamespaced && namespace === undefined)) return undefined;
     const found = await unlessForbidden(readLive(api, owner, { name: owner.name, namespace }));
-    if (found === 'unknown' || (found?.metadata.uid === owner.uid && found.metadata.deletionTimestamp === undefined))
-      return undefined;
+    if (found === 'unknown') return undefined;
+    if (found?.metadata.uid !== owner.uid) continue;
+    if (found.metadata.finalizers?.includes('orphan') === true) return undefined;
+    if ((await whyBeingDeleted(found, api, depth + 1)) === undefined) return undefined;
   }
   return `its owner was deleted: ${ownerReferences.map(ownerTitle).join(', ')}`;
 }
@@ -73,11 +79,12 @@ export async function assertStays(live: ObjectToApply | undefined, api: Kubernet
   });
 }
 
-/** @throws {Failure} `being-deleted`. */
-export async function assertNamespaceStays(name: string | undefined, api: KubernetesApi): Promise<void> {
-  if (name === undefined) return;
+/** @returns false if the namespace is known not to exist. @throws {Failure} `being-deleted`. */
+export async function assertNamespaceStays(name: string | undefined, api: KubernetesApi): Promise<boolean> {
+  if (name === undefined) return true;
   const live = await unlessForbidden(readLive(api, { apiVersion: 'v1', kind: 'Namespace' }, { name }));
   if (live !== 'unknown') await assertStays(live, api);
+  return live !== undefined;
 }
 
 /** A user may be allowed to put an object back, but not to read what is around it. */

@@ -4,6 +4,8 @@ import { isObject } from '../../../../core/kubernetes/decode-message.ts';
 import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
 import { kindOf, type ObjectToApply } from './put-back-form.ts';
 
+export const definitionsResource = 'customresourcedefinitions.apiextensions.k8s.io';
+
 interface Candidate {
   readonly resource: string;
   readonly object: ObjectToApply;
@@ -12,6 +14,8 @@ interface Candidate {
 
 /** Other objects refer to these. Claims come before anything that would make empty ones in their place. */
 const first = [
+  'namespaces',
+  definitionsResource,
   'serviceaccounts',
   'secrets',
   'configmaps',
@@ -19,8 +23,10 @@ const first = [
   'rolebindings',
   'persistentvolumeclaims',
   'services',
-  'limitranges',
   'networkpolicies',
+  // A LimitRange would change or reject the pods that are older than it.
+  'pods',
+  'limitranges',
   // An operator that doesn't find its finished Job would run it again.
   'jobs',
 ];
@@ -30,8 +36,6 @@ const first = [
  */
 const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs', 'resourcequotas'];
 
-export const definitionsResource = 'customresourcedefinitions.apiextensions.k8s.io';
-
 export function orderOf(resource: string): number {
   const [early, late] = [first.indexOf(resource), last.indexOf(resource)];
   return early >= 0 ? early : late >= 0 ? first.length + 1 + late : first.length;
@@ -40,6 +44,14 @@ export function orderOf(resource: string): number {
 /** A controller can make these again from its own spec. It cannot do so for a generated password or a volume's data. */
 const disposable = new Set(['pods', 'replicasets', 'controllerrevisions', 'jobs', 'endpointslices']);
 const holdsData = new Set(['secrets', 'configmaps', 'persistentvolumeclaims']);
+
+/** False for the resources that controllers recreate, and for the API server's own records. */
+export function mayHoldData({ resource } = { resource: '' }): boolean {
+  return (
+    !disposable.has(resource) &&
+    !['endpoints', 'ipaddresses', 'ranges', 'masterleases', 'peerserverleases'].includes(resource)
+  );
+}
 
 /** Sets `leftOut` on the objects of a namespace that should not come back. */
 export function withReasonsToLeaveOut<Each extends Candidate>(objects: readonly Each[]): Each[] {
@@ -74,25 +86,6 @@ function reasonToLeaveOut({ resource, object }: Candidate, withSelector: Readonl
   if (resource === 'endpoints' && withSelector.has(name)) return byKubernetes;
   if (resource === 'configmaps' && name === 'kube-root-ca.crt') return byKubernetes;
   return isGeneratedToken(name, accountOfToken(object)) ? byKubernetes : undefined;
-}
-
-/** The objects that the garbage collector deletes along with an owner, without those that are left out. */
-export function dependentsOf<Each extends Candidate>(owner: Candidate, objects: readonly Each[]): Each[] {
-  const uids = new Set([owner.object.metadata.uid]);
-  const found = new Set<Each>();
-  for (const uid of uids)
-    for (const each of objects)
-      if (each.object.metadata.ownerReferences?.some((one) => one.uid === uid) === true) {
-        uids.add(each.object.metadata.uid);
-        found.add(each);
-      }
-  const claims = objects.filter(
-    ({ resource, object }) =>
-      resource === 'persistentvolumeclaims' && [...found].some((set) => isClaimOf(set.object, object.metadata.name)),
-  );
-  return [...new Set([...claims, ...found])].filter(
-    (each) => each.leftOut === undefined && each.object.metadata.uid !== owner.object.metadata.uid,
-  );
 }
 
 /** For a Pod or a Job. */

@@ -2,13 +2,22 @@
 import { defined } from '../../../../core/defined.ts';
 import { Failure, messageOf, orFailure } from '../../../../core/failure.ts';
 import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
+import { shell } from '../../../../core/shell.ts';
 import { isSilence } from '../../../connect/kubeconfig/api-failure.ts';
 import { httpStatusOf } from '../../../connect/kubeconfig/kubernetes-api.ts';
 import { titleOf, type OldObject } from './old-object.ts';
-import { contentOf, differences, formToReplace, kindOf, withoutSecrets } from './put-back-form.ts';
+import {
+  contentOf,
+  differences,
+  formToReplace,
+  kindOf,
+  managersOf,
+  notAccepted,
+  withoutSecrets,
+} from './put-back-form.ts';
 import type { ObjectToApply, Owner } from './put-back-form.ts';
 import { fitKind } from './put-back-kinds.ts';
-import { assertStays, readLive, withLiveOwners } from './put-back-owners.ts';
+import { assertStays, ownerTitle, readLive, withLiveOwners } from './put-back-owners.ts';
 import type { Fitted, PutBackRun, Result } from './put-back-result.ts';
 import { reserveVolume } from './put-back-volumes.ts';
 
@@ -38,12 +47,13 @@ export async function putBack(
     const overwrite = run.overwrite && unbound.length === 0;
     const done: Done =
       now === undefined
-        ? await create(fitted, run)
+        ? await create(fitted, found.object, run)
         : found.isDependency === true
-          ? ({ outcome: 'unchanged', changes: [] } as const)
+          ? leftAsItIs(form, now)
           : await setBack(form, now, { ...run, overwrite });
     const isWritten = done.outcome === 'created' || done.outcome === 'set back';
-    const notes = [fitted.notes, done.notes, isWritten ? found.notes : []].flatMap((each) => each ?? []);
+    const kept = now === undefined || run.isCopy ? [] : addedSince(found.object, now);
+    const notes = [fitted.notes, done.notes, kept, isWritten ? found.notes : []].flatMap((each) => each ?? []);
     const incomplete = [fitted.incomplete, done.incomplete, unbound, isWritten ? found.doubts : []].flatMap(
       (each) => each ?? [],
     );
@@ -69,24 +79,30 @@ export async function linkOwners(old: ObjectToApply, run: PutBackRun): Promise<r
 
 type Done = Omit<Result, 'object'>;
 
-async function create({ form, finish }: Fitted, run: PutBackRun): Promise<Done> {
-  const made = await run.api.apply(form, run);
+async function create({ form, finish }: Fitted, old: ObjectToApply, run: PutBackRun): Promise<Done> {
+  const made = await run.api.create(form, run);
   const unfinished = run.dryRun || finish === undefined ? undefined : await orFailure(finish());
-  const whySuspended = unfinished instanceof Failure ? messageOf(unfinished) : undefined;
-  const addressesOf = (service: unknown) => [
-    textAt(service, 'spec', 'clusterIP'),
-    ...[valueAt(service, ['spec', 'ports'])].flat().map((port) => valueAt(port, ['nodePort'])),
-  ];
-  const isMoved =
-    kindOf(form) === 'Service' &&
-    !run.isCopy &&
-    !run.dryRun &&
-    differences(addressesOf(form), addressesOf(made)).length > 0;
+  // Otherwise every field would belong to us, and the next server-side apply by Helm or Flux would be a conflict.
+  const managedFields = run.dryRun ? [] : managersOf(old);
+  const unmanaged =
+    managedFields.length > 0 && (await orFailure(run.api.merge(form, { metadata: { managedFields } }, run)));
+  const lost = lostOnTheWay(form, made);
+  const isAddress = (change: string) => kindOf(form) === 'Service' && /^spec\S*(clusterIP|nodePort)/i.test(change);
+  const balancer = valueAt(old, ['status', 'loadBalancer', 'ingress']);
   return {
     outcome: 'created',
     changes: [],
-    notes: isMoved ? ['it has a new address and new node ports, because one of the old ones is taken'] : [],
-    incomplete: whySuspended === undefined ? [] : [`it stays suspended: ${whySuspended}`],
+    notes: [
+      ...(run.dryRun ? [] : lost.filter(isAddress).map((change) => `its old address is not free: ${change}`)),
+      ...(balancer === undefined || run.isCopy
+        ? []
+        : [`its load balancer may change; it was ${JSON.stringify(balancer)}`]),
+      ...(unmanaged instanceof Failure ? [`its field managers were not restored: ${messageOf(unmanaged)}`] : []),
+    ],
+    incomplete: [
+      ...lost.filter((change) => !isAddress(change)).map(notAcceptedText),
+      ...(unfinished instanceof Failure ? [`it stays suspended: ${messageOf(unfinished)}`] : []),
+    ],
   };
 }
 
@@ -94,15 +110,55 @@ async function setBack(form: ObjectToApply, now: ObjectToApply, run: PutBackRun)
   // A dry run adds the defaults, which would otherwise count as differences.
   const then = await run.api.replace(form, { dryRun: true }).catch((thrown: unknown) => {
     // An immutable field differs. That is an error only if the object is to be overwritten.
-    const isImmutable = httpStatusOf(thrown) === 422 && differences(contentOf(now), contentOf(form)).length > 0;
-    if (isImmutable && !run.overwrite) return form;
-    throw thrown;
+    if (!(thrown instanceof Failure) || httpStatusOf(thrown) !== 422 || changesTo(form, now).length === 0) throw thrown;
+    if (run.overwrite) throw cannotChange(thrown, now, run);
+    return form;
   });
-  const changes = withoutSecrets(form, differences(contentOf(now), contentOf(then)));
-  if (changes.length === 0) return { outcome: 'unchanged', changes };
+  const changes = changesTo(then, now);
+  const incomplete = lostOnTheWay(form, then).map(notAcceptedText);
+  if (changes.length === 0) return { outcome: 'unchanged', changes, incomplete };
   if (!run.overwrite) return { outcome: 'differs', changes };
   if (!run.dryRun) await run.api.replace(form, { dryRun: false });
-  return { outcome: 'set back', changes };
+  return { outcome: 'set back', changes, incomplete };
+}
+
+function leftAsItIs(form: ObjectToApply, now: ObjectToApply): Done {
+  const notes = changesTo(form, now).map((change) => `differs, but is only set back by name: ${change}`);
+  return { outcome: 'unchanged', changes: [], notes };
+}
+
+function changesTo(then: unknown, now: ObjectToApply): string[] {
+  return withoutSecrets(now, differences(contentOf(now), contentOf(then)));
+}
+
+function lostOnTheWay(form: ObjectToApply, result: unknown): string[] {
+  return withoutSecrets(form, notAccepted(contentOf(form), result));
+}
+
+function notAcceptedText(change: string): string {
+  return `the API server did not keep ${change}`;
+}
+
+/** Removing an owner or a finalizer could make a controller delete something, or skip its cleanup. */
+function addedSince({ metadata: old }: ObjectToApply, { metadata: now }: ObjectToApply): string[] {
+  const oldOwners = old.ownerReferences?.map(ownerTitle) ?? [];
+  const owners = now.ownerReferences?.map(ownerTitle).filter((each) => !oldOwners.includes(each)) ?? [];
+  const finalizers = now.finalizers?.filter((each) => old.finalizers?.includes(each) !== true) ?? [];
+  const added = [...owners.map((each) => `the owner ${each}`), ...finalizers.map((each) => `the finalizer ${each}`)];
+  return added.map((each) => `it keeps ${each}, which was added since`);
+}
+
+/** Kinds with immutable fields that can be deleted without losing a volume or any other data. */
+const isReplaceable = /^(ConfigMap|Secret|Service|Deployment|StatefulSet|DaemonSet|Job|Pod|\w*RoleBinding|\w+Class)\b/;
+
+function cannotChange({ reason, what, why, cause }: Failure, now: ObjectToApply, run: PutBackRun): Failure {
+  const { name, namespace } = now.metadata;
+  const object = `${kindOf(now).toLowerCase()}/${name}`;
+  const words = [object, ...(namespace === undefined ? [] : ['-n', namespace]), '--cascade=orphan'];
+  const next = !isReplaceable.test(kindOf(now))
+    ? 'it was left as it is; set the other fields back with kubectl edit'
+    : `it was left as it is; to replace it: ${shell`kubectl delete ${words}`} && ${run.commandFor(object, namespace)}`;
+  return new Failure({ reason, what, why, next, cause });
 }
 
 /**

@@ -4,7 +4,7 @@ import { defaultPrefix } from '../../../../core/kubernetes/key-name.ts';
 import { shell } from '../../../../core/shell.ts';
 import { isSilence } from '../../../connect/kubeconfig/api-failure.ts';
 import { loadKubeConfig } from '../../../connect/kubeconfig/connection.ts';
-import { KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
+import { httpStatusOf, KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
 import { formatValue, parseOutputFormat } from '../../../report/output.ts';
 import { Progress } from '../../../report/progress.ts';
 import { asNamed } from '../read-flags.ts';
@@ -14,7 +14,7 @@ import { asCopies } from './put-back-copy.ts';
 import { hasDefinition, untilServed } from './put-back-definitions.ts';
 import type { Owner } from './put-back-form.ts';
 import { harmful } from './put-back-kinds.ts';
-import { assertNamespaceStays, ownerTitle, readLive } from './put-back-owners.ts';
+import { assertNamespaceStays, ownerTitle } from './put-back-owners.ts';
 import { linesOf, type PutBackRun, type Result } from './put-back-result.ts';
 import { definitionsResource, isClaimOf } from './put-back-selection.ts';
 import { linkOwners, putBack } from './put-back.ts';
@@ -56,16 +56,15 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
   };
   const untried: OldObject[] = [];
   const failedClaims: string[] = [];
-  const orphans = new Map<OldObject, readonly Owner[]>();
+  const orphans = new Map<OldObject, { readonly lost: readonly Owner[]; readonly mayChange: boolean }>();
   const newKinds = new Set<string>();
-  let isNewNamespace = false;
+  const newNamespaces = new Set<string>();
   using progress = new Progress(terminal, 'asking the API server');
-  const isGone = await checkWanted().catch((thrown: unknown) => {
+  await checkWanted().catch((thrown: unknown) => {
     throw isSilence(thrown) ? (options.onSilence?.(thrown, wanted) ?? thrown) : thrown;
   });
   for (const [at, each] of all.entries()) {
     signal.throwIfAborted();
-    if (each.isDependent === true && !isGone) continue;
     progress.wait(`${at} of ${all.length} objects: ${titleOf(each)}`);
     const result = await resultOf(each).catch((thrown: unknown) => failed(each, thrown));
     if (result === undefined) continue;
@@ -73,36 +72,45 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
       newKinds.add(each.object.metadata.name);
       if (!run.dryRun) await untilServed(each, run, signal);
     }
-    if (each === wanted && each.resource === 'namespaces') isNewNamespace = result.outcome === 'created';
+    if (each.resource === 'namespaces' && result.outcome === 'created') newNamespaces.add(each.object.metadata.name);
     if (each.resource === 'persistentvolumeclaims' && result.outcome === 'failed')
       failedClaims.push(each.object.metadata.name);
     run.report(result);
   }
-  for (const [orphan, lost] of orphans)
-    await adopt(orphan, lost).catch((thrown: unknown) => run.report(failed(orphan, thrown)));
+  for (const [orphan, { lost, mayChange }] of orphans)
+    await adopt(orphan, lost, mayChange).catch((thrown: unknown) => run.report(failed(orphan, thrown)));
   progress.end();
   if (format !== 'table') terminal.print(formatValue(results, format));
   if (untried.length > 0)
     terminal.note(
       untriedText(
         untried,
-        isNewNamespace ? `namespace ${wanted.object.metadata.name}` : `definition of ${[...newKinds].join(', ')}`,
+        newNamespaces.size > 0
+          ? `namespace ${[...newNamespaces].join(', ')}`
+          : `definition of ${[...newKinds].join(', ')}`,
       ),
     );
+  if (wanted.resource === 'namespaces' && newNamespaces.size === 0 && run.overwrite)
+    terminal.note('Objects that were created in the namespace since then are still there: nothing is ever deleted.');
   const problem = problemOf(results, options);
   if (problem !== undefined) throw problem;
   return exitCode.done;
 
-  /**
-   * Refuses before anything is changed.
-   * @returns whether the named object is gone, if other objects depend on the answer.
-   */
-  async function checkWanted(): Promise<boolean> {
+  /** Refuses before anything is changed. */
+  async function checkWanted(): Promise<void> {
     const { object, unreadable, leftOut } = wanted;
     if (unreadable !== undefined) throw unreadable;
     if (leftOut !== undefined) throw harmful(object, leftOut, 'omit --to-namespace');
-    await assertNamespaceStays(object.metadata.namespace, run.api);
-    return all.some((each) => each.isDependent) && (await readLive(run.api, object, object.metadata)) === undefined;
+    const { namespace = '' } = object.metadata;
+    if (await assertNamespaceStays(object.metadata.namespace, run.api)) return;
+    const create = shell`kubectl create namespace ${namespace}`;
+    throw new Failure({
+      reason: 'nothing-found',
+      what: `there is no namespace ${namespace} to put ${titleOf(wanted)} into`,
+      next: run.isCopy
+        ? create
+        : `to bring it back with all of its objects: ${run.commandFor(`namespace/${namespace}`)}\nto have only this one, first: ${create}`,
+    });
   }
 
   /** Undefined for a CRD that already exists, which isn't worth reporting. */
@@ -111,7 +119,8 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     if (each.leftOut !== undefined) return { object, outcome: 'left out', changes: [], notes: [each.leftOut] };
     if (each !== wanted && each.resource === definitionsResource && (await hasDefinition(each, run))) return undefined;
     // A dry run has not created the namespace or the definition, so the API server cannot try this.
-    const isUntried = newKinds.has(each.resource) || (isNewNamespace && each.object.metadata.namespace !== undefined);
+    const isNewNamespace = newNamespaces.has(each.object.metadata.namespace ?? '');
+    const isUntried = newKinds.has(each.resource) || isNewNamespace;
     if (isUntried && run.dryRun && each.unreadable === undefined) {
       untried.push(each);
       return { object, outcome: 'created', changes: [], ...defined({ incomplete: each.doubts }) };
@@ -124,16 +133,17 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     const { result, lostOwners } = await putBack(each, { ...run, overwrite: run.overwrite || isNewNamespace });
     if (each === wanted && result.outcome === 'left out')
       throw harmful(each.object, result.notes?.[0] ?? '', 'create a new one to run it again');
-    if (lostOwners.length > 0 && ['created', 'set back'].includes(result.outcome)) orphans.set(each, lostOwners);
+    const mayChange = result.outcome === 'created' || run.overwrite;
+    if (lostOwners.length > 0 && result.outcome !== 'differs') orphans.set(each, { lost: lostOwners, mayChange });
     return result;
   }
 
   /** Claims and Secrets have to exist before their owners do, so they get their owner references last. */
-  async function adopt(orphan: OldObject, lost: readonly Owner[]): Promise<void> {
+  async function adopt(orphan: OldObject, lost: readonly Owner[], mayChange: boolean): Promise<void> {
     const isComing = (owner: Owner) => all.some((each) => each.object.metadata.uid === owner.uid && !each.leftOut);
     const still = run.dryRun
       ? lost.filter((owner) => !isComing(owner))
-      : lost.some(isComing)
+      : mayChange && lost.some(isComing)
         ? await linkOwners(orphan.object, run)
         : lost;
     if (still.length > 0)
@@ -145,7 +155,8 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     if (isSilence(thrown)) throw options.onSilence?.(thrown, each) ?? thrown;
     if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
     if (each === all[0] && (each === wanted || thrown.reason === 'being-deleted')) throw thrown;
-    const advice = thrown.exit === exitCode.refused && thrown.next !== undefined ? [thrown.next] : [];
+    const hasAdvice = thrown.exit === exitCode.refused || httpStatusOf(thrown) === 422;
+    const advice = hasAdvice && thrown.next?.startsWith('run it again') === false ? [thrown.next] : [];
     return { object: titleOf(each), outcome: 'failed', changes: [thrown.message, ...advice] };
   }
 }

@@ -1,5 +1,9 @@
 import { describe, expect, test } from '@jest/globals';
-import { differences, formToApply } from '../../../../../plugin/commands/snapshot/put-back/put-back-form.ts';
+import {
+  differences,
+  formToApply,
+  notAccepted,
+} from '../../../../../plugin/commands/snapshot/put-back/put-back-form.ts';
 import { orderOf, withReasonsToLeaveOut } from '../../../../../plugin/commands/snapshot/put-back/put-back-selection.ts';
 
 const owner = { apiVersion: 'apps/v1', kind: 'ReplicaSet', name: 'web-1', uid: 'old', controller: true };
@@ -40,6 +44,12 @@ describe('formToApply', () => {
     expect(job['spec']).toEqual({ template: { metadata: { labels: { app: 'web' } }, spec: {} } });
     const pod = formToApply({ apiVersion: 'v1', kind: 'Pod', metadata, spec: { nodeName: 'w1', containers: [] } });
     expect(pod['spec']).toEqual({ containers: [] });
+  });
+
+  test('keeps the node of a Pod whose author chose it', () => {
+    const managedFields = [{ manager: 'kubectl', fieldsV1: { 'f:spec': { 'f:nodeName': {} } } }];
+    const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { ...metadata, managedFields }, spec: { nodeName: 'w1' } };
+    expect(formToApply(pod)['spec']).toEqual({ nodeName: 'w1' });
   });
 });
 
@@ -105,4 +115,14 @@ test('differences name each field', () => {
   expect(
     differences(now, { spec: { replicas: 5, ports: [{ port: 81 }], extra: true }, data: { a: '1', b: '2' } }),
   ).toEqual(['data.b: nothing -> "2"', 'spec.ports[0].port: 80 -> 81', 'spec.replicas: 3 -> 5']);
+});
+
+test.each([
+  ['a default', { a: 1 }, { a: 1, b: 2 }, []],
+  ['a sidecar', { list: [{ name: 'app' }] }, { list: [{ name: 'proxy' }, { name: 'app' }] }, []],
+  ['empty fields', { a: null, b: {}, c: [] }, {}, []],
+  ['a pruned field', { spec: { a: false } }, { spec: {} }, ['spec.a: false -> nothing']],
+  ['a changed item', { list: [{ image: 'a' }] }, { list: [{ image: 'b' }] }, ['list[0].image: "a" -> "b"']],
+])('notAccepted for %s', (_, sent, result, expected) => {
+  expect(notAccepted(sent, result)).toEqual(expected);
 });
