@@ -1,4 +1,5 @@
 /** The header of an age file (age-encryption.org/v1). DESIGN.md says why the payload has its own code. */
+import type { Decrypter } from 'age-encryption';
 import { Failure, messageOf, wrongUsage } from '../failure.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { sealDamaged } from './damage.ts';
@@ -101,6 +102,9 @@ export async function readAgeHeader(reader: ByteReader): Promise<Buffer> {
   }
 }
 
+/** Adding an identity costs as much as opening a header, and a chain has up to thousands of headers. */
+const decrypters = new WeakMap<readonly string[], Decrypter>();
+
 /**
  * Unwraps the file key with the first matching identity.
  * @throws {Failure} `seal-identity-needed`, `seal-wrong-identity`, `seal-damaged`.
@@ -114,8 +118,12 @@ export async function openAgeHeader(header: Buffer, identities: readonly string[
       next: 'run the same command with --identity FILE',
     });
   const { Decrypter } = await age();
-  const decrypter = new Decrypter();
-  for (const identity of identities) decrypter.addIdentity(identity);
+  let decrypter = decrypters.get(identities);
+  if (decrypter === undefined) {
+    decrypter = new Decrypter();
+    for (const identity of identities) decrypter.addIdentity(identity);
+    decrypters.set(identities, decrypter);
+  }
   try {
     return await decrypter.decryptHeader(header);
   } catch (thrown) {

@@ -4,7 +4,7 @@
  */
 import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto';
 import type { Credentials } from '../access/certificates.ts';
-import { readCertificate } from '../access/read-certificate.ts';
+import { readCertificate, type CertificateFacts } from '../access/read-certificate.ts';
 import { messageOf, refusal, type Failure } from '../failure.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { canonicalJson } from './canonical-json.ts';
@@ -41,20 +41,12 @@ export function checkSignature(manifest: SnapshotManifest, authorities: readonly
       'anyone who can write to the store may have made it',
     );
   const at = new Date(signature.at);
-  const certificate = readPem(signature.certificate);
-  const authority = authorities.map(readPem).find((above) => issuedBy(certificate, above));
-  if (authority === undefined)
-    throw failure(
-      'manifest-foreign-authority',
-      'the manifest is signed by another installation',
-      'its certificate is from an unknown CA',
-    );
+  const { certificate, authority, role, name, serial } = chainOf(signature.certificate, authorities);
   for (const each of [certificate, authority])
     if (at < each.validFromDate || at > each.validToDate)
       throw forged(
         `it is dated ${signature.at}, but the certificate was valid from ${each.validFrom} to ${each.validTo}`,
       );
-  const { role, name, serial } = readCertificate(certificate);
   if ((role !== 'agent' && role !== 'plugin') || certificate.ca)
     throw forged('the certificate belongs to neither a node nor an administrator');
   const { value, ...rest } = signature;
@@ -64,6 +56,32 @@ export function checkSignature(manifest: SnapshotManifest, authorities: readonly
   if (!isAsWritten || !verify('sha256', signedBytes(manifest, rest), certificate.publicKey, bytes))
     throw forged('it was changed after it was signed');
   return { by: name, kind: role === 'agent' ? 'node' : 'access file', serial, at };
+}
+
+interface Chain extends CertificateFacts {
+  readonly certificate: X509Certificate;
+  readonly authority: X509Certificate;
+}
+
+/** A store has thousands of manifests but few signers, and a certificate costs more to check than a signature. */
+const knownChains = new Map<string, Chain>();
+
+function chainOf(pem: string, authorities: readonly string[]): Chain {
+  const key = JSON.stringify([pem, authorities]);
+  const known = knownChains.get(key);
+  if (known !== undefined) return known;
+  const certificate = readPem(pem);
+  const authority = authorities.map(readPem).find((above) => issuedBy(certificate, above));
+  if (authority === undefined)
+    throw failure(
+      'manifest-foreign-authority',
+      'the manifest is signed by another installation',
+      'its certificate is from an unknown CA',
+    );
+  const chain = { ...readCertificate(certificate), certificate, authority };
+  if (knownChains.size === 100) knownChains.clear();
+  knownChains.set(key, chain);
+  return chain;
 }
 
 /** The first line keeps the signature from being valid for anything else that these keys sign. */

@@ -2,7 +2,7 @@ import { open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Database } from '../../bbolt/database.ts';
 import { GrowingFile } from '../../files/growing-file.ts';
-import { openFile } from '../../files/source.ts';
+import { inMemory, openFile } from '../../files/source.ts';
 import { unseal, type Identities } from '../../seal/unseal.ts';
 import { snapshotAltered } from '../../snapshot/file/altered.ts';
 import { SnapshotHash } from '../../snapshot/file/checksum.ts';
@@ -74,40 +74,59 @@ export async function* joinLinks<Each extends Link>(
   }
 }
 
-/** Fetches one snapshot or increment into `file`, checks it against its manifest, and opens it. */
+/**
+ * Fetches one snapshot or increment, checks it against its manifest, and opens it.
+ * @param to.file where it is kept while it is open; without one it is kept in memory.
+ */
 export async function openPlainLink(
   link: Link,
   stored: AsyncIterable<Buffer>,
-  to: { readonly file: string; readonly identities: Identities; readonly signal: AbortSignal },
+  { file, ...how }: Unsealing & { readonly file: string | undefined },
 ): Promise<AsyncDisposable & { readonly database: Database }> {
-  await fetchPlain(link, stored, { ...to, onBytes: () => undefined });
   await using undo = new AsyncDisposableStack();
-  const source = undo.use(await openFile(to.file));
+  if (file !== undefined) await fetchPlain(link, stored, { ...how, file, onBytes: () => undefined });
+  const source = undo.use(
+    file === undefined ? inMemory(link.name, await wholeOf(link, stored, how)) : await openFile(file),
+  );
   const database = await openDatabase(link.manifest.increment === undefined ? source : behindHead(source));
   const kept = undo.move();
   return { database, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
+interface Unsealing {
+  readonly identities: Identities;
+  readonly signal: AbortSignal;
+}
+
+async function wholeOf(link: Link, stored: AsyncIterable<Buffer>, how: Unsealing): Promise<Buffer> {
+  const whole = Buffer.allocUnsafe(link.manifest.sizeBytes);
+  let filledBytes = 0;
+  for await (const piece of checkedPlain(link, stored, how)) filledBytes += piece.copy(whole, filledBytes);
+  return whole.subarray(0, filledBytes);
+}
+
 async function fetchPlain(
-  { name, manifest }: Link,
+  link: Link,
   stored: AsyncIterable<Buffer>,
-  to: {
-    readonly file: string;
-    readonly identities: Identities;
-    readonly signal: AbortSignal;
-    readonly onBytes: (bytes: number) => void;
-  },
+  to: Unsealing & { readonly file: string; readonly onBytes: (bytes: number) => void },
 ): Promise<void> {
   await using handle = await open(to.file, 'wx', 0o600);
   const written = new GrowingFile(handle);
-  const hash = new SnapshotHash();
-  for await (const piece of unseal(stored, to).bytes) {
-    to.signal.throwIfAborted();
+  for await (const piece of checkedPlain(link, stored, to)) {
     await written.write(piece);
-    hash.update(piece);
     to.onBytes(piece.length);
   }
   await written.sync();
+}
+
+/** Don't trust the bytes until they end without an error. */
+async function* checkedPlain({ name, manifest }: Link, stored: AsyncIterable<Buffer>, how: Unsealing) {
+  const hash = new SnapshotHash();
+  for await (const piece of unseal(stored, how).bytes) {
+    how.signal.throwIfAborted();
+    hash.update(piece);
+    yield piece;
+  }
   if (hash.finish().sha256 !== manifest.sha256)
     throw snapshotAltered(name, 'its unpacked content does not match its manifest');
 }

@@ -7,6 +7,7 @@ export const changesPath = '/v1/changes';
 /** Selects the keys that match every field that is set. */
 const pattern = v.object({
   prefix: v.optional(v.string()),
+  /** Empty for objects that have no namespace. */
   namespace: v.optional(v.string()),
   name: v.optional(v.string()),
   /** Only deletions, each with the version before it. */
@@ -59,10 +60,12 @@ export type Finding =
   | { readonly tick: Tick }
   | { readonly span: Span };
 
-/** A source of changes, newest first. A deletion has no `read`. */
+/** A deletion has no `read`. */
+type ReadableChange = Change & { readonly read: (() => Promise<Buffer>) | undefined };
+export type IsWanted = (key: string, isDeletion: boolean) => boolean;
+
 export interface Changes {
   readonly span: Span;
-  readonly newestFirst:
-    | AsyncIterable<Change & { readonly read: (() => Promise<Buffer>) | undefined }>
-    | Iterable<Change & { readonly read: (() => Promise<Buffer>) | undefined }>;
+  /** May skip the changes that aren't wanted, which are nearly all. Can be called only once. */
+  readonly newestFirst: (isWanted: IsWanted) => AsyncIterable<ReadableChange> | Iterable<ReadableChange>;
 }

@@ -3,11 +3,11 @@ import { scanLeaves } from '../../bbolt/scan.ts';
 import { summarize } from '../file/summary.ts';
 import { KeyValueParser } from '../keys/key-value.ts';
 import { mainRevision, plainBytes } from '../revision.ts';
-import type { Changes, Span } from './changes.ts';
+import type { Changes, IsWanted, Span } from './changes.ts';
 
 /** The revisions in a database. @param increment its span, if the database is an increment. @throws {Failure} `snapshot-damaged`. */
 export async function changesInDatabase(database: Database, increment?: Span): Promise<Changes> {
-  return { span: increment ?? (await spanOf(database)), newestFirst: revisionsIn(database) };
+  return { span: increment ?? (await spanOf(database)), newestFirst: (isWanted) => revisionsIn(database, isWanted) };
 }
 
 async function spanOf(database: Database): Promise<Span> {
@@ -16,7 +16,7 @@ async function spanOf(database: Database): Promise<Span> {
   return { from, to: Math.max(revision, from), isWhole: true };
 }
 
-async function* revisionsIn(database: Database) {
+async function* revisionsIn(database: Database, isWanted: IsWanted) {
   const keys = await database.bucket('key');
   if (keys === undefined) return;
   const record = new KeyValueParser();
@@ -27,13 +27,18 @@ async function* revisionsIn(database: Database) {
         const revision = mainRevision(bytes, start, end);
         if (revision < 0 || !record.parse(bytes, end, page.valueEnd(index)))
           throw page.damageAt(index, 'it is not a revision of a key');
+        const [key, isDeletion] = [
+          bytes.toString('latin1', record.keyStart, record.keyEnd),
+          end - start !== plainBytes,
+        ];
+        if (!isWanted(key, isDeletion)) continue;
         // Copy the value, because the page's buffer is reused.
         const value = Buffer.from(bytes.subarray(record.valueStart, record.valueEnd));
         yield {
-          key: bytes.toString('latin1', record.keyStart, record.keyEnd),
+          key,
           revision,
           ...(record.version === 1 ? { previous: 0 } : {}),
-          read: end - start === plainBytes ? () => Promise.resolve(value) : undefined,
+          read: isDeletion ? undefined : () => Promise.resolve(value),
         };
       }
 }

@@ -51,5 +51,5 @@ export async function changesInLog(
         read: place && (() => read(place)),
       };
   }
-  return { span: { from: Math.max(from, 0), to: applied.revision, isWhole: false }, newestFirst: newestFirst() };
+  return { span: { from: Math.max(from, 0), to: applied.revision, isWhole: false }, newestFirst };
 }

@@ -22,12 +22,14 @@ export async function* selectChanges(
   const clocks = `${query.etcdPrefix}/leases/kube-system/`;
   let newer: Lease | undefined;
   let needsTick = true;
-  for await (const { read, ...change } of newestFirst) {
+  const isWanted = (key: string, isDeletion: boolean) =>
+    key.startsWith(clocks) || awaited.has(key) || selectionOf(key, isDeletion, query) !== 'none';
+  for await (const { read, ...change } of newestFirst(isWanted)) {
     const { key, revision } = change;
-    const selected = change.end === undefined ? selectionOf(key, query) : 'all';
+    const selected = change.end === undefined ? selectionOf(key, read === undefined, query) : 'all';
     const isAwaited = read !== undefined && awaited.delete(key);
-    if (selected === 'all' || isAwaited || (selected === 'deleted' && read === undefined)) {
-      if (selected === 'deleted' && read === undefined) awaited.add(key);
+    if (selected !== 'none' || isAwaited) {
+      if (selected === 'deleted') awaited.add(key);
       yield* await ticksOf(newer);
       [newer, needsTick] = [undefined, true];
       yield { change, value: await read?.() };
@@ -41,11 +43,16 @@ export async function* selectChanges(
   yield { span };
 }
 
-function selectionOf(key: string, { patterns, etcdPrefix }: Omit<ChangesQuery, 'source'>): 'all' | 'deleted' | 'none' {
-  const matches = ({ prefix, namespace, name }: Pattern) => {
+function selectionOf(
+  key: string,
+  isDeletion: boolean,
+  { patterns, etcdPrefix }: Omit<ChangesQuery, 'source'>,
+): 'all' | 'deleted' | 'none' {
+  const matches = ({ prefix, namespace, name, deleted }: Pattern) => {
+    if (deleted === true && !isDeletion) return false;
     if (!key.startsWith(prefix ?? '') || !key.includes(namespace ?? '') || !key.endsWith(name ?? '')) return false;
     const own = parseKeyName(key, etcdPrefix);
-    if (own === undefined || (namespace ?? own.namespace) !== own.namespace) return false;
+    if (own === undefined || (namespace !== undefined && namespace !== (own.namespace ?? ''))) return false;
     // Events and leases change constantly and are never restored, so include them only if requested by name.
     return name === undefined ? !['events', 'leases', 'masterleases'].includes(own.resource) : name === own.name;
   };

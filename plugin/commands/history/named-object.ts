@@ -15,12 +15,16 @@ export function definitionsPrefix(prefix: string): string {
   return `${prefix}/apiextensions.k8s.io/customresourcedefinitions/`;
 }
 
+export function isBuiltIn(typed: string): boolean {
+  return resourcesMeant(typed).some(
+    (resource) =>
+      resource === definitionsResource || (!resource.includes('.') && groupResourceOf(resource).group !== undefined),
+  );
+}
+
 /** The user may have typed a custom resource's short name, which only its CRD can resolve. */
 export function patternsFor({ typed, name, prefix }: NamedObject): Pattern[] {
-  const isBuiltIn = (resource: string) =>
-    resource === definitionsResource || (!resource.includes('.') && groupResourceOf(resource).group !== undefined);
-  const definitions = resourcesMeant(typed).some(isBuiltIn) ? [] : [{ prefix: definitionsPrefix(prefix) }];
-  return [{ name: keyBytes(name) }, ...definitions];
+  return [{ name: keyBytes(name) }, ...(isBuiltIn(typed) ? [] : [{ prefix: definitionsPrefix(prefix) }])];
 }
 
 /** Undefined if no source has the object. */

@@ -9,8 +9,16 @@ export interface Moment {
 }
 
 /** The last revision at which the key existed and wasn't marked for deletion. Undefined if no deletion was found. */
-export function beforeDeletion(timeline: Timeline, key: string): Moment | undefined {
-  const versions = timeline.versionsOf(key);
+export function beforeDeletion(timeline: Timeline, key: string, namespaceKey?: string): Moment | undefined {
+  const own = lastAlive(timeline, timeline.versionsOf(key));
+  if (own === undefined || namespaceKey === undefined) return own;
+  // If it went with its namespace, what it needs may have been deleted before it.
+  const ofNamespace = timeline.versionsOf(namespaceKey).filter(({ revision }) => revision <= own.revision);
+  const last = ofNamespace.at(-1);
+  return (last !== undefined && deletionTimeOf(last) !== undefined && lastAlive(timeline, ofNamespace)) || own;
+}
+
+function lastAlive(timeline: Timeline, versions: readonly Version[]): Moment | undefined {
   const now = timeline.sources[0]?.span.to ?? 0;
   const isAlive = (version: Version) => version.value !== undefined && deletionTimeOf(version) === undefined;
   const last = versions.at(-1);

@@ -9,14 +9,14 @@ import { once } from '../../snapshot-source/store/reach-store.ts';
 import { keyBytes, keyText } from '../keys/reader.ts';
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
 import { oldObjectsIn, type PutBackFlags } from '../snapshot/put-back/find-old-objects.ts';
-import { definitionsResource } from '../snapshot/put-back/put-back-selection.ts';
+import { definitionsResource, mayHoldData } from '../snapshot/put-back/put-back-selection.ts';
 import { putBackAll } from '../snapshot/put-back/run-put-back.ts';
-import { definitionsPrefix, keyOfNamed, patternsFor, type NamedObject } from './named-object.ts';
+import { definitionsPrefix, isBuiltIn, keyOfNamed, patternsFor, type NamedObject } from './named-object.ts';
 import { PastKeys, plainValue } from './past-keys.ts';
 import { beforeDeletion, knowsAllKeys, stateBefore } from './plan-undelete.ts';
 import { Search, type SearchFlags } from './search.ts';
 import { sourceLines, sourceOf, whenText } from './sources.ts';
-import type { Timeline } from './timeline.ts';
+import type { State, Timeline } from './timeline.ts';
 
 export type UndeleteFlags = SearchFlags & Pick<PutBackFlags, 'dryRun' | 'overwrite' | 'toNamespace' | 'revision'>;
 type Options = CommandInput<UndeleteFlags> & { readonly resource: string; readonly name: string };
@@ -35,7 +35,9 @@ export async function runUndelete(given: Options): Promise<ExitCode> {
   const momentIn = (timeline: Timeline) => {
     const key = keyOfNamed(timeline, named);
     if (key === undefined) return undefined;
-    return asked === undefined ? beforeDeletion(timeline, key) : { revision: asked, isLast: true };
+    if (asked !== undefined) return { revision: asked, isLast: true };
+    const within = parseKeyName(key, named.prefix)?.namespace;
+    return beforeDeletion(timeline, key, within && `${named.prefix}/namespaces/${within}`);
   };
   const need = (timeline: Timeline) => {
     const moment = momentIn(timeline);
@@ -43,9 +45,13 @@ export async function runUndelete(given: Options): Promise<ExitCode> {
     const { revision } = moment;
     const key = keyOfNamed(timeline, named) ?? '';
     const states = stateBefore(timeline, revision);
+    const mayBeDependent = (state: State) =>
+      state.version === undefined &&
+      mayHoldData(parseKeyName(state.key, named.prefix)) &&
+      timeline.versionsOf(state.key).at(-1)?.value === undefined;
     const isComplete = bringsOthers(parseKeyName(key, named.prefix)?.resource ?? '')
       ? knowsAllKeys(timeline, revision) && states.every(({ isExact }) => isExact)
-      : states.some((state) => state.key === key && state.isExact);
+      : states.some((state) => state.key === key && state.isExact) && !states.some(mayBeDependent);
     return isComplete ? 'nothing' : { changes: false, stateAt: revision };
   };
   await using search = await Search.run({ patterns: patternsOf(named), sinceMs, need }, options);
@@ -78,7 +84,10 @@ export async function runUndelete(given: Options): Promise<ExitCode> {
       ...sourceLines(timeline).map((line) => `  searched ${line}`),
     ].join('\n'),
   );
-  if (typed === 'namespaces') warnOfEarlierDeletions(timeline, revision, options);
+  if (typed === 'namespaces') {
+    context.terminal.note('Events and leases are left out: they are out of date.');
+    warnOfEarlierDeletions(timeline, revision, options);
+  }
   const commandFor = (object: string, namespace: string | undefined) =>
     shell`kubectl etcd undelete ${[object, ...(namespace === undefined ? [] : ['-n', namespace]), '--revision', String(revision), ...searchWords(flags)]}`;
   const code = await putBackAll(found, { ...options, commandFor });
@@ -104,7 +113,14 @@ function patternsOf(named: NamedObject): Pattern[] {
     ? { prefix: keyBytes(`${prefix}/${group.join('.')}/${plural}/`) }
     : { namespace: keyBytes(meant.includes('namespaces') ? name : namespace) };
   const definitions = meant.includes('namespaces') ? [{ prefix: definitionsPrefix(prefix) }] : [];
-  return [...patternsFor(named), ...definitions, inside, { prefix: `${prefix}/persistentvolumes/` }];
+  // An owner without a namespace may have dependents anywhere.
+  const isAnywhere = meant.includes(definitionsResource) || (named.namespace === undefined && !isBuiltIn(typed));
+  const dependents = named.namespace === undefined ? [{ deleted: true, ...(isAnywhere ? {} : { namespace: '' }) }] : [];
+  const around = [
+    { prefix: `${prefix}/persistentvolumes/` },
+    { prefix: `${prefix}/namespaces/`, name: keyBytes(namespace) },
+  ];
+  return [...patternsFor(named), ...definitions, inside, ...dependents, ...around];
 }
 
 /** `kubectl delete -f` and `helm uninstall` delete objects before their namespace. */
@@ -113,18 +129,22 @@ function warnOfEarlierDeletions(timeline: Timeline, revision: number, { name, fl
   const earlier = timeline.keys().flatMap((key) => {
     const last = timeline.versionsOf(key).findLast((each) => each.revision <= revision);
     const own = parseKeyName(keyText({ key }), flags.etcdPrefix);
-    if (last === undefined || last.value !== undefined || own?.namespace !== name || own.resource === 'pods') return [];
-    return timeline.timeOf(last.revision).beforeMs >= sinceMs ? [`${own.resource}/${own.name}`] : [];
+    if (last === undefined || last.value !== undefined || own?.namespace !== name || !mayHoldData(own)) return [];
+    return timeline.timeOf(last.revision).beforeMs >= sinceMs ? [{ key, title: `${own.resource}/${own.name}` }] : [];
   });
   if (earlier.length === 0) return;
+  const first = Math.min(revision, ...earlier.map(({ key }) => beforeDeletion(timeline, key)?.revision ?? revision));
+  const command = shell`kubectl etcd undelete ${[`namespace/${name}`, '--revision', String(first), ...searchWords(flags)]}`;
   context.terminal.note(
-    `warning: not put back, because they were deleted shortly before the namespace: ${earlier.join(', ')}\n  ${shell`kubectl etcd history --deleted -n ${name}`} shows them; undelete each by name`,
+    `warning: not put back, because they were deleted shortly before the namespace: ${earlier.map(({ title }) => title).join(', ')}\n  to bring them back too: ${command}`,
   );
 }
 
-function searchWords({ store, etcdPrefix }: UndeleteFlags): string[] {
+function searchWords({ store, etcdPrefix, identity = [], allowUnsigned }: UndeleteFlags): string[] {
   return [
     ...(store === undefined ? [] : ['--store', store]),
+    ...identity.flatMap((file) => ['--identity', file]),
+    ...(allowUnsigned === true ? ['--allow-unsigned'] : []),
     ...(etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', etcdPrefix]),
   ];
 }

@@ -1,4 +1,3 @@
-import { openPlainLink } from '../../../core/backup/import/join-links.ts';
 import { Failure, orFailure } from '../../../core/failure.ts';
 import type { ChangesQuery, Finding } from '../../../core/snapshot/history/changes.ts';
 import { changesInDatabase } from '../../../core/snapshot/history/database-changes.ts';
@@ -7,15 +6,12 @@ import type { CommandInput } from '../../connect/context.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { StoredLink } from '../../snapshot-source/catalog.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
-import { identitiesFrom } from '../../snapshot-source/identities.ts';
 import { isOf } from '../../snapshot-source/latest.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
-import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
 import { findStore, foundByName, reachStore } from '../../snapshot-source/store/reach-store.ts';
-import type { ReachedStore, StoreReader } from '../../snapshot-source/store/reached-store.ts';
 import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
-import { judge, trustOf } from '../../snapshot-source/trust.ts';
+import { backupOpener, openedInOrder } from './open-backups.ts';
 import type { Source, Timeline } from './timeline.ts';
 
 /** What a search still lacks: older changes, the whole state at a revision, or both. */
@@ -33,8 +29,6 @@ interface BackupSearch extends CommandInput<SnapshotFlags> {
   readonly skip: (what: string, thrown: unknown) => void;
 }
 
-/** Increments are small, so the latency of the store dominates. */
-const fetchedAtOnce = 16;
 /** Kubernetes compacts after five to ten minutes, so a backup from shortly after a change still has the state before it. */
 const historyMs = 10 * 60_000;
 
@@ -43,51 +37,27 @@ const historyMs = 10 * 60_000;
  * untrusted.
  */
 export async function searchBackups(search: BackupSearch): Promise<void> {
-  const { flags, context, timeline, progress, query } = search;
-  const { signal } = context;
+  const { timeline, progress, query } = search;
   await using opened = new AsyncDisposableStack();
   progress.wait('listing the backups');
   const untried = new Set(await listBackups(search, opened));
   if (untried.size === 0) return;
-  const [trust, identities] = [await trustOf(search), await identitiesFrom(flags.identity, context)];
-  const refused = trust.isKnown && flags.allowUnsigned !== true ? (['unsigned', 'foreign', 'revoked'] as const) : [];
+  const open = await backupOpener(search, opened);
   const awaited = new Set(timeline.keys().filter((key) => timeline.versionsOf(key)[0]?.value === undefined));
   for (const { manifest } of untried)
     timeline.ticks.push({ revision: manifest.revision, timeMs: Date.parse(manifest.time) });
-  const readers = new Map<ReachedStore, Promise<StoreReader> | undefined>();
-  const readerOf = (store: ReachedStore) => {
-    if (!readers.has(store))
-      readers.set(
-        store,
-        store.openReader?.(signal).then((reader) => opened.use(reader)),
-      );
-    return readers.get(store);
-  };
-  for (let batch = nextBatch(untried, search); batch.length > 0; batch = nextBatch(untried, search)) {
-    progress.wait(`searching ${batch[0]?.name ?? ''}`);
-    await using files = new AsyncDisposableStack();
-    const folder = files.use(await PrivateFolder.create(batch.reduce((sum, link) => sum + link.manifest.sizeBytes, 0)));
-    const fetch = async (link: StoredLink, at: number) => {
+  // Working out what is still needed is costly, so do it less and less often.
+  for (let most = 16; ; most *= 2) {
+    const batch = nextBatch(untried, search, most);
+    if (batch.length === 0) return;
+    for await (const { link, opening } of openedInOrder(batch, open)) {
+      const { name, manifest } = link;
       untried.delete(link);
-      judge(link.name, trust.of(link.manifest), refused, 'if you know where it came from: --allow-unsigned');
-      const how = { file: folder.file(String(at)), identities, signal };
-      return files.use(
-        await openPlainLink(
-          link,
-          (await readerOf(link.store))?.read(link.name) ?? link.store.read(link.name, signal),
-          how,
-        ),
-      ).database;
-    };
-    // Wait for all of them, so that none is still being written when the folder is deleted.
-    const fetched = await Promise.allSettled(batch.map(fetch));
-    for (const [at, { name, manifest }] of batch.entries()) {
-      const result = fetched[at];
+      progress.wait(`searching the backups from ${manifest.time.slice(0, 10)}`);
       try {
-        if (result?.status !== 'fulfilled') throw result?.reason;
         const { increment, revision: to } = manifest;
         const changes = await changesInDatabase(
-          result.value,
+          (await opening).database,
           increment && { from: increment.from, to, isWhole: false },
         );
         await search.add(increment ? 'increment' : 'backup', name, selectChanges(changes, query, awaited));
@@ -101,7 +71,11 @@ export async function searchBackups(search: BackupSearch): Promise<void> {
 }
 
 /** Several increments, or one full backup. */
-function nextBatch(untried: ReadonlySet<StoredLink>, { timeline, sinceMs, ...search }: BackupSearch): StoredLink[] {
+function nextBatch(
+  untried: ReadonlySet<StoredLink>,
+  { timeline, sinceMs, ...search }: BackupSearch,
+  most: number,
+): StoredLink[] {
   const need = search.need(timeline);
   if (need === 'nothing') return [];
   const { stateAt = -1 } = need;
@@ -123,7 +97,7 @@ function nextBatch(untried: ReadonlySet<StoredLink>, { timeline, sinceMs, ...sea
   };
   const batch: StoredLink[] = [];
   for (const link of all) {
-    if (batch.length === fetchedAtOnce) break;
+    if (batch.length >= most) break;
     if (!adds(link)) continue;
     // Defer a full backup that overlaps an increment, since it may turn out to be unnecessary.
     if (link.manifest.increment === undefined) return batch.length > 0 ? batch : [link];

@@ -57,12 +57,17 @@ export class Search implements AsyncDisposable {
     await using unlessDone = new AsyncDisposableStack();
     unlessDone.use(search);
     const { timeline } = search;
+    const warned = new Map<string, number>();
     const skip = (what: string, thrown: unknown) => {
       signal.throwIfAborted();
       if (!(thrown instanceof Failure)) throw thrown;
       search.skipped.push(`${what}: ${[thrown.what, thrown.why].filter(Boolean).join(': ')}`);
       const next = isForbidden(thrown) || thrown.next === undefined ? '' : `\n  ${thrown.next}`;
-      terminal.note(`warning: skipping ${search.skipped.at(-1) ?? ''}${next}`);
+      // One wrong key would otherwise print a warning for each increment of a day.
+      const count = (warned.get(thrown.reason) ?? 0) + 1;
+      warned.set(thrown.reason, count);
+      if (count <= 3) terminal.note(`warning: skipping ${search.skipped.at(-1) ?? ''}${next}`);
+      if (count === 4) terminal.note('warning: skipping more for the same reason; history -o json lists all of them');
     };
     await search.#add('etcd', session.node, ask(session, { ...query, source: 'database' }, signal));
     const newest = timeline.sources[0]?.span.to ?? 0;

@@ -65,6 +65,7 @@ export class Timeline {
     const all = [...own, ...ranges.map((range) => ({ ...range, key }))]
       // Drop an estimated revision if a database or an increment covers it, since those have the exact revision.
       .filter(({ isEstimate, revision }) => isEstimate !== true || !this.covers(revision - 1, revision, 'without logs'))
+      .filter((each) => each.isEstimate !== true || !this.#isInLongerLog(each))
       .sort((one, other) => one.revision - other.revision || Number(!one.value) - Number(!other.value));
     const versions: Version[] = [];
     for (const each of all) {
@@ -73,6 +74,12 @@ export class Timeline {
       if (!isRepeated) versions.push(each);
     }
     return versions;
+  }
+
+  /** The members' logs begin at different entries, so they may estimate different revisions for the same change. */
+  #isInLongerLog({ revision, sources }: Version): boolean {
+    const from = Math.min(...sources.map(({ span }) => span.from));
+    return this.sources.some(({ kind, span }) => kind === 'log' && span.from < from && revision <= span.to);
   }
 
   /** The end of the unbroken range of known revisions that starts at `from`. */

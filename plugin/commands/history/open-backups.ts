@@ -1,0 +1,82 @@
+import { openPlainLink } from '../../../core/backup/import/join-links.ts';
+import type { Database } from '../../../core/bbolt/database.ts';
+import type { Identities } from '../../../core/seal/unseal.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import type { StoredLink } from '../../snapshot-source/catalog.ts';
+import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
+import { identitiesFrom } from '../../snapshot-source/identities.ts';
+import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
+import type { ReachedStore, StoreReader } from '../../snapshot-source/store/reached-store.ts';
+import { judge, trustOf } from '../../snapshot-source/trust.ts';
+
+type Opened = AsyncDisposable & { readonly database: Database };
+export type OpenBackup = (link: StoredLink) => Promise<Opened>;
+
+/** Increments are small, so the latency of the store dominates. */
+const fetchedAtOnce = 16;
+/** Larger backups are unpacked into a file. */
+const mostInMemoryBytes = 4 * 1024 ** 2;
+
+/** Returns a function that checks a backup's signature, fetches it and opens it. Its connections are added to `undo`. */
+export async function backupOpener(
+  input: CommandInput<SnapshotFlags>,
+  undo: AsyncDisposableStack,
+): Promise<OpenBackup> {
+  const { flags, context } = input;
+  const { signal } = context;
+  const [trust, keys] = [await trustOf(input), await identitiesFrom(flags.identity, context)];
+  const refused = trust.isKnown && flags.allowUnsigned !== true ? (['unsigned', 'foreign', 'revoked'] as const) : [];
+  const readers = new Map<ReachedStore, Promise<StoreReader> | undefined>();
+  const keysByRecipients = new Map<string, Promise<readonly string[]>>();
+  return async (link) => {
+    const { store, name, manifest } = link;
+    judge(name, trust.of(manifest), refused, 'if you know where it came from: --allow-unsigned');
+    if (!readers.has(store))
+      readers.set(
+        store,
+        store.openReader?.(signal).then((reader) => undo.use(reader)),
+      );
+    // Finding the keys that fit costs as much as decrypting a small increment.
+    const identities: Identities = async (header) => {
+      if (typeof keys !== 'function') return keys;
+      const recipients = manifest.stored?.encryptTo.join() ?? name;
+      const found = keysByRecipients.get(recipients) ?? keys(header);
+      keysByRecipients.set(recipients, found);
+      return await found;
+    };
+    await using own = new AsyncDisposableStack();
+    const folder =
+      manifest.sizeBytes > mostInMemoryBytes ? own.use(await PrivateFolder.create(manifest.sizeBytes)) : undefined;
+    const stored = (await readers.get(store))?.read(name) ?? store.read(name, signal);
+    const { database } = own.use(
+      await openPlainLink(link, stored, { file: folder?.file('backup'), identities, signal }),
+    );
+    const kept = own.move();
+    return { database, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  };
+}
+
+/** Yields the backups in order, while the next ones are being fetched. Each stays open until the next is requested. */
+export async function* openedInOrder(
+  links: readonly StoredLink[],
+  open: OpenBackup,
+): AsyncGenerator<{ readonly link: StoredLink; readonly opening: Promise<Opened> }, void, undefined> {
+  const ahead: Promise<Opened>[] = [];
+  const close = async (opening: Promise<Opened> | undefined) => {
+    await using _opened = await opening?.catch(() => undefined);
+  };
+  try {
+    for (const [at, link] of links.entries()) {
+      for (const next of links.slice(at + ahead.length, at + fetchedAtOnce)) {
+        const opening = open(next);
+        // The caller gets the error when it reaches this backup.
+        opening.catch(() => undefined);
+        ahead.push(opening);
+      }
+      yield { link, opening: ahead[0] as Promise<Opened> };
+      await close(ahead.shift());
+    }
+  } finally {
+    await Promise.all(ahead.map(close));
+  }
+}
