@@ -51,6 +51,23 @@ describe('snapshot open', () => {
   );
 
   test(
+    'closes when the node runs short of memory, and does not open again until there is enough',
+    async () => {
+      await using opened = await open();
+      // Only the node's view of its memory changes, because the lab shares the memory of this machine.
+      const scarce = "sed -e 's/^MemAvailable.*/MemAvailable: 204800 kB/' -e 's/^SwapFree.*/SwapFree: 0 kB/'";
+      await stage.shell('cp1', `${scarce} /proc/meminfo > /run/scarce && mount --bind /run/scarce /proc/meminfo`);
+      await using undo = new AsyncDisposableStack();
+      undo.defer(async () => void (await stage.shell('cp1', 'umount /proc/meminfo')));
+      expect(expectCode(await opened.ended, 5).stderr).toContain('256 MiB must be available, but only 200 MiB is');
+      await untilNothingIsLeft();
+      const again = await stage.plugin(['snapshot', 'open', 'before.db', '--node', 'cp1']);
+      expect(expectCode(again, 5).stderr).toMatch(/6\d\d MiB must be available/);
+    },
+    caseTimeoutMs,
+  );
+
+  test(
     'a drill lists every resource',
     async () => {
       const { stdout } = expectCode(await stage.plugin(['drill', 'before.db', '--api-server']), 0);

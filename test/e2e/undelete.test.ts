@@ -1,4 +1,5 @@
-import { afterAll, expect } from '@jest/globals';
+/** A namespace is deleted and etcd is compacted; `undelete` brings it back. The cases build on each other. */
+import { afterAll, beforeAll, expect } from '@jest/globals';
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,69 +10,117 @@ import { encrypts } from './encrypts.ts';
 import { makeLabAnew } from './injuries.ts';
 import { openStage, testAll, type Stage } from './stage.ts';
 
-const caseMs = 600_000;
-let stage: Stage | undefined;
+const caseMs = 420_000;
+let stage: Stage;
+let original: unknown;
 
-afterAll(() => stage?.close());
+const kubectl = (line: string) => stage.kubectl(...line.split(' '));
+const plugin = async (line: string) => done(await stage.plugin(line.split(' ')));
+const stored = async (key: string) => (await stage.lab.etcdctl('cp1', ['get', `/registry/${key}`])).stdout;
+const contents = async () => [
+  comparable(await kubectl(`get ${shopKinds} -n shop -o json`)),
+  comparable(await kubectl('get namespace/shop pv/disk crd/widgets.example.com -o json')),
+];
+
+beforeAll(async () => {
+  stage = await openStage();
+  const secret = randomBytes(32).toString('base64');
+  await Promise.all(stage.lab.nodes.map(({ name }) => stage.shell(name, encrypts(secret))));
+  await eventually(async () => {
+    await kubectl('delete secret probe --ignore-not-found');
+    await kubectl('create secret generic probe');
+    expect(await stored('secrets/default/probe')).toContain('k8s:enc:');
+  }, 150_000);
+  await stage.lab.untilHealthy({ timeoutMs: 150_000 });
+  await stage.shell('cp1', 'mkdir -p /srv/disk');
+  const etcdImage = await kubectl('get pod etcd-cp1 -n kube-system -o jsonpath={.spec.containers[0].image}');
+  await kubectl('create namespace shop');
+  await create(widgetDefinition);
+  await kubectl('wait --for=condition=Established crd/widgets.example.com');
+  const job = { image: etcdImage, command: ['etcd', '--version'] };
+  await create(...shopObjects({ image: 'k8s.gcr.io/pause:3.2', path: '/srv/disk', node: 'cp1', job }));
+  await kubectl('wait job/migrate -n shop --for=condition=Complete --timeout=150s');
+  await inVolume('echo 42 > orders');
+  original = await contents();
+}, caseMs);
+
+afterAll(async () => {
+  // Later stories expect a cluster without encryption at rest.
+  await makeLabAnew(stage);
+  await stage.close();
+}, caseMs);
 
 testAll(
-  'a namespace comes back after compaction, without any backup and from a backup',
+  'it comes back without any backup',
   async () => {
-    const here = (stage = await openStage());
-    const kubectl = (line: string) => here.kubectl(...line.split(' '));
-    const plugin = async (line: string) => done(await here.plugin(line.split(' ')));
-    const create = async (...items: object[]) => {
-      writeFileSync(join(here.work, 'list.json'), JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
-      await kubectl(`create -n shop -f ${join(here.work, 'list.json')}`);
-    };
-    const secret = randomBytes(32).toString('base64');
-    await Promise.all(here.lab.nodes.map(({ name }) => here.shell(name, encrypts(secret))));
-    await eventually(async () => {
-      await kubectl('delete secret probe --ignore-not-found');
-      await kubectl('create secret generic probe');
-      expect((await here.lab.etcdctl('cp1', ['get', '/registry/secrets/default/probe'])).stdout).toContain('k8s:enc:');
-    }, 150_000);
-    await here.lab.untilHealthy({ timeoutMs: 150_000 });
-    await Promise.all(
-      here.lab.nodes.map(({ name }) => here.shell(name, 'mkdir -p /srv/disk && echo orders > /srv/disk/data')),
-    );
-    const etcdImage = await kubectl('get pod etcd-cp1 -n kube-system -o jsonpath={.spec.containers[0].image}');
-    await kubectl('create namespace shop');
-    await create(widgetDefinition);
-    await kubectl('wait --for=condition=Established crd/widgets.example.com');
-    const job = { image: etcdImage, command: ['etcd', '--version'] };
-    await create(...shopObjects({ image: 'k8s.gcr.io/pause:3.2', path: '/srv/disk', job }));
-    await kubectl('wait job/migrate -n shop --for=condition=Complete --timeout=120s');
-    const untilRunning = () =>
-      eventually(() => kubectl('wait pod/db-0 -n shop --for=condition=Ready --timeout=20s'), 120_000);
-    const contents = async () => comparable(await kubectl(`get ${shopKinds} -n shop -o json`));
-    await untilRunning();
-    const before = await contents();
+    await deleteShop();
+    await forgetHistory();
+    const deleted = await plugin('history --deleted --since 1h');
+    expect(deleted.stdout).toMatch(/^shop .* secrets\/password .* log on cp\d +found$/m);
+    const { stdout } = await plugin('history secret/password -n shop');
+    expect(stdout).toMatch(/ kubectl-create +log on cp\d +created\n.* deleted\n$/);
 
-    for (const [flags, source] of [
-      ['--no-backups', 'log on'],
-      ['--no-log', 'backup'],
-    ] as const) {
-      if (source === 'backup') {
-        await plugin('store add undelete node:///var/backups/undelete');
-        await plugin('snapshot save --store undelete');
-      }
-      await kubectl('delete namespace/shop');
-      await kubectl('delete crd/widgets.example.com');
-      await plugin('compact --revision latest --yes --cluster-name demo');
-      const ran = await here.plugin(['undelete', 'namespace/shop', flags]);
-      expect(ran.stderr).toMatch(new RegExp(`^Using .* from: .*${source}`, 'm'));
-      // Without the log, nothing shows that there was no change between the backup and the deletion.
-      if (source === 'backup') expect(ran.stderr).toContain('may not be the last state');
-      else done(ran);
-      await untilRunning();
-      expect(await contents()).toEqual(before);
-      expect(await kubectl('get pods -n shop -o name')).toBe('pod/db-0\n');
-      const node = await kubectl('get pod db-0 -n shop -o jsonpath={.spec.nodeName}');
-      expect(await here.shell(node, 'cat /srv/disk/data')).toBe('orders\n');
-    }
-    // Later stories expect a cluster without encryption at rest.
-    await makeLabAnew(here);
+    const { stderr } = await plugin('undelete namespace/shop');
+    expect(stderr).toMatch(/^Using .* from: (etcd, )?log on cp\d(, etcd|, log on cp\d)*$/m);
+    await expectAsBefore();
   },
   caseMs,
 );
+
+testAll(
+  'it comes back from a full backup and its increments, with a change made after the full backup',
+  async () => {
+    await plugin('store add undelete node:///var/backups/undelete');
+    await plugin('schedule set undelete --store undelete --every 1d --increments 1m');
+    await plugin('schedule run undelete');
+    await kubectl('create secret generic late -n shop --from-literal=added=after-the-full-backup');
+    original = await contents();
+    await deleteShop();
+    const { members } = (await stage.status()).document;
+    const deletedAt = Math.max(...members.map(({ revision }) => revision ?? 0));
+    await eventually(async () => {
+      const { stdout } = await plugin('snapshot list undelete -o json');
+      const revisions = [...stdout.matchAll(/"revision": (\d+)/g)].map(([, revision]) => Number(revision));
+      expect(Math.max(...revisions)).toBeGreaterThanOrEqual(deletedAt);
+    }, 150_000);
+    await forgetHistory();
+
+    const { stderr } = await plugin('undelete namespace/shop --no-log');
+    expect(stderr).toMatch(/^Using .* from: (?=.*backup )(?=.*increments)/m);
+    await expectAsBefore();
+  },
+  caseMs,
+);
+
+async function create(...items: object[]): Promise<void> {
+  const file = join(stage.work, 'list.json');
+  writeFileSync(file, JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
+  await kubectl(`create -n shop -f ${file}`);
+}
+
+/** Runs a command in the volume as the StatefulSet's container sees it. The image has no shell of its own. */
+async function inVolume(command: string): Promise<string> {
+  await eventually(() => kubectl('wait pod/db-0 -n shop --for=condition=Ready --timeout=20s'), 150_000);
+  const url = await kubectl('get pod db-0 -n shop -o jsonpath={.status.containerStatuses[0].containerID}');
+  const pid = `$(ctr -n k8s.io tasks ls | awk '$1 == "${url.replace('containerd://', '')}" { print $2 }')`;
+  return await stage.shell('cp1', `cd /proc/${pid}/root/data && ${command}`);
+}
+
+async function deleteShop(): Promise<void> {
+  await kubectl('delete namespace/shop');
+  await kubectl('delete crd/widgets.example.com');
+}
+
+async function forgetHistory(): Promise<void> {
+  await plugin('compact --revision latest --yes --cluster-name demo');
+  await plugin(`defrag ${stage.lab.nodes.map(({ name }) => name).join(' ')} --yes --cluster-name demo`);
+}
+
+async function expectAsBefore(): Promise<void> {
+  expect(await inVolume('cat orders')).toBe('42\n');
+  expect(await contents()).toEqual(original);
+  expect(await stored('secrets/shop/password')).toContain('k8s:enc:');
+  // The Job is complete without having run again.
+  expect(await kubectl('get job migrate -n shop -o jsonpath={.status.succeeded}')).toBe('1');
+  expect(await kubectl('get pods -n shop -o name')).toBe('pod/db-0\n');
+}

@@ -1,13 +1,19 @@
 /** `snapshot open`, `drill --api-server` and reading values through a scratch API server, all with a real kube-apiserver. */
-import type { ChildProcess } from 'node:child_process';
+import { execFile, type ChildProcess } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { protobufMagic } from '../../core/kubernetes/object.ts';
+import { ProtobufWriter } from '../bench/protobuf-writer.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { pluginProgram } from '../local/local-cluster.ts';
 import { eventually, LocalKubernetes } from '../local/local-kubernetes.ts';
 import { openSnapshot } from '../local/open-snapshot.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { testAll } from '../local/tier.ts';
+
+type Content = (message: ProtobufWriter) => unknown;
 
 const timeoutMs = 180_000;
 let kubernetes: LocalKubernetes;
@@ -15,12 +21,7 @@ const file = (name: string) => join(kubernetes.directory, name);
 const plugin = (argv: readonly string[], meanwhile: (child: ChildProcess) => void = () => undefined) =>
   runPlugin(argv, { environment: kubernetes.environment, cwd: kubernetes.directory, meanwhile });
 
-function encryptWith(name: string): void {
-  const keys = [{ name, secret: Buffer.alloc(32, name).toString('base64') }];
-  const resources = [{ resources: ['secrets', 'widgets.example.com'], providers: [{ aesgcm: { keys } }] }];
-  const configuration = { apiVersion: 'apiserver.config.k8s.io/v1', kind: 'EncryptionConfiguration', resources };
-  writeFileSync(file('encryption.json'), JSON.stringify(configuration));
-}
+const encryptWith = (name: string) => kubernetes.encryptWith(name, ['secrets', 'widgets.example.com']);
 
 /** The scratch etcds and API servers of this cluster's agent, found by their working directory. */
 function scratchProcesses(): { readonly pid: string; readonly folder: string }[] {
@@ -36,8 +37,7 @@ function scratchProcesses(): { readonly pid: string; readonly folder: string }[]
 
 beforeAll(async () => {
   kubernetes = await LocalKubernetes.start();
-  encryptWith('first');
-  await kubernetes.startApiServer(`--encryption-provider-config=${file('encryption.json')}`);
+  await kubernetes.startApiServer(encryptWith('first'));
   const schema = { openAPIV3Schema: { type: 'object', properties: { size: { type: 'integer' } } } };
   const versions = [{ name: 'v1', served: true, storage: true, schema }];
   await kubernetes.create('default', {
@@ -77,6 +77,11 @@ test(
     await expect(kubectl('--token=wrong', 'get', '--raw=/api/v1/secrets')).rejects.toThrow(/logged in/);
     expect(await kubectl('get', 'configmap/leased', '-o=name')).toBe('configmap/leased\n');
 
+    // k9s discovers all resources, asks what it may do, and watches.
+    expect(await kubectl('api-resources', '--verbs=watch', '-o=name')).toContain('widgets.example.com\n');
+    const watch = '--raw=/api/v1/namespaces/default/secrets?watch=true&timeoutSeconds=1';
+    expect(await kubectl('get', watch)).toMatch(/^\{"type":"ADDED".*"name":"password"/);
+
     const processes = scratchProcesses();
     expect(processes).toHaveLength(2);
     for (const { pid } of processes) {
@@ -111,6 +116,23 @@ testAll(
 );
 
 testAll(
+  'reads a value with an unknown field through the scratch API server',
+  async () => {
+    const type: Content = (each) => each.text(1, 'v1').text(2, 'ConfigMap');
+    const metadata: Content = (each) => each.text(1, 'newer').text(3, 'default');
+    const content: Content = (each) => each.message(1, metadata).text(50, 'from a newer Kubernetes');
+    const value = Buffer.concat([protobufMagic, new ProtobufWriter().message(1, type).message(2, content).take()]);
+    const body = JSON.stringify({ key: btoa('/registry/configmaps/default/newer'), value: value.toString('base64') });
+    await fetch(`${kubernetes.cluster.member('n1').clientUrl}/v3/kv/put`, { method: 'POST', body });
+    await kubernetes.kubectl('delete', 'configmap/newer');
+    const undeleting = plugin(['undelete', 'configmap/newer']);
+    await eventually(() => expect(scratchProcesses()).toHaveLength(2));
+    expect(expectCode(await undeleting, 0).stdout).toBe('configmaps/newer created\n');
+  },
+  timeoutMs,
+);
+
+testAll(
   'closes by itself when no client connects',
   async () => {
     const ran = await plugin(['snapshot', 'open', 'before.db', '--idle', '1s']);
@@ -123,13 +145,16 @@ testAll(
 );
 
 testAll(
-  'opens a shell with the kubeconfig, and closes the snapshot when the shell exits',
+  "gives a shell the snapshot's kubeconfig even if its startup files set another, and closes when the shell ends",
   async () => {
-    writeFileSync(file('shell'), '#!/bin/sh\ngrep current-context "$KUBECONFIG"\n', { mode: 0o755 });
-    const environment = { ...kubernetes.environment, SHELL: file('shell') };
-    const ran = await runPlugin(['snapshot', 'open', file('before.db'), '--shell'], { environment });
-    expectCode(ran, 0);
-    expect(ran.stdout).toBe('current-context: snapshot\n');
+    writeFileSync(file('.bashrc'), `export KUBECONFIG=${file('kubeconfig')}\n`);
+    const environment = { ...kubernetes.environment, SHELL: '/bin/bash', HOME: kubernetes.directory };
+    // Only an interactive shell reads its startup files, so `script` provides a terminal.
+    const command = `${pluginProgram} snapshot open ${file('before.db')} --shell`;
+    const running = promisify(execFile)('script', ['-qec', command, '/dev/null'], { env: environment });
+    running.child.stdin?.write('grep current-context "$KUBECONFIG"; exit\n');
+    expect((await running).stdout).toContain('current-context: snapshot');
+    await eventually(() => expect(scratchProcesses()).toEqual([]));
   },
   timeoutMs,
 );

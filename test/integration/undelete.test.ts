@@ -1,4 +1,7 @@
-/** `history` and `undelete` against a real API server and its controllers. The cases build on each other. */
+/**
+ * `history` and `undelete` against a real API server that encrypts Secrets, its controllers, and three members.
+ * The cases build on each other.
+ */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,6 +11,8 @@ import { testAll } from '../local/tier.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../local/shop.ts';
 
 jest.setTimeout(240_000);
+
+type Shown = { readonly versions: readonly { readonly revision: number }[] };
 
 let kubernetes: LocalKubernetes;
 const kubectl = (line: string) => kubernetes.kubectl(...line.split(' '));
@@ -22,8 +27,8 @@ async function compact(): Promise<void> {
 }
 
 beforeAll(async () => {
-  kubernetes = await LocalKubernetes.start();
-  await kubernetes.startApiServer();
+  kubernetes = await LocalKubernetes.start(3);
+  await kubernetes.startApiServer(kubernetes.encryptWith('first', ['secrets']));
   await kubernetes.create('default', widgetDefinition);
   await kubectl('wait --for=condition=Established crd --all');
   const forVolumes = ['persistentvolume-binder', 'pvc-protection', 'pv-protection', 'statefulset'];
@@ -43,13 +48,14 @@ afterAll(() => kubernetes[Symbol.asyncDispose]());
 test('history shows each version after compaction, and omits failed writes and secret values', async () => {
   await kubectl('create secret generic key --from-literal=a=first');
   await expect(kubectl('create secret generic key --from-literal=b=refused')).rejects.toThrow('already exists');
+  expect(await kubernetes.etcdctl('get', '/registry/secrets/default/key')).toContain('k8s:enc:aesgcm');
   await kubectl('patch secret key --field-manager=anna -p {"stringData":{"a":"second"}}');
   await kubectl('delete secret key');
   await compact();
   const { stdout } = done(await plugin('history secret/key -o json'));
-  const { versions } = JSON.parse(stdout) as { versions: { revision: number }[] };
+  const { versions } = JSON.parse(stdout) as Shown;
   expect(versions).toMatchObject([
-    { event: 'created', manager: 'kubectl-create', source: 'log on n1' },
+    { event: 'created', manager: 'kubectl-create', source: expect.stringMatching(/^log on n\d$/) },
     { event: 'changed', manager: 'anna', changes: ['data.a: changed'] },
     { event: 'deleted' },
   ]);
@@ -67,9 +73,11 @@ test('restores a namespace and its CRD from the log, without rerunning a finishe
   await kubectl('delete crd/widgets.example.com');
   await compact();
   const listed = done(await plugin('history --deleted -n shop')).stdout;
-  expect(listed).toMatch(/^shop +StatefulSet db +pods\/db-0 .* log on n1 +found$/m);
+  expect(listed).toMatch(/^shop +StatefulSet db +pods\/db-0 .* log on n\d +found$/m);
   expect(done(await plugin('undelete namespace/shop --dry-run')).stdout).toContain('widgets.example.com/big would be');
-  expect(done(await plugin('undelete namespace/shop')).stderr).toMatch(/^Using namespaces\/shop .* from: .*log on n1/);
+  expect(done(await plugin('undelete namespace/shop')).stderr).toMatch(
+    /^Using namespaces\/shop .* from: .*log on n\d/m,
+  );
   await untilBound();
   expect(await contents('shop')).toEqual(before);
   expect(await kubectl('get job migrate -n shop -o jsonpath={.status.succeeded}')).toBe('1');
@@ -98,20 +106,43 @@ testAll('restores a custom resource together with the Secret that was garbage-co
   );
 });
 
-testAll('reports objects older than the log as lost, and restores them from a backup if there is one', async () => {
+testAll('a StatefulSet from a deleted namespace gets its claim, which was deleted before it', async () => {
+  const uid = await kubectl('get namespace shop -o jsonpath={.metadata.uid}');
+  const ownerReferences = [{ apiVersion: 'v1', kind: 'Namespace', name: 'shop', uid }];
+  const role = { apiVersion: 'rbac.authorization.k8s.io/v1', kind: 'ClusterRole' };
+  await kubernetes.create('default', { ...role, metadata: { name: 'of-shop', ownerReferences } });
+  await kubectl('create configmap just-before -n shop');
+  await kubectl('delete configmap just-before -n shop');
+  await kubectl('delete namespace/shop');
+  await kubectl('delete clusterrole of-shop --ignore-not-found');
+  await compact();
+  expect(expectCode(await plugin('undelete sts/db -n shop'), 1).stderr).toContain(
+    'first: kubectl create namespace shop',
+  );
+  await kubectl('create namespace shop');
+  expect(done(await plugin('undelete sts/db -n shop')).stdout).toContain('persistentvolumeclaims/data-db-0 created');
+  await untilBound();
+
+  const { stdout, stderr } = done(await plugin('undelete namespace/shop --overwrite'));
+  expect(stdout).toContain('clusterroles/of-shop created');
+  const advice = /to bring them back too: kubectl etcd (.*)/.exec(stderr)?.[1] ?? '';
+  expect((await plugin(advice)).stdout).toContain('configmaps/just-before created');
+});
+
+testAll("what is older than a member's log comes from another log, or a backup, or is named as lost", async () => {
   await kubectl('create namespace old');
-  await kubectl('create configmap early -n old');
+  await kubectl('create secret generic early -n old --from-literal=a=b');
   done(await plugin('snapshot save --store ./store'));
-  const wal = join(kubernetes.cluster.member('n1').directory, 'data/member/wal');
-  const segments = () => readdirSync(wal).filter((file) => file.endsWith('.wal'));
+  const walOf = (node: string) => join(kubernetes.cluster.member(node).directory, 'data/member/wal');
+  const segments = (node: string) => readdirSync(walOf(node)).filter((file) => file.endsWith('.wal'));
+  // etcd would purge it after four more segments.
+  const purge = (node: string) => rmSync(join(walOf(node), segments(node).sort()[0] ?? ''));
   const ballast = { apiVersion: 'v1', kind: 'ConfigMap', data: { a: 'x'.repeat(1_000_000) } };
-  for (let count = 0; segments().length < 2; count += 1)
+  for (let count = 0; ['n1', 'n2', 'n3'].some((node) => segments(node).length < 2); count += 1)
     await kubernetes.create(
       'default',
       ...[0, 1, 2, 3, 4, 5, 6, 7].map((at) => ({ ...ballast, metadata: { name: `b${count}-${at}` } })),
     );
-  // etcd would purge it after four more segments.
-  rmSync(join(wal, segments().sort()[0] ?? ''));
   await kubectl('create configmap late -n old');
   const renewal = 'get lease -n kube-system -o jsonpath={.items[*].spec.renewTime}';
   const renewed = await kubectl(renewal);
@@ -120,10 +151,17 @@ testAll('reports objects older than the log as lost, and restores them from a ba
   );
   await kubectl('delete namespace old');
   await compact();
-  const { stdout } = expectCode(await plugin('undelete namespace/old'), 1);
+  purge('n1');
+  purge('n3');
+  const { versions } = JSON.parse(done(await plugin('history secret/early -n old -o json')).stdout) as Shown;
+  expect(versions).toMatchObject([{ event: 'created', source: 'log on n2' }, { event: 'deleted' }]);
+  done(await plugin('undelete namespace/old --dry-run'));
+  await kubernetes.cluster.killAgent('n2');
+  const { stdout, stderr } = expectCode(await plugin('undelete namespace/old'), 1);
+  expect(stderr).toContain('warning: skipping the log on n2');
   expect(stdout).toContain('configmaps/late created');
-  expect(stdout).toMatch(/configmaps\/early failed\n.*no source has the value/);
+  expect(stdout).toMatch(/secrets\/early failed\n.*no source has the value/);
   expect(done(await plugin('undelete namespace/old --store ./store --allow-unsigned')).stdout).toContain(
-    'configmaps/early created',
+    'secrets/early created',
   );
 });

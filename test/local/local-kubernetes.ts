@@ -1,4 +1,4 @@
-/** A real API server and controller manager on loopback, in front of a one-member local cluster. There are no nodes, so no pod runs. */
+/** A real API server and controller manager on loopback, in front of a local cluster. There are no nodes, so no pod runs. */
 import { execFile, spawn, type ChildProcess } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -24,9 +24,9 @@ export class LocalKubernetes implements AsyncDisposable {
   readonly #processes: ChildProcess[] = [];
 
   /** Starts etcd and its agent; `startApiServer` is next. */
-  static async start(): Promise<LocalKubernetes> {
+  static async start(members = 1): Promise<LocalKubernetes> {
     const [binaries, etcdDirectory] = [await kubernetesBinaries(), await directoryOfEtcd('3.5')];
-    const cluster = await startLocalCluster({ directory: mkdtempSync('/tmp/kek-'), etcdDirectory, members: 1 });
+    const cluster = await startLocalCluster({ directory: mkdtempSync('/tmp/kek-'), etcdDirectory, members });
     return new LocalKubernetes(cluster, binaries, etcdDirectory);
   }
 
@@ -71,6 +71,19 @@ export class LocalKubernetes implements AsyncDisposable {
     await eventually(() => this.kubectl('get', 'namespace', 'default'), 120_000).catch((cause: unknown) => {
       throw new Error(readFileSync(file('kube-apiserver.log'), 'utf8').slice(-2000), { cause });
     });
+  }
+
+  /** Writes a configuration that encrypts these resources with the key `name`. @returns the flag for `startApiServer`. */
+  encryptWith(name: string, resources: readonly string[]): string {
+    const keys = [{ name, secret: Buffer.alloc(32, name).toString('base64') }];
+    const rules = [{ resources, providers: [{ aesgcm: { keys } }] }];
+    const configuration = {
+      apiVersion: 'apiserver.config.k8s.io/v1',
+      kind: 'EncryptionConfiguration',
+      resources: rules,
+    };
+    writeFileSync(join(this.directory, 'encryption.json'), JSON.stringify(configuration));
+    return `--encryption-provider-config=${join(this.directory, 'encryption.json')}`;
   }
 
   startControllers(names: readonly string[]): void {

@@ -1,4 +1,6 @@
 /** A namespace with the kinds of objects that are hard to bring back. */
+import { gzipSync } from 'node:zlib';
+
 const schema = { openAPIV3Schema: { type: 'object', 'x-kubernetes-preserve-unknown-fields': true } };
 
 export const widgetDefinition = {
@@ -13,17 +15,46 @@ export const widgetDefinition = {
   },
 };
 
+const release = {
+  name: 'shop',
+  namespace: 'shop',
+  version: 1,
+  info: { status: 'deployed', last_deployed: '2026-01-01T00:00:00Z' },
+  chart: { metadata: { apiVersion: 'v2', name: 'shop', version: '1.0.0' } },
+};
+
+/** The record of a release, in the form that `helm list` reads. */
+const helmRelease = {
+  apiVersion: 'v1',
+  kind: 'Secret',
+  metadata: {
+    name: 'sh.helm.release.v1.shop.v1',
+    labels: { owner: 'helm', name: 'shop', status: 'deployed', version: '1' },
+  },
+  type: 'helm.sh/release.v1',
+  stringData: { release: gzipSync(JSON.stringify(release)).toString('base64') },
+};
+
 export const shopKinds =
   'statefulsets,pvc,jobs,secrets,services,serviceaccounts,roles,rolebindings,widgets.example.com';
 
-/** @param path the volume's directory on the node. @param job a container that ends at once. */
-export function shopObjects({ image, path, job }: { image: string; path: string; job?: object }): object[] {
+interface Shop {
+  readonly image: string;
+  /** The volume's directory, and the node that has it. */
+  readonly path: string;
+  readonly node?: string;
+  /** A container that ends at once. */
+  readonly job?: object;
+}
+
+export function shopObjects({ image, path, node, job }: Shop): object[] {
   const object = (apiVersion: string, kind: string, name: string, fields: object = {}) => {
     return { apiVersion, kind, metadata: { name }, ...fields };
   };
   const [rbac, labels, storage] = ['rbac.authorization.k8s.io', { app: 'db' }, { storage: '1Gi' }];
   const volume = { accessModes: ['ReadWriteOnce'], storageClassName: 'by-hand' };
-  const pod = { tolerations: [{ operator: 'Exists' }], hostNetwork: true, terminationGracePeriodSeconds: 1 };
+  const placement = { tolerations: [{ operator: 'Exists' }], nodeSelector: node && { 'kubernetes.io/hostname': node } };
+  const pod = { ...placement, hostNetwork: true, terminationGracePeriodSeconds: 1 };
   const container = { name: 'c', image, imagePullPolicy: 'Never' };
   const volumeMounts = [{ name: 'data', mountPath: '/data' }];
   return [
@@ -41,10 +72,7 @@ export function shopObjects({ image, path, job }: { image: string; path: string;
       spec: { template: { spec: { ...pod, restartPolicy: 'Never', containers: [{ ...container, ...job }] } } },
     }),
     object('v1', 'Secret', 'password', { stringData: { password: 'generated-once' } }),
-    object('v1', 'Secret', 'sh.helm.release.v1.shop.v1', {
-      type: 'helm.sh/release.v1',
-      stringData: { release: 'H4sI' },
-    }),
+    helmRelease,
     object('v1', 'Service', 'db', { spec: { type: 'NodePort', selector: labels, ports: [{ port: 5432 }] } }),
     object('v1', 'ServiceAccount', 'ci'),
     object(`${rbac}/v1`, 'Role', 'reader', { rules: [{ apiGroups: [''], resources: ['pods'], verbs: ['get'] }] }),
