@@ -11,6 +11,7 @@ import type { Lab } from '../lab/cluster.ts';
 import { measureBackup } from './backup.ts';
 import { measureDeleteFlood } from './delete-flood.ts';
 import { measureFanOut } from './fan-out.ts';
+import { measureHistory } from './history.ts';
 import { measureIdle } from './idle.ts';
 import { measureIncrements } from './increments.ts';
 import { measureLabSave } from './lab-save.ts';
@@ -29,7 +30,7 @@ import { measureStraight } from './straight.ts';
 const help = `hack/bench: measures saves, restores, reading snapshots, memory and start-up, and writes its parts of test/bench/RESULTS.md.
 
   hack/bench [PART...] [flags]     PARTs: memory, start-up, read-key, fan-out, idle, straight, save, restore, restore-large,
-                                   recover, rejoin, rebuild, read, backup, backup-large, increments, del (all)
+                                   recover, rejoin, rebuild, read, backup, backup-large, increments, history, del (all)
 
   --small            small sizes, to try it; RESULTS.md is left alone
   --out FILE         write there instead of test/bench/RESULTS.md
@@ -59,10 +60,11 @@ const parts = [
   'backup',
   'backup-large',
   'increments',
+  'history',
   'del',
 ] as const;
 /** Parts that don't need the lab. */
-const withoutLab: ReadonlySet<Part> = new Set(['memory', 'read', 'backup', 'backup-large', 'increments', 'del']);
+const withoutLab: ReadonlySet<Part> = new Set(['memory', 'read', 'backup', 'backup-large', 'increments', 'history', 'del']);
 const labParts: readonly Part[] = [
   'read-key',
   'fan-out',
@@ -179,6 +181,7 @@ async function bench(wanted: readonly Part[]): Promise<void> {
     await measure('backup-large', async () => [await measureBackup({ ...backup, databaseBytes: small ? 120e6 : 4e9 })]);
     const increments = { directory, databaseBytes: small ? 200e6 : 8e9, say, signal: stop.signal };
     await measure('increments', async () => [await measureIncrements(increments)]);
+    await measure('history', async () => [await measureHistory({ ...backup, minutes: small ? 30 : 1440 })]);
     const flood = { directory, keys: small ? 100_000 : 1_000_000, say, signal: stop.signal };
     await measure('del', async () => [await measureDeleteFlood(flood)]);
     const heldBytes = small ? [30e6, 60e6] : [100e6, 1e9, 4e9];
