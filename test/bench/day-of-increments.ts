@@ -14,11 +14,13 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';
 
 const cart = '/registry/deployments/shop/cart';
+const quiet = '/registry/deployments/shop/quiet';
 const put = (key: string, value: Buffer) => ({ requestPut: { key: btoa(key), value: value.toString('base64') } });
 const json = (object: object) => Buffer.from(JSON.stringify(object));
 
 /**
  * The Deployment shop/cart is created before the full backup, scaled in the minutes 5 and 10, and deleted in minute 15.
+ * shop/quiet is scaled in minute 3 and stays.
  * Every minute also has about 120 writes of a busy cluster, and deletes a pod. etcd ends up compacted.
  * @param cluster has one member, and `tls`.
  */
@@ -50,6 +52,8 @@ export async function writeIncrements(
     writes.set(`/registry/pods/batch/${minute}`, json({ kind: 'Pod', metadata: { name: String(minute) } }));
     if ([0, 5, 10].includes(minute))
       writes.set(cart, json({ kind: 'Deployment', metadata: { name: 'cart' }, spec: { replicas: minute } }));
+    if ([0, 3].includes(minute))
+      writes.set(quiet, json({ kind: 'Deployment', metadata: { name: 'quiet' }, spec: { replicas: minute } }));
     const deleted = [`/registry/pods/batch/${minute - 1}`, ...(minute === 15 ? [cart] : [])];
     const success = [
       ...deleted.map((key) => ({ requestDeleteRange: { key: btoa(key) } })),

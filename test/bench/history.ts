@@ -34,14 +34,14 @@ export async function measureHistory(options: {
     ['this machine', store],
     ['the node', `node://${store}`],
   ] as const)
-    for (const question of ['deploy/cart -n shop', '--deleted']) {
+    for (const question of ['deploy/cart -n shop', 'deploy/quiet -n shop', '--deleted']) {
       const argv = [pluginProgram, 'history', ...question.split(' '), '--store', url, '--identity', identity];
       const runs: TimedRun[] = [];
       while (runs.length < rounds) {
         signal.throwIfAborted();
         runs.push(await runTimed([...argv, '--since', '25h'], { env: cluster.environment }));
       }
-      if (!runs.every(({ stdout }) => stdout.includes('increments')))
+      if (!runs.every(({ stdout }) => /increments|replicas/.test(stdout)))
         throw new Error('the increments were not searched');
       const [took, peak] = [median(runs.map((run) => run.seconds)), median(runs.map((run) => run.peakBytes))];
       rows.push([`\`history ${question}\``, place, seconds(took), megabytes(peak)]);

@@ -64,7 +64,15 @@ const parts = [
   'del',
 ] as const;
 /** Parts that don't need the lab. */
-const withoutLab: ReadonlySet<Part> = new Set(['memory', 'read', 'backup', 'backup-large', 'increments', 'history', 'del']);
+const withoutLab: ReadonlySet<Part> = new Set([
+  'memory',
+  'read',
+  'backup',
+  'backup-large',
+  'increments',
+  'history',
+  'del',
+]);
 const labParts: readonly Part[] = [
   'read-key',
   'fan-out',

@@ -58,7 +58,9 @@ describe('snapshot open', () => {
       const scarce = "sed -e 's/^MemAvailable.*/MemAvailable: 204800 kB/' -e 's/^SwapFree.*/SwapFree: 0 kB/'";
       await stage.shell('cp1', `${scarce} /proc/meminfo > /run/scarce && mount --bind /run/scarce /proc/meminfo`);
       await using undo = new AsyncDisposableStack();
-      undo.defer(async () => void (await stage.shell('cp1', 'umount /proc/meminfo')));
+      undo.defer(async () => {
+        await stage.shell('cp1', 'umount /proc/meminfo');
+      });
       expect(expectCode(await opened.ended, 5).stderr).toContain('256 MiB must be available, but only 200 MiB is');
       await untilNothingIsLeft();
       const again = await stage.plugin(['snapshot', 'open', 'before.db', '--node', 'cp1']);

@@ -42,6 +42,12 @@ testAll(
     expect(
       JSON.parse((await history(`--deleted -n shop --store node://${store} --identity right`)).stdout),
     ).toMatchObject({ deleted: [{ object: 'deployments/cart', hasValue: true }] });
+    const quiet: unknown = JSON.parse((await history(`deploy/quiet -n shop --store ${store} --identity right`)).stdout);
+    expect(quiet).toMatchObject({
+      versions: [{ event: 'created' }, { revision: 5, changes: ['spec.replicas: 0 -> 3'] }],
+      // The later increments cannot have a change, so they are not read.
+      sources: [{ source: 'etcd' }, { source: 'increments', toRevision: 5 }, {}],
+    });
     const { stdout, stderr } = await history(`--deleted --store ${store} --identity wrong`);
     expect(stderr.match(/^warning: skipping/gm)).toHaveLength(4);
     expect(JSON.parse(stdout)).toHaveProperty('skipped.length', 20);

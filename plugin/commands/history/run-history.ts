@@ -46,10 +46,15 @@ async function showVersions({ resource, name }: { resource: string; name: string
   const { flags, context, sinceMs } = options;
   const named = { typed: resource, name, namespace: flags.namespace, prefix: flags.etcdPrefix };
   const need = (timeline: Timeline) => {
-    const [oldest] = timeline.versionsOf(keyOfNamed(timeline, named) ?? '');
+    const versions = timeline.versionsOf(keyOfNamed(timeline, named) ?? '');
+    const [oldest] = versions;
+    // Compaction keeps the last version, so etcd shows since when an object has not changed.
+    const kept = versions.find(({ sources }) => sources[0]?.kind === 'etcd');
+    const knownAfter =
+      kept?.value && kept.revision <= (timeline.sources[0]?.span.from ?? 0) ? kept.revision : undefined;
     const lacksStart =
       oldest !== undefined && oldest.previous !== 0 && timeline.timeOf(oldest.revision).beforeMs >= sinceMs;
-    return { changes: true, stateAt: lacksStart ? withoutBase(timeline, oldest) : undefined };
+    return { changes: true, knownAfter, stateAt: lacksStart ? withoutBase(timeline, oldest) : undefined };
   };
   await using search = await Search.run({ patterns: patternsFor(named), sinceMs, need }, options);
   const key = keyOfNamed(search.timeline, named);

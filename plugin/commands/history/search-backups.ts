@@ -15,7 +15,14 @@ import { backupOpener, openedInOrder } from './open-backups.ts';
 import type { Source, Timeline } from './timeline.ts';
 
 /** What a search still lacks: older changes, the whole state at a revision, or both. */
-export type Need = 'nothing' | { readonly changes: boolean; readonly stateAt: number | undefined };
+export type Need =
+  | 'nothing'
+  | {
+      readonly changes: boolean;
+      /** All changes after this revision are known. */
+      readonly knownAfter?: number | undefined;
+      readonly stateAt: number | undefined;
+    };
 
 interface BackupSearch extends CommandInput<SnapshotFlags> {
   readonly query: Omit<ChangesQuery, 'source'>;
@@ -50,10 +57,10 @@ export async function searchBackups(search: BackupSearch): Promise<void> {
   for (let most = 16; ; most *= 2) {
     const batch = nextBatch(untried, search, most);
     if (batch.length === 0) return;
+    progress.wait(`searching ${batch[0]?.name ?? ''}${batch.length > 1 ? ` and ${batch.length - 1} more` : ''}`);
     for await (const { link, opening } of openedInOrder(batch, open)) {
       const { name, manifest } = link;
       untried.delete(link);
-      progress.wait(`searching the backups from ${manifest.time.slice(0, 10)}`);
       try {
         const { increment, revision: to } = manifest;
         const changes = await changesInDatabase(
@@ -78,14 +85,17 @@ function nextBatch(
 ): StoredLink[] {
   const need = search.need(timeline);
   if (need === 'nothing') return [];
-  const { stateAt = -1 } = need;
+  const { stateAt = -1, knownAfter = Infinity } = need;
   const all = [...untried];
   const timeMs = ({ manifest }: StoredLink) => Date.parse(manifest.time);
   const base = all.find(({ manifest }) => manifest.increment === undefined && manifest.revision <= stateAt);
   const baseRevision = Math.max(base?.manifest.revision ?? 0, timeline.baseAt(stateAt)?.span.to ?? 0);
   const adds = (link: StoredLink) => {
     const { increment, revision } = link.manifest;
-    const isRecent = need.changes && timeMs(link) >= sinceMs;
+    const isKnown = increment
+      ? increment.from >= knownAfter
+      : timeMs(link) > timeline.timeOf(knownAfter).beforeMs + historyMs;
+    const isRecent = need.changes && timeMs(link) >= sinceMs && !isKnown;
     if (increment !== undefined) {
       const leadsToState = increment.from < stateAt && revision > baseRevision;
       return (isRecent || leadsToState) && !timeline.covers(increment.from, revision, 'without logs');
