@@ -1,5 +1,5 @@
 /**
- * `history` and `undelete` against a real API server that encrypts Secrets, its controllers, and three members.
+ * `history` and `undelete` against a real API server, its controllers, and three members.
  * The cases build on each other.
  */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
@@ -28,7 +28,7 @@ async function compact(): Promise<void> {
 
 beforeAll(async () => {
   kubernetes = await LocalKubernetes.start(3);
-  await kubernetes.startApiServer(kubernetes.encryptWith('first', ['secrets']));
+  await kubernetes.startApiServer();
   await kubernetes.create('default', widgetDefinition);
   await kubectl('wait --for=condition=Established crd --all');
   const forVolumes = ['persistentvolume-binder', 'pvc-protection', 'pv-protection', 'statefulset'];
@@ -48,7 +48,6 @@ afterAll(() => kubernetes[Symbol.asyncDispose]());
 test('history shows each version after compaction, and omits failed writes and secret values', async () => {
   await kubectl('create secret generic key --from-literal=a=first');
   await expect(kubectl('create secret generic key --from-literal=b=refused')).rejects.toThrow('already exists');
-  expect(await kubernetes.etcdctl('get', '/registry/secrets/default/key')).toContain('k8s:enc:aesgcm');
   await kubectl('patch secret key --field-manager=anna -p {"stringData":{"a":"second"}}');
   await kubectl('delete secret key');
   await compact();

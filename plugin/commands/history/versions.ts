@@ -2,9 +2,9 @@
 import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject, metadataOf, type StoredObject } from '../../../core/kubernetes/object.ts';
-import { writerOf } from '../../../core/kubernetes/writer.ts';
 import { keyText } from '../keys/reader.ts';
 import { differences, withoutSecrets, withValuesOf, type ObjectToApply } from '../snapshot/put-back/put-back-form.ts';
+import { managerOf } from './manager.ts';
 import { sourceOf, timeOrNull, whenText } from './sources.ts';
 import type { Timeline, Version } from './timeline.ts';
 
@@ -61,7 +61,7 @@ export async function describeVersions(timeline: Timeline, key: string, sinceMs:
     // A field manager's timestamp doesn't change if a write, such as a deletion, touches none of its fields.
     const stampMs = stampOf(object);
     const isStamped = isNew || (event === 'changed' && stampMs > stampOf(old));
-    const manager = value === undefined || event === 'deletion requested' ? undefined : writerOf(value);
+    const manager = event === 'deletion requested' ? undefined : managerOf(object, old, changes);
     const dated = datedOf(timeline, version, isStamped && stampMs > 0 ? stampMs : undefined);
     if (at >= first) shown.push({ ...dated, event, manager: manager ?? null, changes });
     before = { version, object };

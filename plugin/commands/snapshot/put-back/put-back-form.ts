@@ -173,7 +173,7 @@ export function differences(now: unknown, then: unknown, path = ''): string[] {
       .flatMap((name) => differences(one[name], other[name], path === '' ? name : `${path}.${name}`));
   if (Array.isArray(one) && Array.isArray(other) && one.length === other.length)
     return one.flatMap((value, at) => differences(value, other[at], `${path}[${at}]`));
-  return [`${path}: ${short(now)} -> ${short(then)}`];
+  return [`${path}: ${short(now, then)} -> ${short(then, now)}`];
 }
 
 /**
@@ -200,7 +200,12 @@ export function withoutSecrets(object: ObjectToApply, changes: readonly string[]
   return changes.map((change) => (kindOf(object) === 'Secret' ? change.replace(/: .*/s, ': changed') : change));
 }
 
-function short(value: unknown): string {
-  const text = value === undefined || value === null ? 'nothing' : stringifyExactly(value);
-  return text.length > 60 ? `${text.slice(0, 59)}…` : text;
+/** Shortens a value to the part where it starts to differ from the other one. */
+function short(value: unknown, other: unknown): string {
+  const textOf = (each: unknown) => (each === undefined || each === null ? 'nothing' : stringifyExactly(each));
+  const [text, otherText] = [textOf(value), textOf(other)];
+  let same = 0;
+  while (same < text.length && text[same] === otherText[same]) same += 1;
+  const rest = same > 40 && Math.max(text.length, otherText.length) > 60 ? `…${text.slice(same - 20)}` : text;
+  return rest.length > 60 ? `${rest.slice(0, 59)}…` : rest;
 }

@@ -126,3 +126,8 @@ test.each([
 ])('notAccepted for %s', (_, sent, result, expected) => {
   expect(notAccepted(sent, result)).toEqual(expected);
 });
+
+test('differences show the part of a long value that differs', () => {
+  const [change] = differences({ a: `${'x'.repeat(80)}old` }, { a: `${'x'.repeat(80)}new` });
+  expect(change).toMatch(/^a: …x+old" -> …x+new"$/);
+});

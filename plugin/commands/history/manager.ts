@@ -1,0 +1,26 @@
+import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
+
+/**
+ * The field manager that made a change, or `A or B` if `managedFields` can't tell. Its times are whole seconds, and a
+ * controller often writes in the same second as the user.
+ * @param changes as `differences` lists them.
+ */
+export function managerOf(object: unknown, old: unknown, changes: readonly string[]): string | undefined {
+  const entriesOf = (each: unknown) => [valueAt(each, ['metadata', 'managedFields']) ?? []].flat();
+  const entries = entriesOf(object);
+  const latest = entries
+    .map((entry) => textAt(entry, 'time') ?? '')
+    .sort()
+    .at(-1);
+  // An entry's fields don't count, because they also change when another manager takes one over.
+  const stampOf = (entry: unknown) => ['manager', 'subresource', 'time'].map((name) => textAt(entry, name)).join();
+  const before = new Set(entriesOf(old).map(stampOf));
+  const sections = changes.map((change) => `f:${/^\w*/.exec(change)?.[0] ?? ''}`);
+  const clues: ((entry: unknown) => boolean)[] = [
+    (entry) => (textAt(entry, 'time') ?? '') === latest,
+    (entry) => !before.has(stampOf(entry)),
+    (entry) => sections.some((section) => valueAt(entry, ['fieldsV1', section]) !== undefined),
+  ];
+  const likely = clues.reduce((left, fits) => (left.some(fits) ? left.filter(fits) : left), entries);
+  return [...new Set(likely.flatMap((entry) => textAt(entry, 'manager') ?? []))].join(' or ') || undefined;
+}

@@ -1,0 +1,19 @@
+import { expect, test } from '@jest/globals';
+import { managerOf } from '../../../../plugin/commands/history/manager.ts';
+
+const entry = (manager: string, second: number, section: string) => {
+  return { manager, time: `2026-01-01T00:00:0${second}Z`, fieldsV1: { [`f:${section}`]: {} } };
+};
+const [anna, controller] = [entry('anna', 1, 'spec'), entry('controller', 1, 'status')];
+const rival = entry('bot', 1, 'spec');
+
+test.each([
+  ['the latest entry', [entry('anna', 2, 'spec'), controller], [anna, controller], 'spec.replicas', 'anna'],
+  ['an entry that is new in the same second', [rival, anna], [anna], 'spec.paused', 'bot'],
+  ['the owner of what changed', [controller, anna], [controller, anna], 'status.replicas', 'controller'],
+  ['both if either could have', [anna, rival], [anna, rival], 'spec.replicas', 'anna or bot'],
+  ['nobody without entries', [], [], 'spec.replicas', undefined],
+])('names %s', (_, now, before, path, expected) => {
+  const [object, old] = [now, before].map((managedFields) => ({ metadata: { managedFields } }));
+  expect(managerOf(object, old, [`${path}: 1 -> 2`])).toBe(expected);
+});
