@@ -1,11 +1,11 @@
 import { contentsOf } from '../../../core/backup/bundle/contents.ts';
 import { usesKms } from '../../../core/backup/bundle/lacks.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import type { LocalFlags } from '../../snapshot-source/local-snapshot.ts';
-import { once } from '../../snapshot-source/store/reach-store.ts';
 import { readBackup } from './read-backup.ts';
 
 /** `drill --rebuild`: checks that a snapshot and its bundle are enough to set up new machines. Needs only the store. */
