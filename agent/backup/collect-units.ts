@@ -27,7 +27,7 @@ const ofNode = ['kubelet', 'kube-proxy'];
  */
 export async function collectUnits(host: HostNode, pods: readonly string[]): Promise<readonly FoundUnit[]> {
   const read = async (component: string, name = `${component}.service`) =>
-    // An unreadable unit is left out, and the bundle is then reported as incomplete.
+    // Skip an unreadable unit. The bundle is then reported as incomplete.
     pods.includes(component) ? [] : await readUnit(component, name, host).catch(() => []);
   const etcds = pods.includes('etcd') ? [] : await systemdEtcds(host).catch(() => []);
   const etcd = etcds.find(({ isRunning }) => isRunning) ?? etcds.find(({ isIdle }) => !isIdle);
@@ -69,7 +69,9 @@ async function readUnit(component: string, name: string, host: HostNode): Promis
   return [{ unit, reads: await withRelatives(paths(namesFile), root), folders }];
 }
 
-/** Adds the files that these name in turn, and the keys in their folders: no flag names the key of etcd's CA. */
+/**
+ * Adds the files that these files refer to, and the keys in their folders, because no flag names the key of etcd's CA.
+ */
 async function withRelatives(named: readonly string[], root: HostRoot): Promise<readonly string[]> {
   const textOf = (path: string) => root.readTextIfThere(path).catch(() => undefined);
   const all = [...named, ...(await Promise.all(named.map((path) => admissionFiles(path, textOf)))).flat()];

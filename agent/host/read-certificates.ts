@@ -85,7 +85,7 @@ export async function certificatePlaces(options: {
 export function clientPlaces(apiServer: ApiServerTls | undefined): CertificatePlace[] {
   if (apiServer === undefined) return [];
   const { certFile: file, keyFile, caFile } = apiServer;
-  // That CA verifies the servers. Another one may have signed the client's certificate.
+  // This CA verifies the servers. The client's certificate may come from another CA.
   const authority = caFile === undefined ? [] : [{ role: 'apiserver-etcd-ca', file: caFile } as const];
   return [{ role: 'apiserver-etcd-client', file, keyFile }, ...authority];
 }

@@ -40,7 +40,7 @@ export async function authoritiesFor(
 }
 
 /**
- * Issues a pair that the plan has this node issue for the calling node, so that the CA's key can stay here.
+ * Issues a certificate and key for the calling node, as the plan says, so that the CA's key can stay here.
  * @throws {Failure} `authority-withheld`.
  */
 export async function pairFor(

@@ -54,7 +54,7 @@ export function issuePair(options: {
   readonly names?: NameChanges | undefined;
   /** Make it valid for at least a year. The old certificate may have been capped by the CA's former expiry date. */
   readonly fullYear?: boolean;
-  /** Certifies the key of `old` again. The result's `key` is then empty. */
+  /** Reuse the key of `old` instead of creating one. The result's `key` is then empty. */
   readonly keepsKey?: boolean;
   readonly nowMs?: number | undefined;
 }): IssuedPair {

@@ -32,7 +32,10 @@ export const planPath = (id: string) => `${operationsPrefix}${id}/plan`;
 export const closePath = (id: string) => `${operationsPrefix}${id}/close`;
 /** POST, only by the agent of another node: the CAs that a fetch-authority step copies from here. */
 export const authorityPath = (id: string) => `${operationsPrefix}${id}/authority`;
-/** POST with a pairRequest, only by the agent of another node: issues a pair that the plan has this node issue for it. */
+/**
+ * POST with a pairRequest, from another node's agent only: issues the certificate and key that the plan assigns to that
+ * node.
+ */
 export const pairPath = (id: string) => `${operationsPrefix}${id}/pair`;
 
 /**

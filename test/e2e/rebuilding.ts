@@ -59,7 +59,7 @@ export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}
       done(await plugin('snapshot', 'copy', 'latest', '--store', 'own', './copies/'));
       return done(await plugin('drill', 'latest', '--store', './copies/', '--rebuild', '--identity', 'key.txt')).stdout;
     },
-    /** Succeeds with exit code 3, because no schedule takes a first backup. */
+    /** Runs `rebuild`, and expects exit code 3 because no schedule takes a first backup. */
     rebuild: (...more: string[]): Promise<Ran> => {
       const machines = names.map((name) => `root@${name}`).join();
       return plugin(

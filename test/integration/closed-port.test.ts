@@ -11,7 +11,7 @@ import { LoneAgent } from '../local/lone-agent.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { startSftp } from '../stores/sftp-server.ts';
 
-test('a closed port is reported, and commands then use the recorded login, but only to the right agent', async () => {
+test('reports a closed port, then reaches the agent through the recorded SSH login and checks its identity', async () => {
   await using agent = await (await LoneAgent.start()).enrol();
   await using stranger = await (await LoneAgent.start()).enrol();
   const signal = AbortSignal.timeout(100_000);

@@ -39,7 +39,7 @@ export interface StepContext extends HostNode {
   readonly fetchAuthorities: (
     node: string,
   ) => Promise<readonly { readonly certificate: string; readonly key: string }[]>;
-  /** Has the node with the CA's key issue one of this operation's pairs. */
+  /** Asks the node that has the CA's key to issue one of this operation's certificates. */
   readonly fetchPair: (node: string, request: PairRequest) => Promise<PairReply>;
   /** Reports progress. Cheap enough to call in a tight loop. */
   readonly progress: (text: string, doneBytes?: number, totalBytes?: number) => void;

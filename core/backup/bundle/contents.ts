@@ -8,9 +8,9 @@ const entry = v.object({ path: v.string(), mode: v.string(), owner: v.optional(v
 export type BundleEntry = v.InferOutput<typeof entry>;
 
 const unit = v.object({
-  /** `etcd`, `kube-apiserver`, `kubelet` ... */
+  /** The component, such as `etcd`, `kube-apiserver` or `kubelet`. */
   component: v.string(),
-  /** `etcd.service` */
+  /** The unit's name, such as `etcd.service`. */
   name: v.string(),
   program: v.string(),
   /** The options in effect, wherever they are set. */
@@ -22,7 +22,7 @@ const unit = v.object({
 });
 export type BundledUnit = v.InferOutput<typeof unit>;
 
-/** Older bundles list only files. */
+/** The bundle's table of contents. Older bundles list only files. */
 const contents = v.object({
   node: v.optional(v.string()),
   files: v.optional(v.array(entry), []),

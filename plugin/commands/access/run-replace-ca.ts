@@ -116,7 +116,7 @@ function tooOld(node: string, cause: Failure): Failure {
   });
 }
 
-/** Without the etcd machines, the installation would be split in two. */
+/** The etcd machines must get the new CA too, or the installation would be split in two. */
 function needLogin(machines: readonly NodeView[], named: readonly string[]): Failure {
   return refusal({
     reason: 'socket-only',

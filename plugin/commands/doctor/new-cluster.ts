@@ -53,7 +53,7 @@ function byNewerLog(
 interface Source {
   readonly node: string;
   readonly last: { readonly term: number; readonly index: number };
-  /** Where it ends, for people. */
+  /** How far the data reaches, as text for messages. */
   readonly end: string;
 }
 

@@ -30,7 +30,7 @@ export async function owningInstallation(
   const served = answers(reports)
     .flatMap(({ etcd }) => etcd?.advertisedClientUrls ?? [])
     .filter((url) => !isLoopback(url));
-  // Without the answers, we might start a second installation in one cluster.
+  // Every agent must answer, or we might start a second installation in one cluster.
   const silent = [...reports.values()].find((report) => report instanceof Failure);
   if (served.length === 0 && silent !== undefined) throw silent;
   if (served.length === 0) return undefined;

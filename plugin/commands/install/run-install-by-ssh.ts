@@ -37,7 +37,7 @@ export async function runInstallBySsh(options: {
   using logins = new Logins(context);
   const brought = await bringAgents({ destinations, logIn: logins.to, flags, lifeSeconds, progress, context });
   const { reach, access, closed, refused, apiServer } = brought;
-  // Not with the short timeout of `status`: each request starts a process over SSH.
+  // Use a longer timeout than `status` does, because each request starts a process over SSH.
   const reports = await askEach(reach, { target: path.agent, schema: agentReport }, signal);
   progress.end();
 

@@ -30,7 +30,8 @@ export function filesFor(machine: Place, target: Target) {
     const folder = controlPlane.includes(name) ? parkedFolder : manifestFolder;
     return [file(posix.join(folder, posix.basename(path)), manifestFor(name, bytes.toString('utf8'), machine, target))];
   });
-  // Units are held instead, and an empty file stands in for the parked manifest.
+  // A unit can't be parked like a manifest, so a drop-in keeps it from starting. An empty file stands in for the parked
+  // manifest.
   const holds = old.units
     .filter(({ component }) => controlPlane.includes(component))
     .flatMap(({ component, name }) => [
@@ -77,7 +78,7 @@ function isCopied(path: string, { old }: Target): boolean {
 }
 
 function textFor(path: string, text: string, machine: Place, target: Target): string {
-  // A store may well have been on one of the old machines, but its data didn't move.
+  // Don't change addresses in store definitions. If a store was on an old machine, its data didn't move.
   if (path.startsWith(accessFolder)) return text;
   const unit = target.old.units.find(({ files, flags }) => files.includes(path) || flags['config'] === path);
   return unit === undefined ? kubeletTextFor(text, machine, target) : unitTextFor(text, unit, machine, target);

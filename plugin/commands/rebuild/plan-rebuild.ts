@@ -29,7 +29,7 @@ export function planRebuild(facts: RebuildFacts): Plan {
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
     phases: [
       ...restored.phases
-        // A restore would stop the held units, and its rollback would then start them on the empty etcd.
+        // Skip stopping the units that haven't started yet, because a rollback would then start them on the empty etcd.
         .filter(({ name }) => !['stop-control-plane', 'start-api-server', 'start-control-plane'].includes(name))
         .flatMap((phase) => (phase.name === 'start-etcd' && isEtcdPod ? [restartKubelets(sorted), phase] : [phase])),
       ...controlPlanePhases(sorted, facts),

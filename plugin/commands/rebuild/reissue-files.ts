@@ -53,7 +53,7 @@ export function reissueFiles(copied: readonly BundleFile[], machine: Place, targ
   ];
 }
 
-/** The first file that this machine needs anew, although the bundle lacks the key of its CA. */
+/** The first file that must be reissued for this machine but can't be, because the bundle lacks its CA's key. */
 export function notIssuable(machine: Place, target: Target): string | undefined {
   const { files, old } = target;
   const unfit = [...files].find(([path, bytes]) => {

@@ -83,7 +83,7 @@ describe('a request for a new pair', () => {
     return await pairFor({ ...planOf(), phases }, { caller, json }, { node: 'cp1', root: host.root });
   }
 
-  test("gives the plan's node a certificate from the CA, without the CA's key", async () => {
+  test("gives the planned node a certificate, but not the CA's key", async () => {
     const issued = await askFor(agent('cp3'), '/a.crt');
     expect(new X509Certificate(issued.certificate).verify(new X509Certificate(certificate).publicKey)).toBe(true);
     expect(Object.values(issued)).not.toContain(key);

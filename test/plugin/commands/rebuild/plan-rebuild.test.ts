@@ -61,7 +61,7 @@ test('checks the data before starting an API server, and updates records last', 
   expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
 });
 
-test('never stops held units, because a rollback would start them on the empty etcd', () => {
+test('never stops units that are blocked from starting, because a rollback would start them on the empty etcd', () => {
   const component = 'kube-apiserver';
   const held = { by: 'systemd', component, unit: `${component}.service` } as const;
   const nodes = facts.nodes.map((node) => ({

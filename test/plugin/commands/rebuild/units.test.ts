@@ -1,4 +1,4 @@
-/** From the files of a handwritten control plane, through its bundle, to the files of a new machine. */
+/** Tests rebuilding a handwritten control plane: from its files, through its bundle, to the files of a new machine. */
 import { beforeAll, expect, test } from '@jest/globals';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { collectBundle } from '../../../../agent/backup/collect-bundle.ts';
@@ -59,7 +59,7 @@ test('bundles the units and everything they read', () => {
   ]);
 });
 
-test('holds the control plane before writing its units, and starts etcd alone', () => {
+test('blocks the control plane from starting before writing its units, and starts only etcd', () => {
   const made = new Map(filesFor(place(2), target).files.map(({ path, bytes }) => [path, bytes.toString()]));
   expect([...made.keys()].slice(0, 2)).toEqual([
     `${parkedFolder}/kube-apiserver.service`,

@@ -272,7 +272,7 @@ describe('with an external etcd', () => {
     certificates: [certificate('apiserver-etcd-client')],
   };
 
-  test("the machine with the CA's key issues for the others, and API servers come last", () => {
+  test("the machine with the CA's key issues certificates for the others, and API servers are renewed last", () => {
     const made = plan([etcdMachine(0, true), etcdMachine(1, false), etcdMachine(2, false), apiServer]);
     const issuers = made.phases[0]?.steps.flatMap(({ node, does }) =>
       does.kind === 'issue-certificates' ? does.pairs.map(({ issuedOn = node }) => `${node} ${issuedOn}`) : [],
