@@ -38,7 +38,11 @@ export const rangeDeletion = v.object({
 });
 export type RangeDeletion = v.InferOutput<typeof rangeDeletion>;
 
-export const rangesDeleted = v.object({ deleted: count });
+export const rangesDeleted = v.object({
+  deleted: count,
+  /** How many ranges this agent accepts at once. Older agents don't say, and accept 100. */
+  mostRanges: v.optional(count, 100),
+});
 
 export const keyWrite = v.object({
   key: v.string(),

@@ -1,6 +1,6 @@
 /** Selects the keys that one `del` deletes, measures them, and cuts them into batches. Holds one batch at most. */
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
-import { mostRanges, type RangeDeletion } from '../../../core/protocol/key-changes.ts';
+import type { RangeDeletion } from '../../../core/protocol/key-changes.ts';
 import { dangersOf } from './dangers.ts';
 import { keyText, type KeyReader, type ListedKey } from './reader.ts';
 
@@ -77,7 +77,7 @@ export async function measure(selection: Selection, reader: Reader): Promise<Mea
 /** Yields ranges of adjacent keys that haven't changed since they were measured. */
 export async function* batchesOf(
   selection: Selection,
-  { keys, sizeBytes, revision }: Measured,
+  { keys, sizeBytes, revision, mostRanges }: Measured & { readonly mostRanges: number },
   reader: Reader,
 ): AsyncGenerator<RangeDeletion, void, undefined> {
   const mostKeys = Math.min(batchKeys, Math.ceil((batchBytes * keys) / sizeBytes));

@@ -59,9 +59,9 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   terminal.note(lines);
   await consent(flags, { terminal, cluster, signal });
   // Send an empty request first, so that an agent that is too old fails before the slow snapshot.
-  await send(reader, { ranges: [], revision: 0 });
+  const { mostRanges } = await send(reader, { ranges: [], revision: 0 });
   await save(reach, file, found, context);
-  const deleted = await deleteAll(selection, found, { reader, file, context });
+  const deleted = await deleteAll(selection, { ...found, mostRanges }, { reader, file, context });
   terminal.print(`Deleted ${deleted} keys. They are in ${file}: ${shell`kubectl etcd snapshot objects ${file}`}\n`);
   const left = found.keys - deleted;
   if (left > 0)
@@ -154,14 +154,14 @@ async function save(reach: Reach, file: string, { revision }: Measured, context:
 }
 
 /** Ctrl-C doesn't abort a batch, so that the count is right. */
-async function send({ session }: LiveKeys, json: object): Promise<number> {
+async function send({ session }: LiveKeys, json: object) {
   const request = { timeoutMs: 120_000, signal: new AbortController().signal, send: { method: 'POST', json } } as const;
-  return (await session.get(rangesPath, rangesDeleted, request)).deleted;
+  return await session.get(rangesPath, rangesDeleted, request);
 }
 
 async function deleteAll(
   selection: Selection,
-  found: Measured,
+  found: Measured & { readonly mostRanges: number },
   { reader, file, context }: { readonly reader: LiveKeys; readonly file: string; readonly context: CommandContext },
 ): Promise<number> {
   using progress = new Progress(context.terminal, 'deleting');
@@ -169,7 +169,7 @@ async function deleteAll(
   try {
     for await (const batch of batchesOf(selection, found, reader)) {
       context.signal.throwIfAborted();
-      deleted += await send(reader, batch);
+      deleted += (await send(reader, batch)).deleted;
       progress.bytes(Math.round((found.sizeBytes * deleted) / found.keys), found.sizeBytes);
     }
     return deleted;

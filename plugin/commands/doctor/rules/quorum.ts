@@ -7,6 +7,7 @@ import { soundDatabases } from '../../../plans/recover/choose-survivor.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { whyDown } from '../why-down.ts';
 import { returnsWithData, operationCommands, type Stopped } from '../why-stopped.ts';
+import { salvageable } from './salvage.ts';
 
 interface Lost {
   readonly node: string;
@@ -40,7 +41,7 @@ export const quorumLost: Rule = (inspection) => {
       ? []
       : [
           ...open.map(({ id }) => `kubectl etcd operation abandon ${id}`),
-          ...(hasData ? recover(dead) : [...sound, ...restore(inspection, dead)]),
+          ...(hasData ? recover(dead) : [...salvageFirst(inspection), ...sound, ...restore(inspection, dead)]),
         ];
   const mayHelp = canMend || open.length > 0;
   const finding: Finding = {
@@ -282,4 +283,11 @@ function restore(inspection: Inspection, dead: readonly string[]): string[] {
     ...ofNode,
     `${off(dead)}kubectl etcd restore SNAPSHOT${without}, with your newest one: kubectl etcd snapshot status shows its age`,
   ];
+}
+
+/** Damaged files are newer than any snapshot, and often hold everything. */
+function salvageFirst(inspection: Inspection): string[] {
+  return [salvageable(inspection)]
+    .flat()
+    .map(() => 'kubectl etcd salvage --restore shows what the damaged files hold; only if that is too little, go on');
 }

@@ -97,7 +97,10 @@ describe('advice', () => {
       'nothing left but snapshots',
       [0, 1, 2].map(() => exits(crc, { snapshots: [] })),
       'critical quorum-lost cp1,cp2,cp3',
-      ['kubectl etcd restore SNAPSHOT, with your newest one: kubectl etcd snapshot status shows its age'],
+      [
+        'kubectl etcd salvage --restore shows what the damaged files hold; only if that is too little, go on',
+        'kubectl etcd restore SNAPSHOT, with your newest one: kubectl etcd snapshot status shows its age',
+      ],
       4,
     ],
     [
@@ -276,7 +279,7 @@ describe('advice', () => {
   test('names the newest kept snapshot', () => {
     const kept = (days: number) => [{ path: `/kept-${-days}.db`, takenAt: inDays(days), sizeBytes: 1 }];
     const inspection = inspected([0, 1, 2].map((at) => exits(crc, { snapshots: kept(-3 + at) })));
-    expect(found(inspection, 'quorum-lost').commands[0]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
+    expect(found(inspection, 'quorum-lost').commands[1]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
   });
 
   test('saves the most advanced survivor first, and lets recover choose the source', () => {
