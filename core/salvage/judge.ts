@@ -107,6 +107,10 @@ function findingsOf({ remains, evidence: { own, donors }, log, replay, isAltered
   };
   const lines: readonly (string | false)[] = [
     own === undefined ? 'there is no database' : tree === undefined && 'the database has no readable root',
+    tree !== undefined &&
+      own?.badMetas === 0 &&
+      !own.isLastCommit &&
+      "the root of the database's last commit is damaged",
     (own?.badMetas ?? 0) > 0 && `damaged meta pages: ${own?.badMetas} of 2`,
     pages.length > 0 &&
       `damaged pages: ${pages.length} (${pages.slice(0, 8).join(', ')}${pages.length > 8 ? ', ...' : ''})`,

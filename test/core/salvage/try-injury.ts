@@ -15,15 +15,20 @@ export function filesOf({ database, segments }: Worked): Files {
   return { database: Buffer.from(database), log: Buffer.concat([...segments.values()]) };
 }
 
-export async function salvaged({ segments }: Worked, { database, log }: Files, donors: readonly Buffer[] = []) {
+/** @param residentBytes by default so little that even this small member needs the temporary file. */
+export async function salvaged(
+  { segments }: Worked,
+  { database, log }: Files,
+  donors: readonly Buffer[] = [],
+  residentBytes = 160 * 1024,
+) {
   const remains = {
     name: 'data',
     database: database && inMemory('db', database),
     log: { name: 'wal', files: [...segments.keys()], open: () => Promise.resolve(inMemory('segment', log)) },
     donors: donors.map((donor) => inMemory('backup', donor)),
   };
-  // Allow so little memory that even this small member needs the temporary file.
-  using result = await salvage(remains, { residentBytes: 160 * 1024 });
+  using result = await salvage(remains, { residentBytes });
   const snapshot = Buffer.concat(await Array.fromAsync((await result.write()).bytes));
   return { report: { ...result.report, keys: [...result.inexactKeys()] }, snapshot };
 }
@@ -35,7 +40,7 @@ export async function tryInjury(worked: Worked, [ofDatabase, ofLog]: Kind, injur
   const files = filesOf(worked);
   databaseInjuries[ofDatabase]?.(files, random, worked);
   logInjuries[ofLog]?.(files, random, worked);
-  const { report, snapshot } = await salvaged(worked, files);
+  const { report, snapshot } = await salvaged(worked, files, [], 1024 ** 3);
   const source = inMemory('salvaged', snapshot);
   const pages = await checkPages(source, new AbortController().signal);
   const problems = 'damage' in pages ? [pages.damage] : [];
