@@ -72,6 +72,19 @@ test.each<[string, Node[], string[], string[]]>([
     [],
     ['member start cp1', 'member start cp2', 'recover'],
   ],
+  [
+    'without a sound member, the logs of a quorum may give an exact salvage',
+    [damaged(0, 103), damaged(1, 100), wiped(2)],
+    [],
+    ['salvage --restore --exact', 'salvage --restore, with loss'],
+  ],
+  [
+    'a salvage from one log of three may be a loss',
+    [damaged(0, 103), damaged(1), wiped(2)],
+    [],
+    ['salvage --restore, with loss'],
+  ],
+  ['nothing is salvaged while a node is off', [damaged(0, 103), damaged(1, 100), off], [], []],
   ['--dead is passed on', [damaged(0), off, sound(2)], ['cp2'], ['recover --dead cp2, with loss']],
 ])('%s', (_, nodes, dead, expected) => {
   const remedies = findingsOf(nodes, dead).flatMap((finding) => finding.remedies ?? []);
