@@ -10,7 +10,11 @@ import { countOf, type InexactKey, type SalvageReport, type Verdict } from './re
 import type { LogSurvey } from './survey-log.ts';
 
 interface Outcome {
-  readonly remains: { readonly log: unknown; readonly snapshotIndex?: number | undefined };
+  readonly remains: {
+    readonly log: unknown;
+    readonly snapshotIndex?: number | undefined;
+    readonly doubt?: string | undefined;
+  };
   readonly evidence: Evidence;
   readonly log: LogSurvey;
   readonly replay: Replay;
@@ -72,6 +76,7 @@ function verdictOn(key: number, replay: Replay): Verdict | undefined {
 
 /** Why no key can be trusted, if that is the case: any of them may have changed without leaving a trace. */
 function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): string | undefined {
+  if (remains.doubt !== undefined) return remains.doubt;
   const { own } = evidence;
   const tree = own?.trees[0];
   const ahead = evidence.donors.find(({ use, revision }) => use === 'unproven' && revision > replay.state.revision);
@@ -99,7 +104,7 @@ function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): 
 
 function findingsOf({ remains, evidence: { own, donors }, log, replay, isAltered }: Outcome): string[] {
   const tree = own?.trees[0];
-  const pages = [...new Set(tree?.gaps.map(({ page }) => page))];
+  const pages = [...new Set(tree?.gaps.map(({ page }) => page))].sort((one, other) => one - other);
   const uses = {
     proven: 'was used',
     unproven: 'was used for guesses only: the log does not prove that it has the same history',

@@ -27,6 +27,8 @@ export interface Remains {
    * Set if no other member's log is newer. Raft would then commit this log's last entries if the member were elected.
    */
   readonly hasNewestLog?: boolean | undefined;
+  /** Why the cluster may have writes that never reached this member. If set, no key is exact. */
+  readonly doubt?: string | undefined;
   /** Backups and other members' databases. */
   readonly donors?: readonly RandomAccess[] | undefined;
 }

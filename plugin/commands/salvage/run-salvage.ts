@@ -52,13 +52,11 @@ export async function runSalvage(
   if (isKept) await requireFree(target, replace && !(await isOriginal(target, source, flags.fillFrom ?? [])));
 
   const salvaged = await salvageSource(source, { flags, context, open, held, progress });
+  const inputs = [source ?? `--node=${salvaged.name}`, ...(flags.fillFrom ?? []).map((each) => `--fill-from=${each}`)];
+  const command = shell`kubectl etcd salvage ${inputs}`;
+  const toRestore = `${command} ${shell`${['--restore', ...(flags.dead ?? []).map((node) => `--dead=${node}`)]}`}`;
   if (flags.exact === true) {
-    const same = [source ?? `--node=${salvaged.name}`, ...(flags.fillFrom ?? []).map((each) => `--fill-from=${each}`)];
-    const command = shell`kubectl etcd salvage ${same}`;
-    requireExact(
-      salvaged,
-      `to see which: ${command} --dry-run; to accept that: ${command}${restore ? ' --restore' : ''}`,
-    );
+    requireExact(salvaged, `to see which: ${command} --dry-run; to accept that: ${restore ? toRestore : command}`);
   }
   const file = isKept ? target : restore ? held.use(await PrivateFolder.create(0)).file('salvaged.db') : undefined;
   if (file !== undefined) {
@@ -75,7 +73,10 @@ export async function runSalvage(
     const restored = await runRestore({ flags: { ...flags, bumpRevision: 'auto' }, context, open, given: file });
     return restored === exitCode.done ? exit : restored;
   }
-  const next = file === undefined ? '' : `\nSaved ${file}. To use it: ${shell`kubectl etcd restore ${file}`}\n`;
+  const next =
+    file === undefined
+      ? `\nNothing was changed. To restore this: ${toRestore}\n`
+      : `\nSaved ${file}. To use it: ${shell`kubectl etcd restore ${file}`}\n`;
   terminal.print(
     format === 'table' ? `${reportText(salvaged)}${next}` : formatValue({ file, ...reportDocument(salvaged) }, format),
   );

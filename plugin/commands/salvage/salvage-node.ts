@@ -7,7 +7,7 @@ import { shell } from '../../../core/shell.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { storedBackups } from '../../plans/recover/stored-backups.ts';
-import { bestToSalvage, hasNewestLog } from '../../plans/recover/surviving-log.ts';
+import { bestToSalvage, doubtFromUnreached, hasNewestLog } from '../../plans/recover/surviving-log.ts';
 import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { fetchRemains } from './fetch-remains.ts';
 import { openDonor, salvageWithProgress, type Parts } from './find-remains.ts';
@@ -19,6 +19,8 @@ interface Asked {
   readonly donors?: readonly RandomAccess[] | undefined;
   /** Whether the result is going to replace the cluster's data. */
   readonly restore?: boolean | undefined;
+  /** Set if the result only needs to match this member, and not the whole cluster. */
+  readonly isOfMemberOnly?: boolean | undefined;
 }
 
 /** @throws {Failure} `data-in-use`, `quorum-exists`, `nothing-to-salvage`; the failures of the connection. */
@@ -35,7 +37,9 @@ export async function salvageNode(asked: Asked, parts: Parts): Promise<Salvaged>
   for (const [other, { message }] of unreached) context.terminal.note(`warning: not using ${other}: ${message}`);
   const others = nodeStates.map((state) => state.node).filter((name) => name !== node);
   const fetched = await fetchRemains({ reach, node, others }, parts);
-  const remains = { ...fetched, hasNewestLog: hasNewestLog(node, nodeStates) };
+  const doubt =
+    asked.isOfMemberOnly === true ? undefined : doubtFromUnreached([...unreached.keys()], reach.nodes.length);
+  const remains = { ...fetched, doubt, hasNewestLog: hasNewestLog(node, nodeStates) };
   const withDonors = (donors: readonly RandomAccess[]) =>
     salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts);
   if (asked.donors !== undefined) return await withDonors(asked.donors);

@@ -1,5 +1,6 @@
 /** Finds the member whose files are most worth salvaging. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { quorumOf } from '../../../core/operation/quorum.ts';
 import { chooseSurvivor } from './choose-survivor.ts';
 import { newerSnapshot, type KnownSnapshot } from './newer-snapshot.ts';
 import { newestEntry } from './rank.ts';
@@ -48,4 +49,10 @@ export function logAfterBackup(
     .filter(({ clusterId }) => clusterId === log.clusterId)
     .toSorted((one, other) => other.revision - one.revision);
   return backup?.entry !== undefined && backup.entry.index < log.last.index ? { node: best.node, backup } : undefined;
+}
+
+/** A write is acknowledged once a quorum has it, so a quorum of unreachable nodes may have writes that nobody else has. */
+export function doubtFromUnreached(unreached: readonly string[], nodeCount: number): string | undefined {
+  if (unreached.length < quorumOf(nodeCount)) return undefined;
+  return `${unreached.join(', ')} cannot be reached, and may have acknowledged later writes`;
 }

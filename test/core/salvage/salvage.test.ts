@@ -80,6 +80,12 @@ describe.each([
     expect([report.isExact, report.warnings[0]]).toEqual([false, expect.stringContaining('cp2 has later revisions')]);
   });
 
+  test('reports no key as exact if other members may be ahead', async () => {
+    const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
+    const { report } = await salvage({ name: 'data', database, log: undefined, doubt: 'cp2 may be ahead' });
+    expect([report.counts.exact, report.warnings[0]]).toEqual([0, 'no key is certain, because cp2 may be ahead']);
+  });
+
   // The default tier tests every third kind of damage, with a different selection for each etcd version.
   const chosen = kinds.filter((_, at) => everything || at % 3 === seed);
   test.each(chosen)(

@@ -12,7 +12,7 @@ export async function saveFromDisk(
   const { progress, context } = parts;
   await requireFree(file, replace);
   await using held = new AsyncDisposableStack();
-  const salvaged = await salvageNode({ node, donors: [] }, { ...parts, held });
+  const salvaged = await salvageNode({ node, donors: [], isOfMemberOnly: true }, { ...parts, held });
   requireExact(salvaged, `to save what there is: ${shell`kubectl etcd salvage --node ${salvaged.name} --to ${file}`}`);
   const { cluster } = await parts.open();
   const manifest = await writeSalvaged(salvaged, { file, replace, cluster, progress, signal: context.signal });

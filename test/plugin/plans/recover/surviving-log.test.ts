@@ -1,6 +1,11 @@
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
-import { bestToSalvage, hasNewestLog, logAfterBackup } from '../../../../plugin/plans/recover/surviving-log.ts';
+import {
+  bestToSalvage,
+  doubtFromUnreached,
+  hasNewestLog,
+  logAfterBackup,
+} from '../../../../plugin/plans/recover/surviving-log.ts';
 import { leftOver, unread, wiped } from './facts.ts';
 
 function damaged(node: string, term: number, index: number, clusterId = 'c0ffee'): NodeState {
@@ -32,4 +37,10 @@ test('prefers a later term to a longer log', () => {
   const nodeStates = [damaged('cp1', 6, 7000), damaged('cp2', 7, 6500), damaged('cp3', 7, 6500)];
   expect(bestToSalvage(nodeStates)?.node).toBe('cp2');
   expect(['cp1', 'cp2', 'cp3'].map((node) => hasNewestLog(node, nodeStates))).toEqual([false, true, true]);
+});
+
+test('doubts a salvage only if the unreachable nodes could form a quorum', () => {
+  expect(doubtFromUnreached([], 1)).toBeUndefined();
+  expect(doubtFromUnreached(['cp3'], 3)).toBeUndefined();
+  expect(doubtFromUnreached(['cp2', 'cp3'], 3)).toContain('cp2, cp3 cannot be reached');
 });
