@@ -73,7 +73,7 @@ export async function runUndelete(given: Options): Promise<ExitCode> {
   const typed = parseKeyName(key, flags.etcdPrefix)?.resource ?? resource;
   const doubtsOf = (each: string) =>
     states.get(keyText({ key: each }))?.isExact === false
-      ? ['it may have been changed after this version, at a time that no source covers']
+      ? ['it may have been changed later, at a time that no log or backup covers']
       : undefined;
   const found = await oldObjectsIn(reader, { ...options, resource: typed, past: { revision, doubtsOf } });
   const used = found.all.flatMap((each) => states.get(each.key)?.version ?? []).map(sourceOf);

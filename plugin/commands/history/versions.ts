@@ -57,7 +57,7 @@ export async function describeVersions(timeline: Timeline, key: string, sinceMs:
     const event = value === undefined ? 'deleted' : isNew ? 'created' : changed;
     const changes = object && old ? changesBetween(old, object) : stored && !object ? ['its value cannot be read'] : [];
     if (before?.version.value && timeline.knownUntil(before.version, version) < version.revision - 1)
-      changes.push('there may have been versions before this one that no source has');
+      changes.push('earlier versions may be missing');
     // A field manager's timestamp doesn't change if a write, such as a deletion, touches none of its fields.
     const stampMs = stampOf(object);
     const isStamped = isNew || (event === 'changed' && stampMs > stampOf(old));

@@ -13,7 +13,7 @@ const mostPolls = 150;
 const pollMs = 200;
 
 /**
- * Also true if the user isn't allowed to check; creating its objects will then reveal whether it exists.
+ * Whether the CustomResourceDefinition exists. Assumes that it does if the user isn't allowed to check.
  * @throws {Failure} `being-deleted`.
  */
 export async function hasDefinition({ object }: OldObject, { api }: PutBackRun): Promise<boolean> {

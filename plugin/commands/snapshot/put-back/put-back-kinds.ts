@@ -91,7 +91,7 @@ async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun
 /** Where Tekton, Kubeflow, Argo Workflows, Velero and others record that a run is over. */
 const endTimes = ['completionTime', 'completionTimestamp', 'finishedAt'];
 
-/** A custom resource gets its old status, which the API server keeps unless the status is a subresource. */
+/** Sends a custom resource with its old status. The API server ignores that status if it is a subresource. */
 async function fitCustom(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
   if (now !== undefined || valueAt(old, ['status']) === undefined) return { form };
   const withStatus = withValuesOf(form, old, [['status']]);
