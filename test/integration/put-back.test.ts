@@ -29,20 +29,23 @@ describe('volumes', () => {
   test.concurrent.each([
     ['claim-first', 'pvc/data', 1, 'pv/claim-first'],
     ['volume-first', 'pv/volume-first', 0, 'pvc/data'],
-  ])('%s: a volume with the policy Delete is bound to its new claim', async (namespace, first, code, second) => {
-    const here = await withBoundClaim(namespace, 'Delete');
-    await here.lose('pv');
-    await here.until('pvc/data', '{.status.phase}', 'Lost');
-    await here.lose('pvc');
-    expect(expectCode(await here.putBack(first), code).stdout).toContain(`kubectl etcd snapshot put-back ${second}`);
-    done(await here.putBack(second));
-    await here.untilBound('data');
-    for (const name of [first, second])
-      expect(done(await here.putBack(name, '--overwrite')).stdout).toMatch(/ unchanged\n$/);
-    await here.untilBound('data');
-  });
+  ])(
+    'rebinds a volume whose reclaim policy is Delete to its new claim (%s)',
+    async (namespace, first, code, second) => {
+      const here = await withBoundClaim(namespace, 'Delete');
+      await here.lose('pv');
+      await here.until('pvc/data', '{.status.phase}', 'Lost');
+      await here.lose('pvc');
+      expect(expectCode(await here.putBack(first), code).stdout).toContain(`kubectl etcd snapshot put-back ${second}`);
+      done(await here.putBack(second));
+      await here.untilBound('data');
+      for (const name of [first, second])
+        expect(done(await here.putBack(name, '--overwrite')).stdout).toMatch(/ unchanged\n$/);
+      await here.untilBound('data');
+    },
+  );
 
-  test.concurrent('a claim that has lost its volume gets it back', async () => {
+  test.concurrent('rebinds a claim that has lost its volume', async () => {
     const here = await withBoundClaim('lost', 'Delete');
     await here.lose('pv');
     await here.until('pvc/data', '{.status.phase}', 'Lost');
@@ -50,7 +53,7 @@ describe('volumes', () => {
     await here.untilBound('data');
   });
 
-  test.concurrent('a claim brings along a retained volume', async () => {
+  test.concurrent('restoring a claim also restores its retained volume', async () => {
     const here = await withBoundClaim('along', 'Retain');
     await here.kubectl('delete', 'pvc/data', 'pv/along');
     expect(done(await here.putBack('pvc/data')).stdout).toBe(
@@ -59,7 +62,7 @@ describe('volumes', () => {
     await here.untilBound('data');
   });
 
-  test.concurrent('--overwrite gives a released volume the policy Delete only once it is bound again', async () => {
+  test.concurrent("--overwrite restores a released volume's Delete policy only after the volume is bound again", async () => {
     const here = await withBoundClaim('rescued', 'Delete');
     await here.patch('pv/rescued', { spec: { persistentVolumeReclaimPolicy: 'Retain' } });
     await here.kubectl('delete', 'pvc/data');
@@ -89,7 +92,7 @@ describe('volumes', () => {
     await here.untilBound('other');
   });
 
-  test.concurrent('a volume stays reserved if its claim is bound to another one', async () => {
+  test.concurrent('a volume stays reserved if its claim is bound to a different volume', async () => {
     const here = await withBoundClaim('moved', 'Delete');
     await here.lose('pv');
     await here.until('pvc/data', '{.status.phase}', 'Lost');
@@ -145,7 +148,7 @@ describe('volumes', () => {
     expect(await here.field('statefulset/db', '{.spec.replicas}')).toBe('2');
   });
 
-  test.concurrent('a volume snapshot refers to the old snapshot, and its content to no stale UID', async () => {
+  test.concurrent('a VolumeSnapshot points to its old snapshot, and its VolumeSnapshotContent has no stale UID', async () => {
     const here = await scene('snap');
     const apiVersion = 'snapshot.storage.k8s.io/v1';
     const volumeSnapshotRef = { name: 'night', namespace: 'snap' };
@@ -280,7 +283,7 @@ describe('other objects', () => {
     expect(await here.field('cm/settings', '{.metadata.ownerReferences}')).toBe('');
   });
 
-  test.concurrent('a namespace is refused while it is terminating, and from a snapshot in which it was', async () => {
+  test.concurrent('refuses a namespace that is terminating, either now or in the snapshot', async () => {
     const here = await scene('ending');
     await here.create(
       object('ConfigMap', 'held', {}, { finalizers: ['example.com/hold'] }),

@@ -56,7 +56,7 @@ const annotations = (...names: string[]): Path[] => names.map((name) => ['metada
 const jobLabels = ['controller-uid', 'batch.kubernetes.io/controller-uid', 'job-name', 'batch.kubernetes.io/job-name'];
 
 /**
- * Fields that Kubernetes assigns to each incarnation of an object. Their old values would be wrong for a new or an
+ * Fields that Kubernetes assigns when an object is created. Their old values would be wrong for both a new and an
  * existing object.
  */
 function assignedFields(object: ObjectToApply): readonly Path[] {
@@ -80,14 +80,15 @@ function assignedFields(object: ObjectToApply): readonly Path[] {
     case 'DaemonSet':
       return annotations('deprecated.daemonset.template.generation');
     case 'PersistentVolume':
-      // A volume whose claimRef has the UID of a claim that is gone is released, and its reclaim policy runs.
+      // If a volume's claimRef has the UID of a deleted claim, Kubernetes releases the volume and applies its reclaim
+      // policy.
       return [
         ['spec', 'claimRef', 'uid'],
         ['spec', 'claimRef', 'resourceVersion'],
         ...annotations('pv.kubernetes.io/bound-by-controller'),
       ];
     case 'PersistentVolumeClaim':
-      // With bind-completed, a new claim is Lost instead of being bound.
+      // With the bind-completed annotation, a new claim would become Lost instead of being bound.
       return annotations(
         'pv.kubernetes.io/bind-completed',
         'pv.kubernetes.io/bound-by-controller',
@@ -144,7 +145,10 @@ export function formToApply(object: Readonly<Fields>): ObjectToApply {
   return isPinned ? withValuesOf(form, object, [['spec', 'nodeName']]) : form;
 }
 
-/** The form in which an object replaces `now`: it keeps what Kubernetes has assigned to `now`, and fails if `now` has changed since. */
+/**
+ * Prepares an object to replace `now`. Keeps the fields that Kubernetes assigned to `now`, and makes the update fail if
+ * `now` has changed since.
+ */
 export function formToReplace(form: ObjectToApply, now: ObjectToApply): ObjectToApply {
   const kind = kindOf(form);
   const allocated = ['clusterIP', 'clusterIPs', 'healthCheckNodePort'].map((name) => ['spec', name]);

@@ -1,4 +1,4 @@
-/** Kinds whose old form would make Kubernetes delete something, or do finished work again. */
+/** Adjusts kinds that, if restored unchanged, would make Kubernetes delete something or repeat finished work. */
 import { refusal, type Failure } from '../../../../core/failure.ts';
 import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
 import { shell } from '../../../../core/shell.ts';
@@ -9,9 +9,9 @@ import { accountOfToken, hasFinished, isGeneratedToken } from './put-back-select
 import { fitVolume } from './put-back-volumes.ts';
 
 interface States {
-  /** As it was stored, with its status. */
+  /** The object as it was stored, with its status. */
   readonly old: ObjectToApply;
-  /** As it is in the cluster. */
+  /** The object as it is in the cluster now. */
   readonly now: ObjectToApply | undefined;
 }
 
@@ -145,14 +145,14 @@ function fitAccount(form: ObjectToApply, { now }: States): Fitted {
 
 const source = ['spec', 'source'];
 
-/** With a volume as its source, the driver would take a new snapshot instead of using the old one. */
+/** If its source were still the volume, the driver would take a new snapshot instead of using the old one. */
 function fitSnapshotContent(form: ObjectToApply, { old, now }: States): Fitted {
   if (now !== undefined) return { form: withValuesOf(form, now, [source]) };
   const snapshotHandle = textAt(old, 'status', 'snapshotHandle');
   return { form: snapshotHandle === undefined ? form : withValue(form, source, { snapshotHandle }) };
 }
 
-/** With a claim as its source, it would hold today's data under the old name. */
+/** If its source were still the claim, it would hold today's data under the old name. */
 async function fitVolumeSnapshot(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
   const name = textAt(old, 'status', 'boundVolumeSnapshotContentName');
   if (name === undefined || (now !== undefined && now.metadata.uid === old.metadata.uid)) return { form };

@@ -18,8 +18,9 @@ export function ownerTitle({ kind, name }: Pick<Owner, 'kind' | 'name'>): string
 }
 
 /**
- * Gives `form` those of its owners that exist and will stay, with their current UIDs. The owners of `now` are kept.
- * @returns the new form, and the owners that it has lost.
+ * Keeps only those of the object's owners that exist and aren't being deleted, and updates their UIDs. Also keeps the
+ * owners of `now`.
+ * @returns the new form, and the owners that were dropped.
  */
 export async function withLiveOwners(
   form: ObjectToApply,
@@ -31,11 +32,11 @@ export async function withLiveOwners(
   const lost: Owner[] = [];
   for (const owner of ownerReferences) {
     if (owners.some((each) => kindOf(each) === kindOf(owner) && each.name === owner.name)) continue;
-    // A StatefulSet hands a claim to its pod in order to have both deleted.
+    // A StatefulSet makes a pod the owner of a claim when it wants both deleted.
     const isCondemned = kindOf(form) === 'PersistentVolumeClaim' && kindOf(owner) === 'Pod';
     const isReplaced = owner.controller === true && owners.some(({ controller }) => controller === true);
     const live = isCondemned || isReplaced ? undefined : await readLive(api, owner, { name: owner.name, namespace });
-    // A namespaced object cannot own one that has no namespace.
+    // A namespaced object can't own a cluster-scoped one.
     const isInScope = live?.metadata.namespace === undefined || namespace !== undefined;
     if (live?.metadata.uid !== undefined && isInScope && (await whyBeingDeleted(live, api)) === undefined)
       owners.push({ ...owner, uid: live.metadata.uid });
@@ -63,7 +64,7 @@ async function whyBeingDeleted(live: ObjectToApply, api: KubernetesApi, depth = 
   return `its owner was deleted: ${ownerReferences.map(ownerTitle).join(', ')}`;
 }
 
-/** @throws {Failure} `being-deleted`: what is put back now would be gone in a moment. */
+/** @throws {Failure} `being-deleted`, because anything restored now would be deleted again. */
 export async function assertStays(live: ObjectToApply | undefined, api: KubernetesApi): Promise<void> {
   const why = live && (await whyBeingDeleted(live, api));
   if (live === undefined || why === undefined) return;
@@ -87,7 +88,7 @@ export async function assertNamespaceStays(name: string | undefined, api: Kubern
   return live !== undefined;
 }
 
-/** A user may be allowed to put an object back, but not to read what is around it. */
+/** A user may be allowed to restore an object, but not to read related objects. */
 async function unlessForbidden<Found>(reading: Promise<Found>): Promise<Found | 'unknown'> {
   return await reading.catch((thrown: unknown) => {
     if (httpStatusOf(thrown) === 403) return 'unknown' as const;

@@ -3,12 +3,12 @@ import type { KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.t
 import type { ObjectToApply } from './put-back-form.ts';
 
 export interface Result {
-  /** As `deployments/cart`. */
+  /** For example `deployments/cart`. */
   readonly object: string;
   readonly outcome: 'created' | 'set back' | 'rebound' | 'unchanged' | 'differs' | 'left out' | 'failed';
-  /** As `spec.replicas: 3 -> 5`; for `failed`, the reason. */
+  /** For example `spec.replicas: 3 -> 5`. For `failed`, the reason. */
   readonly changes: readonly string[];
-  /** Good to know, but nothing is missing. */
+  /** Informational only; nothing is missing. */
   readonly notes?: readonly string[];
   /** What is still missing although the object exists. The command then fails. */
   readonly incomplete?: readonly string[];

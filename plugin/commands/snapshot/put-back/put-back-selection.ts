@@ -12,7 +12,10 @@ interface Candidate {
   readonly leftOut?: string;
 }
 
-/** Other objects refer to these. Claims come before anything that would make empty ones in their place. */
+/**
+ * Restored first, because other objects refer to them. Claims must come before any controller that would create empty
+ * ones.
+ */
 const first = [
   'namespaces',
   definitionsResource,
@@ -41,7 +44,7 @@ export function orderOf(resource: string): number {
   return early >= 0 ? early : late >= 0 ? first.length + 1 + late : first.length;
 }
 
-/** A controller can make these again from its own spec. It cannot do so for a generated password or a volume's data. */
+/** Controllers can recreate these from their own spec, unlike a generated password or a volume's data. */
 const disposable = new Set(['pods', 'replicasets', 'controllerrevisions', 'jobs', 'endpointslices']);
 const holdsData = new Set(['secrets', 'configmaps', 'persistentvolumeclaims']);
 

@@ -1,6 +1,7 @@
 /**
- * Binds volumes to their new claims. Kubernetes releases a volume whose `claimRef.uid` names no claim, or a claim that has
- * another volume, and then runs its reclaim policy. A `claimRef` without a UID only reserves the volume, which is always safe.
+ * Binds volumes to their new claims. If `claimRef.uid` matches no claim, or a claim bound to another volume, Kubernetes
+ * releases the volume and applies its reclaim policy. A `claimRef` without a UID only reserves the volume, which is
+ * always safe.
  */
 import { defined } from '../../../../core/defined.ts';
 import { refusal } from '../../../../core/failure.ts';
@@ -108,7 +109,8 @@ export async function reserveVolume(
 function uidToBind(volume: ObjectToApply, claim: ObjectToApply | undefined): string | undefined {
   const uid = claim?.metadata.uid;
   if (uid === claimUidOf(volume)) return uid;
-  // Kubernetes never binds a claim twice: one that was bound before stays Lost until its volume names its UID.
+  // Kubernetes never binds a claim twice. A claim that was bound before stays Lost until the volume's claimRef has its
+  // UID.
   const wasBound = textAt(claim, 'metadata', 'annotations', 'pv.kubernetes.io/bind-completed') !== undefined;
   return wasBound && textAt(claim, 'spec', 'volumeName') === volume.metadata.name ? uid : undefined;
 }

@@ -25,8 +25,9 @@ import { reserveVolume } from './put-back-volumes.ts';
 const mostAttempts = 8;
 
 /**
- * Creates the object, or compares it with the one that exists and replaces that if `run.overwrite` is set.
- * @returns the result, and the owners that the object had but which don't exist. @throws {Failure} what the API server says; a refusal if it would do harm.
+ * Creates the object. If it exists, compares the two, and replaces it if `run.overwrite` is set.
+ * @returns the result, and the object's former owners that don't exist.
+ * @throws {Failure} the API server's error; a refusal if restoring it would do harm.
  */
 export async function putBack(
   found: OldObject,
@@ -43,7 +44,7 @@ export async function putBack(
     if (leftOut !== undefined)
       return { result: { object: titleOf(found), outcome: 'left out', changes: [], notes: [leftOut] }, lostOwners: [] };
     const unbound = kindOf(form) === 'PersistentVolumeClaim' ? await bindClaim(found, now, run) : [];
-    // A claim that cannot have its old volume is in use with another one, or waits for the user.
+    // Don't overwrite a claim that can't get its old volume: it is using another one, or is waiting for the user.
     const overwrite = run.overwrite && unbound.length === 0;
     const done: Done =
       now === undefined
@@ -178,7 +179,7 @@ async function bindClaim(
   return await reserveVolume(claim, now, { ...run, overwrite, create }).catch((thrown: unknown) => {
     const isFinal = thrown instanceof Failure && !isSilence(thrown) && httpStatusOf(thrown) !== 409;
     if (!isFinal) throw thrown;
-    // Someone with rights in one namespace may not look at volumes.
+    // A user with rights in only one namespace may not be allowed to read volumes.
     if (httpStatusOf(thrown) === 403 && textAt(now, 'status', 'phase') === 'Bound') return [];
     return [`it is not bound to its old volume: ${messageOf(thrown)}`];
   });

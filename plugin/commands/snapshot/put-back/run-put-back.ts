@@ -129,7 +129,8 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
       each.resource === 'statefulsets' ? failedClaims.filter((claim) => isClaimOf(each.object, claim)) : [];
     if (missing.length > 0)
       return { object, outcome: 'failed', changes: [`it would start on empty volumes without ${missing.join(', ')}`] };
-    // Whatever exists in a namespace that was just created is a controller's default, such as the account `default`.
+    // In a namespace that we have just created, any existing object is a controller's default, such as the `default`
+    // service account.
     const { result, lostOwners } = await putBack(each, { ...run, overwrite: run.overwrite || isNewNamespace });
     if (each === wanted && result.outcome === 'left out')
       throw harmful(each.object, result.notes?.[0] ?? '', 'create a new one to run it again');
@@ -150,7 +151,7 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
       terminal.note(`warning: ${titleOf(orphan)} no longer belongs to ${still.map(ownerTitle).join(', ')}`);
   }
 
-  /** One object that is refused doesn't stop the others, unless it is the first one and was asked for by name. */
+  /** A refused object doesn't stop the others, unless it comes first and is the one that the user named. */
   function failed(each: OldObject, thrown: unknown): Result {
     if (isSilence(thrown)) throw options.onSilence?.(thrown, each) ?? thrown;
     if (!(thrown instanceof Failure) || signal.aborted) throw thrown;

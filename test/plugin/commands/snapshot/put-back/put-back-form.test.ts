@@ -92,9 +92,12 @@ describe('the objects of a namespace', () => {
     }),
   );
 
-  test.each(cases.map(([title, comesBack]) => [title, comesBack] as const))('%s comes back: %s', (title, comesBack) => {
-    expect(judged.filter((each) => each.title === title).map((each) => !('leftOut' in each))).toEqual([comesBack]);
-  });
+  test.each(cases.map(([title, comesBack]) => [title, comesBack] as const))(
+    'decides whether to recreate %s: %s',
+    (title, comesBack) => {
+      expect(judged.filter((each) => each.title === title).map((each) => !('leftOut' in each))).toEqual([comesBack]);
+    },
+  );
 });
 
 test('objects come back before those that need them', () => {

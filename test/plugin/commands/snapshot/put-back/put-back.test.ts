@@ -78,7 +78,7 @@ async function apiServer() {
   };
 }
 
-test('a namespace that is gone comes back with fields that only the API server knows', async () => {
+test('restores a deleted namespace, including fields that only the API server can decode', async () => {
   await using file = await temporaryFile(snapshot);
   await using server = await apiServer();
   const command = ['snapshot', 'put-back', 'namespace/shop', '--from', file.path, '--server', server.url];
