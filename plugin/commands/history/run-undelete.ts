@@ -1,11 +1,11 @@
 import { Failure, type ExitCode } from '../../../core/failure.ts';
 import { defaultPrefix, parseKeyName, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
+import { once } from '../../../core/once.ts';
 import { shell } from '../../../core/shell.ts';
 import type { Pattern } from '../../../core/snapshot/history/changes.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { timeFlag } from '../../report/time-flag.ts';
-import { once } from '../../snapshot-source/store/reach-store.ts';
 import { keyBytes, keyText } from '../keys/reader.ts';
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
 import { oldObjectsIn, type PutBackFlags } from '../snapshot/put-back/find-old-objects.ts';
