@@ -51,7 +51,7 @@ afterAll(async () => {
 }, caseMs);
 
 testAll(
-  'it comes back without any backup',
+  'undelete restores the namespace without any backup',
   async () => {
     await deleteShop();
     await forgetHistory();
@@ -68,7 +68,7 @@ testAll(
 );
 
 testAll(
-  'it comes back from a full backup and its increments, with a change made after the full backup',
+  'undelete restores the namespace from a full backup and its increments, including a later change',
   async () => {
     await plugin('store add undelete node:///var/backups/undelete');
     await plugin('schedule set undelete --store undelete --every 1d --increments 1m');

@@ -1,4 +1,4 @@
-/** `snapshot put-back` of what real namespaces hold, against a real API server. Each case has its own namespace. */
+/** Tests `snapshot put-back` of typical objects against a real API server. Each case has its own namespace. */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ const ownedBy = async (here: Scene, apiVersion: string, kind: string, name: stri
 };
 const deleteAll = (here: Scene, ...names: string[]) => here.kubectl('delete', '--ignore-not-found', ...names);
 
-test('every usual kind comes back equal, and its field manager can go on applying it', async () => {
+test('every common kind is restored unchanged, and its field manager can still apply it', async () => {
   const here = await scene('usual');
   const apply = (replicas: number) => {
     const deployment = object('Deployment', 'applied', { apiVersion: 'apps/v1', spec: { ...pods, replicas } });
@@ -46,7 +46,7 @@ test('every usual kind comes back equal, and its field manager can go on applyin
   await apply(3);
 });
 
-testAll('a Service whose node port is taken keeps its cluster IP, and says what has changed', async () => {
+testAll('a Service whose node port is taken keeps its cluster IP, and the new port is reported', async () => {
   const here = await scene('port');
   const service = (name: string) =>
     object('Service', name, { spec: { type: 'NodePort', ports: [{ port: 80, nodePort: 30007 }] } });
@@ -60,7 +60,7 @@ testAll('a Service whose node port is taken keeps its cluster IP, and says what 
   expect(expectCode(await here.putBack('service/web', '--overwrite'), 1).stdout).toContain('did not keep spec.ports');
 });
 
-testAll('an object brings back what was deleted with it, and reports what has been replaced since', async () => {
+testAll('putting back an object restores its dependents, and reports those that were replaced since', async () => {
   const here = await scene('owned');
   await here.create(
     object('Deployment', 'cart', { apiVersion: 'apps/v1', spec: pods }),
@@ -86,7 +86,7 @@ testAll('an object brings back what was deleted with it, and reports what has be
   expect(done(await here.putBack('sa/ci')).stdout).toContain('serviceaccounts/ci created\nsecrets/ci-token created');
 });
 
-testAll('an owner without a namespace brings back its namespace, and what that owned', async () => {
+testAll('putting back a cluster-scoped owner restores the namespace that it owned, with its contents', async () => {
   const here = await scene('tenant');
   await here.create(object('Tenant', 'one', { apiVersion: 'example.com/v1' }), object('ConfigMap', 'inside'));
   await here.patch('namespace/tenant', { metadata: await ownedBy(here, 'example.com/v1', 'Tenant', 'one') });
@@ -122,7 +122,7 @@ testAll('a field that the schema no longer has is reported as lost', async () =>
     );
 });
 
-testAll('--overwrite restores finalizers, names those added since, and has advice for immutable fields', async () => {
+testAll('--overwrite restores finalizers, lists those added since, and gives advice for immutable fields', async () => {
   const here = await scene('fixed');
   const fixed = (a: string) => object('ConfigMap', 'fixed', { immutable: true, data: { a } });
   await here.create(fixed('old'), object('ConfigMap', 'held', {}, { finalizers: ['example.com/old'] }));

@@ -128,39 +128,42 @@ testAll('a StatefulSet from a deleted namespace gets its claim, which was delete
   expect((await plugin(advice)).stdout).toContain('configmaps/just-before created');
 });
 
-testAll("what is older than a member's log comes from another log, or a backup, or is named as lost", async () => {
-  await kubectl('create namespace old');
-  await kubectl('create secret generic early -n old --from-literal=a=b');
-  done(await plugin('snapshot save --store ./store'));
-  const walOf = (node: string) => join(kubernetes.cluster.member(node).directory, 'data/member/wal');
-  const segments = (node: string) => readdirSync(walOf(node)).filter((file) => file.endsWith('.wal'));
-  // etcd would purge it after four more segments.
-  const purge = (node: string) => rmSync(join(walOf(node), segments(node).sort()[0] ?? ''));
-  const ballast = { apiVersion: 'v1', kind: 'ConfigMap', data: { a: 'x'.repeat(1_000_000) } };
-  for (let count = 0; ['n1', 'n2', 'n3'].some((node) => segments(node).length < 2); count += 1)
-    await kubernetes.create(
-      'default',
-      ...[0, 1, 2, 3, 4, 5, 6, 7].map((at) => ({ ...ballast, metadata: { name: `b${count}-${at}` } })),
+testAll(
+  "an object older than one member's log is found in another log or a backup, or is reported as lost",
+  async () => {
+    await kubectl('create namespace old');
+    await kubectl('create secret generic early -n old --from-literal=a=b');
+    done(await plugin('snapshot save --store ./store'));
+    const walOf = (node: string) => join(kubernetes.cluster.member(node).directory, 'data/member/wal');
+    const segments = (node: string) => readdirSync(walOf(node)).filter((file) => file.endsWith('.wal'));
+    // etcd would purge it after four more segments.
+    const purge = (node: string) => rmSync(join(walOf(node), segments(node).sort()[0] ?? ''));
+    const ballast = { apiVersion: 'v1', kind: 'ConfigMap', data: { a: 'x'.repeat(1_000_000) } };
+    for (let count = 0; ['n1', 'n2', 'n3'].some((node) => segments(node).length < 2); count += 1)
+      await kubernetes.create(
+        'default',
+        ...[0, 1, 2, 3, 4, 5, 6, 7].map((at) => ({ ...ballast, metadata: { name: `b${count}-${at}` } })),
+      );
+    await kubectl('create configmap late -n old');
+    const renewal = 'get lease -n kube-system -o jsonpath={.items[*].spec.renewTime}';
+    const renewed = await kubectl(renewal);
+    await eventually(async () =>
+      expect(Date.parse(await kubectl(renewal))).toBeGreaterThan(Date.parse(renewed) + 11_000),
     );
-  await kubectl('create configmap late -n old');
-  const renewal = 'get lease -n kube-system -o jsonpath={.items[*].spec.renewTime}';
-  const renewed = await kubectl(renewal);
-  await eventually(async () =>
-    expect(Date.parse(await kubectl(renewal))).toBeGreaterThan(Date.parse(renewed) + 11_000),
-  );
-  await kubectl('delete namespace old');
-  await compact();
-  purge('n1');
-  purge('n3');
-  const { versions } = JSON.parse(done(await plugin('history secret/early -n old -o json')).stdout) as Shown;
-  expect(versions).toMatchObject([{ event: 'created', source: 'log on n2' }, { event: 'deleted' }]);
-  done(await plugin('undelete namespace/old --dry-run'));
-  await kubernetes.cluster.killAgent('n2');
-  const { stdout, stderr } = expectCode(await plugin('undelete namespace/old'), 1);
-  expect(stderr).toContain('warning: skipping the log on n2');
-  expect(stdout).toContain('configmaps/late created');
-  expect(stdout).toMatch(/secrets\/early failed\n.*no source has the value/);
-  expect(done(await plugin('undelete namespace/old --store ./store --allow-unsigned')).stdout).toContain(
-    'secrets/early created',
-  );
-});
+    await kubectl('delete namespace old');
+    await compact();
+    purge('n1');
+    purge('n3');
+    const { versions } = JSON.parse(done(await plugin('history secret/early -n old -o json')).stdout) as Shown;
+    expect(versions).toMatchObject([{ event: 'created', source: 'log on n2' }, { event: 'deleted' }]);
+    done(await plugin('undelete namespace/old --dry-run'));
+    await kubernetes.cluster.killAgent('n2');
+    const { stdout, stderr } = expectCode(await plugin('undelete namespace/old'), 1);
+    expect(stderr).toContain('warning: skipping the log on n2');
+    expect(stdout).toContain('configmaps/late created');
+    expect(stdout).toMatch(/secrets\/early failed\n.*no source has the value/);
+    expect(done(await plugin('undelete namespace/old --store ./store --allow-unsigned')).stdout).toContain(
+      'secrets/early created',
+    );
+  },
+);

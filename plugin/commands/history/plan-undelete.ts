@@ -12,7 +12,7 @@ export interface Moment {
 export function beforeDeletion(timeline: Timeline, key: string, namespaceKey?: string): Moment | undefined {
   const own = lastAlive(timeline, timeline.versionsOf(key));
   if (own === undefined || namespaceKey === undefined) return own;
-  // If it went with its namespace, what it needs may have been deleted before it.
+  // If the object was deleted with its namespace, its dependencies may have been deleted before it.
   const ofNamespace = timeline.versionsOf(namespaceKey).filter(({ revision }) => revision <= own.revision);
   const last = ofNamespace.at(-1);
   return (last !== undefined && deletionTimeOf(last) !== undefined && lastAlive(timeline, ofNamespace)) || own;

@@ -62,8 +62,9 @@ export class KubernetesApi {
   }
 
   /**
-   * Unlike `apply`, it accepts lists with duplicate keys, such as a container's `env`, and fails with HTTP 409 if the
-   * object exists. A Service gets a new address or port if its old one is taken. @returns the result, as JSON.
+   * Creates an object. Unlike `apply`, it accepts lists with duplicate keys, such as a container's `env`, and fails
+   * with HTTP 409 if the object exists. A Service gets a new address or port if its old one is taken.
+   * @returns the result, as JSON.
    */
   async create(object: NamedObject, { dryRun }: { readonly dryRun: boolean }): Promise<unknown> {
     const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;

@@ -285,7 +285,7 @@ function restore(inspection: Inspection, dead: readonly string[]): string[] {
   ];
 }
 
-/** Damaged files are newer than any snapshot, and often hold everything. */
+/** Suggests salvage first, because damaged files are newer than any snapshot and often still hold all the data. */
 function salvageFirst(inspection: Inspection): string[] {
   return [salvageable(inspection)]
     .flat()

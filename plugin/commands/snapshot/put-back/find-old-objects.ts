@@ -84,7 +84,7 @@ export async function oldObjectsIn(
   const finalizers = [valueAt(wanted.object, ['metadata', 'finalizers'])].flat();
   if (holdsOthers || finalizers.includes('foregroundDeletion')) assertNotBegun(wanted, reader);
   const isCopy = flags.toNamespace !== undefined;
-  // Setting back an object that was only changed must not touch what it owns or defines.
+  // Reverting an object that was changed, not deleted, must not touch the objects that it owns or defines.
   const isDeleted = wanted.unreadable === undefined && (isCopy || !(await wasNotDeleted(wanted)));
   const contents = isDeleted || wanted.resource === 'namespaces' ? await contentsOf(wanted) : [];
   const owners = wanted.resource === definitionsResource ? [wanted, ...contents] : [wanted];
@@ -112,7 +112,7 @@ export async function oldObjectsIn(
     return withReasonsToLeaveOut(await objectsOf(await Array.fromAsync(reader.keysWithValues(prefixes))));
   }
 
-  /** Without them an operator would create a new password or an empty volume, and nothing would create the others. */
+  /** The objects that these owners owned. Without them, an operator would create a new password or an empty volume. */
   async function dependentsOf(owners: readonly OldObject[]): Promise<OldObject[]> {
     const scopes = new Set(owners.map(({ object }) => object.metadata.namespace));
     // A custom resource without a namespace usually owns objects in namespaces. Built-in kinds hardly ever do.
@@ -138,7 +138,10 @@ export async function oldObjectsIn(
       .map((each) => (each.resource === 'persistentvolumeclaims' ? asDependency(each) : each));
   }
 
-  /** Also true if the API server can't say. Putting the object back then fails with better advice. */
+  /**
+   * Whether the object still exists. Assumes so if the API server can't say, since putting it back then fails with
+   * better advice.
+   */
   async function wasNotDeleted({ object }: OldObject): Promise<boolean> {
     const api = new KubernetesApi(loadKubeConfig(flags, context), context.signal);
     const live = await orFailure(readLive(api, object, object.metadata));

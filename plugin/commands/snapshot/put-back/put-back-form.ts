@@ -140,7 +140,7 @@ export function formToApply(object: Readonly<Fields>): ObjectToApply {
   const named = withValuesOf(contentOf(object), object, [['metadata', 'generateName']]);
   const lasting = (named.metadata.finalizers ?? []).filter((each) => !passingFinalizers.includes(each));
   const form = withValuesOf(withFinalizers(named, lasting), undefined, assignedFields(named));
-  // The scheduler is not a field manager, so a node that has one was chosen by whoever created the pod.
+  // If a field manager set the node name, the pod's creator pinned it there. The scheduler doesn't appear as a manager.
   const isPinned = managersOf(object).some((entry) => valueAt(entry, ['fieldsV1', 'f:spec', 'f:nodeName']));
   return isPinned ? withValuesOf(form, object, [['spec', 'nodeName']]) : form;
 }

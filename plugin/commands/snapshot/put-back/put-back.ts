@@ -83,7 +83,8 @@ type Done = Omit<Result, 'object'>;
 async function create({ form, finish }: Fitted, old: ObjectToApply, run: PutBackRun): Promise<Done> {
   const made = await run.api.create(form, run);
   const unfinished = run.dryRun || finish === undefined ? undefined : await orFailure(finish());
-  // Otherwise every field would belong to us, and the next server-side apply by Helm or Flux would be a conflict.
+  // Restore the field managers. Otherwise we would own every field, and the next server-side apply by Helm or Flux
+  // would conflict.
   const managedFields = run.dryRun ? [] : managersOf(old);
   const unmanaged =
     managedFields.length > 0 && (await orFailure(run.api.merge(form, { metadata: { managedFields } }, run)));
