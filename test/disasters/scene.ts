@@ -76,7 +76,10 @@ export class Scene {
   /** Writes a key. Without TLS it avoids starting a process for each write. */
   async #put(node: string, key: string, value: string): Promise<void> {
     const { clientUrl } = this.cluster.member(node);
-    if (clientUrl.startsWith('https')) return void (await this.etcdctl(node, ['put', key], value));
+    if (clientUrl.startsWith('https')) {
+      await this.etcdctl(node, ['put', key], value);
+      return;
+    }
     const coded = (text: string) => Buffer.from(text).toString('base64');
     const body = JSON.stringify({ key: coded(key), value: coded(value) });
     const reply = await fetch(`${clientUrl}/v3/kv/put`, { method: 'POST', body });

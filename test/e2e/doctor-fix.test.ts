@@ -49,7 +49,11 @@ async function rejecting(text: string): Promise<AsyncDisposable> {
   const kill = `for pid in $(pidof etcd); do grep -qai ${text} /proc/$pid/cmdline /proc/$pid/environ && kill -9 $pid; done`;
   await onNode(`echo 'while sleep 0.1; do ${kill}; done' > /root/reject.sh`);
   await onNode('systemd-run --quiet --collect --unit=reject sh /root/reject.sh');
-  return { [Symbol.asyncDispose]: async () => void (await onNode('systemctl stop reject')) };
+  return {
+    [Symbol.asyncDispose]: async () => {
+      await onNode('systemctl stop reject');
+    },
+  };
 }
 
 async function expectRollback(file: string): Promise<void> {

@@ -50,7 +50,8 @@ export async function askDoctor(world: World): Promise<void> {
     if (isWell(world)) return;
     world.tell(said);
     if (exit === exitCode.done) throw new Harm('no-writes', 'doctor finds no problem, and nothing can be written');
-    return await findWayOut(world);
+    await findWayOut(world);
+    return;
   }
 }
 

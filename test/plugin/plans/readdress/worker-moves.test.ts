@@ -3,6 +3,7 @@ import type { Plan } from '../../../../core/operation/plan.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
 import { workersCutOff } from '../../../../plugin/commands/doctor/rules/workers.ts';
 import { parseWorker, type InspectedWorker } from '../../../../plugin/inspect/inspect-workers.ts';
+import type { Inspection } from '../../../../plugin/inspect/inspection.ts';
 import { abandonedAddresses, movesOfWorker } from '../../../../plugin/plans/readdress/worker-moves.ts';
 import { exits, inspected, now } from '../../commands/doctor/inspections.ts';
 
@@ -69,7 +70,8 @@ test('warns that moving a worker can lose writes while most members have no read
     workers: [{ ...workerWith(''), expiresAtMs: now + 1 }],
     abandonedAddresses: moves('1>2'),
   };
+  const remedyOf = (inspection: Inspection) => [workersCutOff(inspection)].flat()[0]?.remedies?.[0];
   const down = [exits('crash'), exits('crash'), exits('crash')];
-  expect(workersCutOff(inspected([], { ssh }))[0]?.remedies?.[0]).not.toHaveProperty('loses');
-  expect(workersCutOff(inspected(down, { ssh }))[0]?.remedies?.[0]).toHaveProperty('loses');
+  expect(remedyOf(inspected([], { ssh }))).not.toHaveProperty('loses');
+  expect(remedyOf(inspected(down, { ssh }))).toHaveProperty('loses');
 });
