@@ -3,7 +3,7 @@ import type { RandomAccess } from '../files/source.ts';
 import type { Numbers } from './numbers.ts';
 import { readDatabase, type DatabaseRemains, type Tree } from './read-database.ts';
 import { flag, type Change, type Records } from './records.ts';
-import type { LogSurvey } from './survey-log.ts';
+import type { InspectedLog } from './inspect-log.ts';
 
 export interface DonorUse {
   readonly name: string;
@@ -33,7 +33,7 @@ export async function gatherEvidence(options: {
   readonly records: Records;
   readonly database: RandomAccess | undefined;
   readonly donors: readonly RandomAccess[];
-  readonly log: LogSurvey;
+  readonly log: InspectedLog;
   readonly onBytes: (count: number) => void;
 }): Promise<Evidence> {
   const { records, database, log, onBytes } = options;
@@ -106,7 +106,7 @@ function merged(records: Records, ids: Numbers): Numbers {
  */
 function useOf(
   records: Records,
-  { offered, changes, log }: { offered: Numbers; changes: Numbers; log: LogSurvey },
+  { offered, changes, log }: { offered: Numbers; changes: Numbers; log: InspectedLog },
 ): DonorUse['use'] {
   let [same, different, at] = [0, 0, 0];
   for (const id of offered) {

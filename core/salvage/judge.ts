@@ -7,7 +7,7 @@ import { hasLostEnd } from './read-database.ts';
 import { flag } from './records.ts';
 import type { Replay } from './replay.ts';
 import { countOf, type InexactKey, type SalvageReport, type Verdict } from './report.ts';
-import type { LogSurvey } from './survey-log.ts';
+import type { InspectedLog } from './inspect-log.ts';
 
 interface Outcome {
   readonly remains: {
@@ -16,7 +16,7 @@ interface Outcome {
     readonly doubt?: string | undefined;
   };
   readonly evidence: Evidence;
-  readonly log: LogSurvey;
+  readonly log: InspectedLog;
   readonly replay: Replay;
   /** The database is a snapshot whose checksum doesn't match. */
   readonly isAltered: boolean;

@@ -7,7 +7,7 @@ import type { Evidence } from './evidence.ts';
 import { Keyspace } from './keyspace.ts';
 import { hasLostEnd, type Tree } from './read-database.ts';
 import { flag, hashOf, type Records } from './records.ts';
-import { requestOf, type LogSurvey } from './survey-log.ts';
+import { requestOf, type InspectedLog } from './inspect-log.ts';
 
 /** Damage affects isolated records, so this many mismatches in a row mean that the replay itself has gone wrong. */
 const mostDisputes = 8;
@@ -27,7 +27,7 @@ export class Replay {
   readonly #applier: Applier;
   readonly #records: Records;
   readonly #evidence: Evidence;
-  readonly #log: LogSurvey;
+  readonly #log: InspectedLog;
   /** The trees whose consistent index the replay hasn't reached yet, nearest first. */
   readonly #ahead: Tree[];
   /** The position of the next unused change in the evidence. */
@@ -44,7 +44,7 @@ export class Replay {
   /** The most recent requests, collected while `#isInStep` is false. */
   #unexplained: Request[] = [];
 
-  constructor(records: Records, evidence: Evidence, log: LogSurvey) {
+  constructor(records: Records, evidence: Evidence, log: InspectedLog) {
     this.state = new Keyspace(records, evidence.trees);
     this.#applier = new Applier(this.state);
     [this.#records, this.#evidence, this.#log] = [records, evidence, log];

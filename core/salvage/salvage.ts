@@ -12,7 +12,7 @@ import { judge, type Judged } from './judge.ts';
 import { Records } from './records.ts';
 import { Replay } from './replay.ts';
 import { Scratch } from './scratch.ts';
-import { surveyLog } from './survey-log.ts';
+import { inspectLog } from './inspect-log.ts';
 import { writeSnapshot } from './write-snapshot.ts';
 
 /** The caller keeps the files open until the snapshot has been read. */
@@ -65,7 +65,7 @@ export async function salvage(remains: Remains, options: SalvageOptions = {}): P
   const folder = remains.log ?? { name: '', files: [], open: () => Promise.reject(new Error('there is no log')) };
   for (const { file } of segmentsAmong(folder.files)) segments.set(file, await folder.open(file));
 
-  const log = await surveyLog(folder, phase('reading the log'));
+  const log = await inspectLog(folder, phase('reading the log'));
   const evidence = await gatherEvidence({ records, database, donors, log, onBytes: phase('reading the database') });
   const replay = new Replay(records, evidence, log);
   const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;

@@ -1,14 +1,10 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
-import { once } from 'node:events';
 import { mkdir, readdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setImmediate } from 'node:timers/promises';
 import { openStore } from '../../core/store/open-store.ts';
 import type { OpenableStore } from '../../core/store/definition.ts';
-import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
-import { GatheringSocket } from '../../core/store/sftp/ssh-transport.ts';
 import { inPieces, listed, readAll, storeSuite } from '../suites/store.ts';
 import { startTcpProxy } from './fault-proxy.ts';
 import type { TcpProxy } from './fault-proxy.ts';
@@ -121,22 +117,6 @@ describe('SFTP', () => {
       execFileSync('umount', [folder]);
     }
   });
-});
-
-test('batches the socket writes of one event loop turn', async () => {
-  const place = parseStoreUrl(server.url('batches'));
-  if (place.kind !== 'sftp') throw new Error(place.kind);
-  const socket = GatheringSocket.to({ host: place.host, port: place.port });
-  try {
-    await once(socket, 'connect');
-    socket.write('SSH-2.0-');
-    socket.write('test\r\n');
-    expect(socket.writableLength).toBe(14);
-    await setImmediate();
-    expect(socket.writableLength).toBe(0);
-  } finally {
-    socket.destroy();
-  }
 });
 
 describe('host keys', () => {

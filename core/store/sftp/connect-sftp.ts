@@ -1,3 +1,4 @@
+import { createConnection } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import ssh2 from 'ssh2';
 import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
@@ -6,7 +7,7 @@ import type { StoreUrl } from '../parse-store-url.ts';
 import { isConnectionError, storeUnreachable } from '../store-failure.ts';
 import { hostKeyAlgorithms, keyTypeFor, keyTypeOf, refuseHostKey, type KnownHostKey } from './host-keys.ts';
 import { SftpConnection } from './sftp-connection.ts';
-import { ciphers, GatheringSocket } from './ssh-transport.ts';
+import { ciphers } from './ciphers.ts';
 
 export interface SftpServer {
   readonly place: Extract<StoreUrl, { kind: 'sftp' }>;
@@ -121,7 +122,8 @@ async function connectOnce(
     .on('close', () => {
       reject(untrusted ?? storeUnreachable(place.url, `${place.host}:${place.port}`, 'it closed the connection'));
     });
-  const socket = GatheringSocket.to({ host: place.host, port: place.port });
+  // Read requests are small, so Nagle's algorithm would delay each window by 40 ms.
+  const socket = createConnection({ host: place.host, port: place.port, noDelay: true });
   client.connect({
     sock: socket,
     username: ways[0]?.username ?? place.user,

@@ -11,14 +11,14 @@ import { isPlanned, refusalOf, runCommand, runnable, type Caller } from './check
 import type { Finding } from './finding.ts';
 import { byLoss, commandLine, type Remedy } from './remedy.ts';
 
-export interface Examined {
+export interface Diagnosed {
   readonly inspection: Inspection;
   readonly findings: readonly Finding[];
 }
 
 export interface Fixing extends Caller {
   readonly flags: Caller['flags'] & ConsentFlags & { readonly allowDataLoss?: boolean };
-  readonly examine: () => Promise<Examined>;
+  readonly inspectAndDiagnose: () => Promise<Diagnosed>;
   /** For the output of the remedies. */
   readonly terminal: Terminal;
 }
@@ -29,7 +29,7 @@ export interface Ran extends Remedy {
 }
 
 export interface Fixed {
-  readonly last: Examined;
+  readonly last: Diagnosed;
   readonly ran: readonly Ran[];
   /** Set if the next remedy loses writes, and the flags don't allow that. */
   readonly stopped?: Failure;
@@ -63,17 +63,17 @@ export async function fix(fixing: Fixing): Promise<Fixed> {
 }
 
 /** Waits for members that are starting, so that a slow start isn't taken for a failure. */
-async function onceSettled({ examine, context: { signal } }: Fixing): Promise<Examined> {
+async function onceSettled({ inspectAndDiagnose, context: { signal } }: Fixing): Promise<Diagnosed> {
   for (const endMs = performance.now() + settlesWithinMs; ;) {
-    const examined = await examine();
-    const isStarting = examined.inspection.nodes.some(({ details }) => {
+    const diagnosed = await inspectAndDiagnose();
+    const isStarting = diagnosed.inspection.nodes.some(({ details }) => {
       if (details instanceof Failure || details.member !== undefined || details.process?.state !== 'running')
         return false;
       return Date.parse(details.answeredAt) - Date.parse(details.process.startedAt ?? '') < settlesWithinMs;
     });
-    const hasStopped = examined.findings.some(({ rule }) => rule === 'quorum-lost');
-    const isMoving = (isStarting && !hasStopped) || examined.findings.some(({ rule }) => passing.has(rule));
-    if (!isMoving || performance.now() > endMs) return examined;
+    const hasStopped = diagnosed.findings.some(({ rule }) => rule === 'quorum-lost');
+    const isMoving = (isStarting && !hasStopped) || diagnosed.findings.some(({ rule }) => passing.has(rule));
+    if (!isMoving || performance.now() > endMs) return diagnosed;
     await sleep(500, undefined, { signal });
   }
 }

@@ -15,7 +15,7 @@ import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { checkRemedies, terminalInto } from './check-remedies.ts';
 import { diagnose } from './diagnose.ts';
-import { fix, type Examined } from './fix.ts';
+import { fix, type Diagnosed } from './fix.ts';
 import { withRemedies } from './propose.ts';
 import { commandLine } from './remedy.ts';
 import { renderDiagnosis } from './view.ts';
@@ -36,8 +36,11 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   checkFlags(flags);
   // Reserve standard output for the result document.
   const terminal = format === 'table' ? context.terminal : terminalInto((text) => context.terminal.note(text));
-  const fixed = flags.fix === true ? await fix({ ...input, terminal, examine: () => examine(input) }) : undefined;
-  const last = fixed?.last ?? (await examine(input));
+  const fixed =
+    flags.fix === true
+      ? await fix({ ...input, terminal, inspectAndDiagnose: () => inspectAndDiagnose(input) })
+      : undefined;
+  const last = fixed?.last ?? (await inspectAndDiagnose(input));
   const tried = new Set(fixed?.ran.map(commandLine));
   const untried = last.findings.map(({ remedies = [], ...finding }) => ({
     ...finding,
@@ -62,7 +65,7 @@ function checkFlags(flags: Input['flags']): void {
     throw wrong('--fix with --output cannot ask for confirmation', 'add --yes --cluster-name NAME');
 }
 
-async function examine(input: Input): Promise<Examined> {
+async function inspectAndDiagnose(input: Input): Promise<Diagnosed> {
   const inspection = await inspect(input);
   const { findings } = diagnose(inspection).diagnosis;
   return { inspection, findings: findings.map((each) => withRemedies(each, inspection, input.flags.dead ?? [])) };

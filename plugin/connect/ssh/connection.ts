@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createConnection } from 'node:net';
 import { Duplex, Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import ssh2 from 'ssh2';
@@ -7,7 +8,7 @@ import type { Client, ClientChannel } from 'ssh2';
 import { Failure, messageOf, refusal } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { hostKeyAlgorithms } from '../../../core/store/sftp/host-keys.ts';
-import { GatheringSocket, ciphers } from '../../../core/store/sftp/ssh-transport.ts';
+import { ciphers } from '../../../core/store/sftp/ciphers.ts';
 import { checkHostKey, knownKeysOf } from './known-host.ts';
 import type { People } from './people.ts';
 import { sshSettings, type SshSettings } from './settings.ts';
@@ -172,7 +173,7 @@ export class SshDialer implements Disposable {
       this.#between.set(key, known);
       return await (await known).forward(host, port);
     }
-    if (proxyCommand === undefined) return GatheringSocket.to({ host, port });
+    if (proxyCommand === undefined) return createConnection({ host, port, noDelay: true });
     const proxy = spawn(proxyCommand, { shell: true, env: process.env, stdio: ['pipe', 'pipe', 'inherit'] });
     proxy.on('error', () => proxy.stdout.destroy());
     const stream = Duplex.from({ readable: proxy.stdout, writable: proxy.stdin });

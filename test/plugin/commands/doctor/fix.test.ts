@@ -34,7 +34,7 @@ test('terminates, saves a snapshot first, never runs a refused remedy, and never
         context,
         open: () => Promise.reject(new Error('nothing connects')),
         terminal,
-        examine: () => Promise.resolve({ inspection, findings: [{ ...finding, remedies }] }),
+        inspectAndDiagnose: () => Promise.resolve({ inspection, findings: [{ ...finding, remedies }] }),
       });
       const accepted = kinds.flatMap((kind, at) => (kind.outcome === 'refused' ? [] : [{ ...kind, name: String(at) }]));
       const allowed = accepted.filter(({ isLossy }) => allowDataLoss || !isLossy).map(({ name }) => name);

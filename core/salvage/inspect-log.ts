@@ -5,7 +5,7 @@ import type { WalFolder } from '../wal/read-wal.ts';
 import { decodeRequest, possibleWrites, type Request } from '../wal/request.ts';
 import { hashOf } from './records.ts';
 
-export interface LogSurvey {
+export interface InspectedLog {
   /** The first and last readable entries; 0 if there are none. */
   readonly first: number;
   readonly last: number;
@@ -27,34 +27,34 @@ export function requestOf({ data }: LogEntry): Request {
   return ifProtobuf(() => decodeRequest(data)) ?? { kind: 'other', user: '' };
 }
 
-export async function surveyLog(folder: WalFolder, onBytes: (count: number) => void): Promise<LogSurvey> {
-  const survey = { first: 0, last: 0, term: 0, reached: 0, damagedPlaces: 0, membershipChanges: 0 };
+export async function inspectLog(folder: WalFolder, onBytes: (count: number) => void): Promise<InspectedLog> {
+  const found = { first: 0, last: 0, term: 0, reached: 0, damagedPlaces: 0, membershipChanges: 0 };
   const hashes: number[] = [];
-  let end: LogSurvey['end'] = 'sound';
+  let end: InspectedLog['end'] = 'sound';
   let mayBeRestored = false;
   let damage = { file: '', offset: 0 };
   for await (const event of readEntries(folder))
-    if (event.kind === 'reached') survey.reached = Math.max(survey.reached, event.index);
+    if (event.kind === 'reached') found.reached = Math.max(found.reached, event.index);
     else if (event.kind === 'snapshot') mayBeRestored ||= event.term === 1 && event.index > 0;
     else if (event.kind === 'damage') {
-      survey.damagedPlaces += 1;
+      found.damagedPlaces += 1;
       damage = event;
       end = end === 'sound' && event.how === 'torn' ? 'torn' : 'damaged';
       // The damage may have destroyed the snapshot record that a restore leaves behind.
-      mayBeRestored ||= survey.term < 2;
+      mayBeRestored ||= found.term < 2;
     } else if (event.kind === 'entry') {
       onBytes(event.data.length);
-      survey.first ||= event.index;
-      [survey.last, survey.term] = [event.index, event.term];
+      found.first ||= event.index;
+      [found.last, found.term] = [event.index, event.term];
       // Entries are yielded once they are committed, which may be after the damage that follows them.
       if (event.file > damage.file || (event.file === damage.file && event.offset > damage.offset)) end = 'sound';
-      if (event.membership !== undefined) survey.membershipChanges += 1;
+      if (event.membership !== undefined) found.membershipChanges += 1;
       for (const write of possibleWrites(requestOf(event)))
         if (write.kind === 'put') hashes.push(hashOf(write.key, write.value));
     }
   const sorted = Uint32Array.from(hashes).sort();
   const timesPut = (hash: number) => firstAtLeast(sorted, hash + 1) - firstAtLeast(sorted, hash);
-  return { ...survey, end, timesPut, isFromCreation: survey.first === 1 && !mayBeRestored };
+  return { ...found, end, timesPut, isFromCreation: found.first === 1 && !mayBeRestored };
 }
 
 function firstAtLeast(sorted: Uint32Array, value: number): number {
