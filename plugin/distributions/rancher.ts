@@ -107,7 +107,7 @@ function reset(situation: Situation, rancher: Rancher, path: string): Instructio
       otherwise: `${shell`systemctl start ${unit}`} on each server restores the previous state of the cluster`,
     },
     {
-      does: `${path === '' ? 'Turn its data into a one-member cluster' : 'Restore the snapshot'}${first.details?.unit === undefined ? `; add the flags that systemctl cat ${unit} shows, except --server` : ''}`,
+      does: `${path === '' ? 'Turn its data into a one-member cluster' : 'Restore the snapshot'}${first.details?.unit === undefined ? `; add the flags that ${shell`systemctl cat ${unit}`} shows, except --server` : ''}`,
       on: [first.name],
       run: [
         ...(file === undefined ? [] : [`sed -i.before-reset -E 's/^"?server"?:/# &/' ${file}`]),

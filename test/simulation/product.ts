@@ -35,6 +35,7 @@ import type * as source from '../../core/files/source.ts';
 import type * as blockBuffers from '../../core/protocol/block-buffers.ts';
 import type * as blockReader from '../../core/protocol/block-reader.ts';
 import type * as blockWriter from '../../core/protocol/block-writer.ts';
+import type * as hashSource from '../../core/snapshot/file/hash-source.ts';
 import type * as summary from '../../core/snapshot/file/summary.ts';
 import type * as verify from '../../core/snapshot/file/verify.ts';
 import type * as readWal from '../../core/wal/read-wal.ts';
@@ -146,6 +147,7 @@ standIn<typeof blockReader>('../../core/protocol/block-reader.ts', { readBlocks 
 standIn<typeof blockWriter>('../../core/protocol/block-writer.ts', { writeBlocks });
 standIn<typeof source>('../../core/files/source.ts', { openFile: tools.openFile });
 standIn<typeof summary>('../../core/snapshot/file/summary.ts', { readSummary: tools.readSummary });
+standIn<typeof hashSource>('../../core/snapshot/file/hash-source.ts', { hashSource: tools.verifySnapshot });
 standIn<typeof verify>('../../core/snapshot/file/verify.ts', { verifySnapshot: tools.verifySnapshot });
 standIn<typeof inspectFiles>('../../agent/inspect/inspect-files.ts', {
   checkStoppedDatabase: () => Promise.resolve(undefined),
