@@ -22,9 +22,12 @@ export interface WorkloadControl {
   readonly start: (
     options: ControlOptions & { readonly edit?: ((text: string) => string) | undefined },
   ) => Promise<void>;
-  /** Writes the configuration that `start` will use, unless there is one. Only for etcd. @throws {Failure} `host-not-supported`. */
+  /**
+   * Writes the configuration that `start` will use, unless one already exists. Only for etcd.
+   * @throws {Failure} `host-not-supported`.
+   */
   readonly writeDraft: (text: string) => Promise<void>;
-  /** Deletes the file from `writeDraft`, unless it was started or changed. */
+  /** Deletes the file that `writeDraft` wrote, unless the workload was started from it or the file was edited. */
   readonly deleteDraft: (text: string) => Promise<void>;
   /** Stops the workload and reverts any edit, so that the next `start` uses the original configuration. */
   readonly undoStart: (graceSeconds: number, options: ControlOptions) => Promise<void>;

@@ -27,7 +27,10 @@ export async function lostAddresses(etcd: FoundEtcd, root: HostRoot): Promise<No
   return { missing, unused, isListenedOn: await listensOnAny(missing, etcd, root) };
 }
 
-/** Always false for a container, which may have its own network. */
+/**
+ * Whether etcd is configured to listen on any of these addresses. Always false for a container, which may have its own
+ * network.
+ */
 async function listensOnAny(addresses: readonly string[], etcd: FoundEtcd, root: HostRoot): Promise<boolean> {
   if (etcd.host === 'container') return false;
   const files = [etcd.source, etcd.environmentFile, etcd.configFile].filter((file) => file !== undefined);

@@ -39,7 +39,7 @@ export function openListeners(options: ReadonlyMap<string, string>): Exposure['l
   });
 }
 
-/** A file's own mode doesn't matter if a directory above it is closed. False if unknown. */
+/** Whether every user can read the file, which also requires access to each directory above it. False if unknown. */
 async function anyoneReads(file: string, root: HostRoot): Promise<boolean> {
   const allows = async (path: string, bit: number) => ((await stat(await root.here(path))).mode & bit) !== 0;
   try {

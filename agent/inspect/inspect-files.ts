@@ -36,7 +36,7 @@ export async function remainsOf(
   const revision = verdict !== undefined && 'summary' in verdict ? verdict.summary.revision : 0;
   const log = await readLog(files).catch(() => undefined);
   return defined({
-    // etcd creates an empty database if the file is missing.
+    // Revision 0 doesn't count as data: etcd creates an empty database if the file is missing.
     database: revision === 0 ? undefined : { file: posix.join(dataDir, 'member/snap/db'), revision },
     log: log && { clusterId: log.clusterId, last: log.last },
   });

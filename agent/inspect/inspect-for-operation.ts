@@ -86,7 +86,7 @@ export async function inspectNodeState(parts: NodeStateParts): Promise<NodeState
       invalidCertificates([...etcdCertificates(tls), ...(apiServer?.certificates ?? [])], parts),
     ]);
     const whereTheyAre = workloads.map((each) => stopped.find((other) => isSamePod(each, other)) ?? each);
-    // These checks don't apply to a draft: it has no file yet, and already has the right flags.
+    // Skip the check for editable flags if etcd is only a draft: it has no file yet, and already has the right flags.
     const hindered = await Promise.all([findStopObstacles(whereTheyAre, parts), findFullDisks(places, parts)]);
     const etcdFlagsFixed =
       parts.drafted === undefined ? await whyFlagsNotEditable(whereTheyAre, parts.root) : undefined;
@@ -242,7 +242,8 @@ async function toolsFor(
   const etcdFolder = program === undefined ? undefined : posix.dirname(program);
   const wanted = { version, stateDirectory, root, etcdFolder };
   const [tool, etcd] = await Promise.all([
-    // Choose like the build step: prefer a newer tool on the host if the kept one cannot bump the revision.
+    // Choose the tool as the `build` step does: prefer a newer one on the host if our saved copy cannot bump the
+    // revision.
     orFailure(findTool({ ...wanted, needsBump: true }).catch(() => findTool(wanted))),
     orFailure(findEtcd(wanted)),
   ]);

@@ -20,8 +20,8 @@ export interface MemberHostParts extends NodeStateParts {
 }
 
 /**
- * Inspects the node for a member that is about to run there, as if the draft and any parked manifests were in place.
- * Lists missing certificates. Changes nothing.
+ * Inspects the node for a member that is about to run there, as if the draft and any manifests that were moved aside
+ * were in place. Lists missing certificates. Changes nothing.
  */
 export async function inspectMemberHost(
   parts: MemberHostParts,
@@ -54,7 +54,7 @@ export async function inspectMemberHost(
   } satisfies MemberHost;
 }
 
-/** Includes missing certificates, which need to be issued. */
+/** Reads the certificates of this node's etcd. Also lists the missing ones, which need to be issued. */
 export async function certificatesFor(
   { etcd, tls }: Pick<EtcdOnHost, 'etcd' | 'tls'>,
   manifests: Manifests | undefined,

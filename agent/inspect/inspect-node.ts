@@ -138,7 +138,7 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
     };
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    // The last container's state is most useful precisely when its manifest is gone.
+    // Ask even if etcd's manifest is gone: that is when the state of its last container is most useful.
     const process = await etcd.process().catch(() => undefined);
     const state = defined({ process });
     const places = thrown.reason === 'etcd-external' ? clientPlaces(server?.etcdTls) : [];

@@ -77,7 +77,10 @@ async function fromRunningMember(files: MemberFiles, status: StatusReply): Promi
   };
 }
 
-/** Checks for concurrent writes even without a lock holder: a crash-looping etcd may start and write at any time. */
+/**
+ * Reads the member's raft position from its files. Checks for concurrent writes even if no process holds the lock: a
+ * crash-looping etcd may start and write at any time.
+ */
 async function onDisk(files: MemberFiles, root: HostRoot): Promise<Raft> {
   const holder = await lockHolder(posix.join(files.member, 'snap/db'), root);
   const held = await readUnchanged(posix.join(files.member, 'snap'), { isOpen: holder !== undefined }, () =>

@@ -94,7 +94,7 @@ async function line(path: string, root: HostRoot): Promise<string> {
   return `${(mode & 0o7777).toString(8)} ${uid} ${gid} ${path}\n`;
 }
 
-/** `system_u:object_r:etcd_var_lib_t:s0 /var/lib/etcd`; nothing without SELinux. */
+/** The paths' SELinux contexts, as in `system_u:object_r:etcd_var_lib_t:s0 /var/lib/etcd`. Empty without SELinux. */
 async function contextsOf(
   paths: readonly (string | undefined)[],
   { root, run }: { readonly root: HostRoot; readonly run: HostCommand },

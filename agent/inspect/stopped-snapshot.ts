@@ -24,7 +24,10 @@ export interface StoppedSnapshotParts extends HostNode {
 /** Extra space that etcd needs at startup. */
 const besideDataBytes = 256 * 1024 ** 2;
 
-/** An etcd that has just lost its quorum finishes its writes, and counts as idle a few seconds later. */
+/**
+ * How long to wait for writes to stop. An etcd that has just lost its quorum finishes its writes, and counts as idle a
+ * few seconds later.
+ */
 const quietWithinMs = 15_000;
 
 /**
@@ -108,7 +111,7 @@ export class StoppedSnapshots {
   }
 }
 
-/** On the data's file system, so that the copy can use reflinks. */
+/** The folder for the copy. It is on the data's file system, so that the copy can use reflinks. */
 function copyFolder({ besideData }: Pick<NonNullable<NodeState['places']>, 'besideData'>): string {
   return posix.join(besideData, 'snapshot-of-stopped');
 }
@@ -156,8 +159,8 @@ function stoppedMember(nodeState: NodeState) {
 }
 
 /**
- * Retries until nothing changed during the copy. The kubelet may start etcd at any moment, and even one that crashes
- * immediately writes.
+ * Copies the member's files, and retries if they changed meanwhile. The kubelet may start etcd at any moment, and etcd
+ * writes to them even if it crashes right away.
  */
 async function copyWhole(
   from: MemberFiles,

@@ -63,7 +63,7 @@ function etcdPods(manifests: Manifests, node: string): Workload[] {
   return etcdManifests(manifests, node).map(({ file, container }) => podWorkload('etcd', file, container, node));
 }
 
-/** Whether both workloads have the same manifest, wherever it was moved aside to. */
+/** Whether both workloads are static pods with the same manifest path, regardless of where each was moved aside. */
 export function isSamePod(one: Workload, other: Workload): boolean {
   return one.by === 'static-pod' && other.by === 'static-pod' && one.file === other.file;
 }
@@ -78,7 +78,7 @@ function podWorkload(
     by: 'static-pod',
     component,
     file,
-    // Next to the kubelet's directory, not in it.
+    // Next to the kubelet's manifest directory, not in it.
     aside: posix.join(posix.dirname(posix.dirname(file)), asideName, posix.basename(file)),
     namespace,
     pod: `${podName}-${node}`,

@@ -19,7 +19,9 @@ const answersWithinMs = 30_000;
 const pollEveryMs = 5_000;
 /** Restart the agent after this many failed checks in a row. */
 const silentLooks = 3;
-/** How long to leave a removed agent alone. The uninstall is about to delete this keeper too. */
+/**
+ * How long to wait before reinstalling an agent that was uninstalled. The uninstall is about to delete this pod too.
+ */
 const leavingMs = 60_000;
 
 /** The default metrics address, which must match manifests/daemonset.yaml. */
@@ -113,7 +115,8 @@ export async function markLeaving(socketPath: string): Promise<void> {
 }
 
 /**
- * Installs this keeper's version, and restarts the agent if it is `silent` or was another version.
+ * Installs this keeper's version of the agent. Restarts the agent if its version changed or it isn't responding
+ * (`silent`).
  * @returns why the installed agent was left unchanged, if it was.
  */
 async function bring(configuration: Configuration, residence: Residence, silent: boolean): Promise<string | undefined> {

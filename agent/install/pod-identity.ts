@@ -1,12 +1,12 @@
 /**
- * A cloud gives its identity to the keeper's pod, as variables and token files. The agent runs outside that pod, so the
- * keeper passes on the variables and keeps copies of the files.
+ * Cloud providers give credentials to the keeper's pod, as variables and token files. The agent runs outside that pod,
+ * so the keeper passes on the variables and keeps copies of the files.
  */
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 
-/** These hold no secrets: they may end up in the manifest of a static pod. */
+/** The identity variables to pass on. They hold no secrets, because they may end up in the manifest of a static pod. */
 const settings = [
   'AWS_ROLE_ARN',
   'AWS_ROLE_SESSION_NAME',

@@ -9,7 +9,7 @@ import { removeResident } from './remove.ts';
 const answerArrivesWithinMs = 1_000;
 
 interface RemovalParts {
-  /** Called when only the agent's process is left. */
+  /** Called once the agent has been removed from the node, while its process is still running. */
   readonly onRemoved: () => void;
   /** The operation that still needs the agent. */
   readonly openOperation: () => Promise<string | undefined>;
@@ -25,7 +25,8 @@ export function residentRoutes(
       onlyOnSocket(asked);
       const open = await openOperation();
       if (open !== undefined) throw stillNeeded(open, configuration.node);
-      // If the runtime cannot tell whether etcd runs, the record stays and is reported as kept.
+      // If the runtime cannot tell whether etcd is running, the fence's record stays and is listed among the kept
+      // files.
       await forgetLiftedFence().catch(() => undefined);
       const kept = await removeResident(configuration);
       // Wait for the reply to arrive: an exec stream drops undelivered data when its far end exits.

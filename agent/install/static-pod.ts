@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
 import { staticPodName } from './places.ts';
 
-/** The same as in manifests/daemonset.yaml, which explains them. */
+/** The same environment variables as in manifests/daemonset.yaml, which explains them. */
 const ofProcess = {
   UV_THREADPOOL_SIZE: '16',
   MALLOC_ARENA_MAX: '2',

@@ -8,8 +8,8 @@ import { installedFile } from './places.ts';
 type Keeper = Pick<Configuration, 'node' | 'stateDirectory' | 'installedAt'>;
 
 /**
- * Why the installed agent must not be replaced, if so. After a restore, pods of an old DaemonSet may start while the
- * operation is still running.
+ * Why the installed agent must not be replaced, or undefined if it may be. After a restore, pods of an old DaemonSet
+ * may start while the operation is still running.
  */
 export async function whyNotTakenOver({ node, stateDirectory, installedAt }: Keeper): Promise<string | undefined> {
   const present = await readFile(join(stateDirectory, installedFile), 'utf8').catch(() => undefined);

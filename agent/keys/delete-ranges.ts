@@ -73,7 +73,7 @@ async function deleteAroundNewer(etcd: Etcd3, range: Range, revision: number): P
     key = after(end);
     if (gap.key.compare(end) >= 0) continue;
     const outcome = await deleteIfUnchanged(etcd, [gap], revision);
-    // A full etcd accepts no writes, so the gap can't have changed since we read it.
+    // An etcd that has reached its quota accepts no writes, so the gap can't have changed since we read it.
     if (outcome === 'full') deleted += Number((await etcd.kv.deleteRange(gap)).deleted);
     else if (outcome !== 'changed') deleted += outcome;
   }

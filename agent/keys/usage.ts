@@ -8,7 +8,7 @@ import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { streamSnapshot } from '../etcd/snapshot-stream.ts';
 
 const progressEveryMs = 500;
-/** Limit for reading a snapshot into memory, which happens if the member's file is very small or unreadable. */
+/** The largest snapshot to read into memory. That is the fallback if the member's file is very small or unreadable. */
 const mostInMemoryBytes = 64 * 1024 * 1024;
 
 /** Reports what takes up space in this member's database. Reads its file while etcd holds a transaction open. */

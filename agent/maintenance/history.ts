@@ -5,7 +5,7 @@ import type { MemberClient } from '../etcd/member-client.ts';
 
 const answerWithinMs = 2_000;
 /**
- * API servers write this key on each compaction, and next compact up to that write's revision
+ * API servers write this key at each compaction. The next compaction goes up to the revision of that write
  * (apiserver/pkg/storage/etcd3/compact.go).
  */
 const compactionKey = Buffer.from('compact_rev_key');
@@ -23,7 +23,10 @@ export async function readHistory(client: MemberClient): Promise<History> {
   };
 }
 
-/** Binary search, because etcd reports the compacted revision only along with a full hash. */
+/**
+ * Finds the oldest available revision by binary search, because etcd reports the compacted revision only along with a
+ * full hash.
+ */
 async function findOldest(client: MemberClient, newest: number): Promise<number> {
   let [oldest, there] = [1, newest];
   while (oldest < there) {

@@ -33,7 +33,8 @@ export function maintenanceRoutes({ etcd, node }: { readonly etcd: NodeEtcd; rea
     [`POST ${maintenancePath.compact}`]: route(async (client, asked) => {
       const { revision } = await asked.json(compactRequest);
       const { header } = await client.status(answerWithinMs);
-      // Check here: etcd returns the same status for an already compacted revision, which we treat as success.
+      // Reject a future revision here: etcd would return the same status code as for an already compacted one, which we
+      // treat as success.
       if (revision > header.revision) throw futureRevision(revision, header.revision, node);
       await client.compact(revision, compactedWithinMs);
       return await readHistory(client);

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { WriteTest } from '../../core/protocol/maintenance.ts';
 import type { MemberClient } from '../etcd/member-client.ts';
 
-/** The load of `etcdctl check perf --load=s`, for a sixth of its duration. */
+/** The test applies the same load as `etcdctl check perf --load=s`, but runs only a sixth as long. */
 const writesPerSecond = 150;
 const mostAtOnce = 50;
 const lastsSeconds = 10;

@@ -18,7 +18,7 @@ export interface BackupSignal {
   readonly lastBackup: Done | undefined;
   /** The newest moment that can be restored. */
   readonly lastVerifiedMs: number | undefined;
-  /** Newer backups cannot be restored. Not set for increments or manual backups. */
+  /** True if the backups after that moment cannot be restored. Not set for increments or manual backups. */
   readonly isBroken?: boolean;
   readonly lastDrill: { readonly atMs: number; readonly tookMs: number } | undefined;
   readonly lastDrillFailureMs: number | undefined;
@@ -115,7 +115,9 @@ function scheduleOf({ schedule }: RunRecord): string {
   return schedule ?? byHand;
 }
 
-/** Uses the start time, since a backup holds the state at its start. */
+/**
+ * When a run started and how long it took. A backup is dated by its start, since it holds the data as of that moment.
+ */
 function span({ startedAt, endedAt }: RunRecord): { atMs: number; tookMs: number } {
   const atMs = Date.parse(startedAt);
   return { atMs, tookMs: Date.parse(endedAt) - atMs };

@@ -27,7 +27,7 @@ export class MetricsListener {
     this.#server.unref();
   }
 
-  /** A warning that explains why the listener isn't running, if so. */
+  /** A warning that explains why the listener isn't running; undefined if there is no problem. */
   get problem(): string | undefined {
     return this.#problem;
   }

@@ -11,7 +11,10 @@ export interface RunEvent {
 /** Kubernetes limits the length of a message. */
 const longestMessage = 1000;
 
-/** Undefined for successful prunes and increments, and for runs that another node did and reports itself. */
+/**
+ * The event to post for a run. Undefined for successful prunes and increments, and for another node's runs, which that
+ * node reports.
+ */
 export function runEvent(record: RunRecord): RunEvent | undefined {
   const { kind, result, store, schedule, name, failure, drill } = record;
   if (result === 'settled' || (kind !== 'backup' && kind !== 'drill' && result === 'done')) return undefined;

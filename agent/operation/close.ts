@@ -90,7 +90,8 @@ async function clear(
   });
   await store.dropFiles(plan.id, files);
   if (outcome !== 'abandoned') return;
-  // Don't leave an unused CA key where nobody would look for it. One that was used appears in `kept list`.
+  // Delete a copied CA key that was never used, since nobody would look for it here. A key that was used appears in
+  // `kept list`.
   const { steps } = stateOf(plan, new Map([[node, journal]]));
   if (own.some(({ id, does }) => does.kind === 'issue-certificates' && steps.get(id) === 'done')) return;
   await deleteBroughtAuthorities({ root, folder: store.folderOf(plan.id) }).catch((thrown: unknown) =>

@@ -53,7 +53,7 @@ export class ClosedOperations {
     return ids.flatMap((id) => this.#known.get(id) ?? []).sort((one, other) => (isAfter(one, other) ? -1 : 1));
   }
 
-  /** Adds the successions that were read from the plans. */
+  /** Records which cluster each operation replaced with which, as read from its plan. */
   async amend(succeeded: ReadonlyMap<string, Successions>): Promise<void> {
     const amended = [...succeeded].flatMap(([id, found]) => {
       const known = this.#known.get(id);

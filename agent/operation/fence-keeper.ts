@@ -29,8 +29,8 @@ const keptFence = v.object({
   operation: v.string(),
   workloads: v.array(workload),
   /**
-   * Records that the register lifted the fence, so that losing the register later doesn't fence a member that has
-   * rejoined.
+   * Set once the shared register shows the fence as lifted. Otherwise, losing the register later would fence a member
+   * that has rejoined.
    */
   lifted: v.optional(v.boolean()),
 });
@@ -160,8 +160,8 @@ export class FenceKeeper {
     if (added.length > 0 || this.#kept?.operation !== operation || this.#kept.lifted === true)
       await this.#write({ operation, workloads: [...known, ...added] });
     if (added.length > 0) this.#parts.say(`fenced by ${operation}: stopping ${added.map(nameOf).join(', ')}`);
-    // Stop the manifests that are in place first. Until then, stopping their earlier copies would fail with
-    // `manifest-came-back`.
+    // First stop the pods whose manifests are in the kubelet's directory. Until then, stopping a pod whose manifest was
+    // moved aside earlier would fail with `manifest-came-back`.
     const placed = present.filter(({ by }) => by === 'static-pod');
     await this.#stopEach(placed);
     const others = [...known, ...added].filter((each) => !placed.some((other) => isSame(each, other)));
@@ -232,7 +232,7 @@ export class FenceKeeper {
     try {
       return decodeJson(keptFence, await readFile(this.#file, 'utf8'), { what: file });
     } catch (thrown) {
-      // The current workloads are stopped anyway, and the file is rewritten.
+      // It is safe to continue without the file: the current workloads are stopped anyway, and the file is rewritten.
       if (systemCode(thrown) !== 'ENOENT') this.#parts.say(`${this.#file}: ${messageOf(thrown)}`);
       return undefined;
     }
@@ -264,7 +264,10 @@ function fenceLifted({ operation, workloads }: KeptFence, node: string): Failure
   });
 }
 
-/** Keeps the first manifest of each component. Later ones were put back and moved aside after the fence. */
+/**
+ * Keeps only the first manifest of each component. Any later one was put back while the node was fenced, and moved
+ * aside again.
+ */
 function asTheyRan(workloads: readonly Workload[]): Workload[] {
   return [...new Map(workloads.toReversed().map((each) => [nameOf(each), each])).values()].reverse();
 }

@@ -5,7 +5,7 @@ import { connect as connectTls } from 'node:tls';
 import { Failure } from '../../core/failure.ts';
 import type { AssumptionOf } from '../../core/operation/assumptions.ts';
 
-/** A machine that is off never responds, so every check of one takes this long. */
+/** The timeout for a check. A machine that is off never responds, so checking it always takes this long. */
 const answerWithinMs = 1_500;
 
 /** Sends any request to another node's agent. @throws {Failure} that agent's error, or why it is unreachable. */

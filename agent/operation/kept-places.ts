@@ -65,7 +65,7 @@ async function placesOfStep(does: Step, operation: KeptOperation, { root, folder
       return await certificatesOf(filesOf(does), (file) => ({ path: keptFolder(file, plan.id), what }), root);
     }
     case 'fetch-authority': {
-      // After a completed operation, the key belongs on this node like on every other.
+      // After a completed operation the key isn't a leftover: this node is meant to have it, like every other node.
       if (closed && outcomeOf(operation) !== 'abandoned') return [];
       const keys = await copiedKeys(does, { root, folder });
       return keys.map((path) => ({ path, what: "private key of etcd's CA, copied here" }));

@@ -20,7 +20,10 @@ export interface Served {
   /** 0 if there is no quorum. */
   readonly revision: number;
   readonly members: number;
-  /** The current cluster ID, and those of the clusters that operations replaced with it. Empty for older plugins. */
+  /**
+   * The current cluster ID, and the IDs of the earlier clusters that it replaced through operations. Empty for older
+   * plugins.
+   */
   readonly clusters: readonly string[];
 }
 
@@ -139,8 +142,8 @@ function whyNeeded(outcome: Outcome | undefined): string | undefined {
 }
 
 /**
- * A member's old data is deleted only while the cluster has at least as much, since other members may have lost their
- * disks.
+ * Checks whether a member's old data may be newer than the cluster's. Other members may have lost their disks, so old
+ * data is deleted only if the cluster has at least as much.
  * @returns why it is still needed.
  */
 async function whyNewer(
@@ -200,7 +203,7 @@ function stillNeeded(
 async function removeEmptyFolders(folder: string, operation: string): Promise<void> {
   // A copied CA key is in a shared directory, which stays.
   if (posix.basename(folder) !== operation) return;
-  // Empty once the new certificates were moved into place.
+  // `new` is empty once the new certificates have been moved into place.
   await rmdir(join(folder, 'new')).catch(() => undefined);
   for (const each of [folder, join(folder, '..')]) {
     const names = await readdir(each).catch(() => ['?']);

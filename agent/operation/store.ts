@@ -16,7 +16,7 @@ const planFile = 'plan.json';
 const journalFile = 'journal.jsonl';
 /** A cache next to the operations' directories. Safe to delete at any time. */
 export const closedFile = 'closed-operations.jsonl';
-/** Operations per page of history: about half a second of work and 3 MB. */
+/** Operations per page of history. A page takes about half a second to read and is about 3 MB. */
 const pageLength = 100;
 /** Limits the number of open files, and leaves time for the agent's other work. */
 const readAtOnce = 16;

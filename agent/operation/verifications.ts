@@ -8,7 +8,7 @@ import type { Phase, PlacedStep } from '../../core/operation/plan.ts';
  */
 const heldForMs = 60_000;
 
-/** Caches which phases recently had their assumptions verified by this agent. A cache miss verifies again. */
+/** Caches the phases whose assumptions this agent has recently verified. Any other phase is verified again. */
 export class Verifications {
   readonly #node: string;
   readonly #assertHolds: (operation: KeptOperation, phase: Phase) => Promise<void>;

@@ -14,7 +14,10 @@ import type { StepContext } from './steps/step.ts';
 const answerWithinMs = 1_500;
 /** Long enough for an election. A voter that is unavailable for longer counts as down. */
 const servingWithinMs = 20_000;
-/** The files of an etcd that has just stopped or started settle after three seconds. */
+/**
+ * How long to wait for the data to be readable. etcd's files stop changing about three seconds after it stops or
+ * starts.
+ */
 const readableWithinMs = 8_000;
 const pollEveryMs = 500;
 
@@ -88,8 +91,8 @@ async function hasQuorum(
 }
 
 /**
- * Unreadable data doesn't count as a change: it stays on the node, and the operation must be able to continue after a
- * disk is lost.
+ * Describes how this node's data differs from what the plan assumes, if it does. Unreadable data doesn't count as a
+ * change: it stays on the node, and the operation must be able to continue after a disk is lost.
  */
 async function otherData(wanted: AssumptionOf<'data'>, looking: Verifying): Promise<string | undefined> {
   const { node } = looking;

@@ -1,4 +1,4 @@
-/** Above this count, a new connection evicts one that has used up its grace period. */
+/** With more unauthenticated connections than this, each new one evicts one that is older than `graceMs`. */
 const manyHalfOpen = 64;
 /** The hard limit. */
 const mostHalfOpen = 256;

@@ -49,7 +49,8 @@ export function nodeEtcd(told: Told): NodeEtcd {
       const log = (await host().catch((thrown: unknown) => hostOfLogs(thrown, root, node))).logs({ ...query, signal });
       for await (const chunk of log as AsyncIterable<Buffer | string>) yield Buffer.from(chunk);
     },
-    // Pass no state directory, so that a one-off request can't change the record of which etcds aren't the cluster's.
+    // Pass no state directory, so that a one-off request can't change the saved list of etcds that don't belong to the
+    // cluster.
     named: (etcd) => nodeEtcd({ node, hostRoot, processDirectory, etcd }),
   };
 }

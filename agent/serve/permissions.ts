@@ -47,7 +47,7 @@ export function assertPermitted(caller: Caller, method: string, target: string):
   });
 }
 
-/** Only agents and callers who may set store credentials and webhook URLs may read them. */
+/** Whether the caller may read store credentials and webhook URLs. Only agents, and users who may set them, can. */
 export function mayReadSecrets(caller: Caller): boolean {
   return caller.by === 'socket' || ['agent', 'plugin'].includes(caller.role);
 }

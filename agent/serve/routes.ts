@@ -56,7 +56,7 @@ export interface NodeEtcd {
 /** The agent's own state, for its reports. */
 export interface OwnState {
   readonly installedAt?: string | undefined;
-  /** Full sentences. */
+  /** Each warning is a full sentence. */
   readonly warnings: () => readonly string[];
   /** Why the agent itself is keeping etcd stopped, if it is. */
   readonly keptStopped: () => Failure | undefined;
@@ -118,7 +118,7 @@ export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes
     },
 
     [path.keys]: async ({ query, signal }) => {
-      // To list all keys etcd reads every page, and it crashes on a bad one.
+      // Check for known damage first: etcd reads every page to list all keys, and crashes on a bad one.
       const damage = await meant(query).damage?.current();
       if (damage !== undefined) throw memberDamaged(node, damage.why);
       return keysReply(await openLiveKeys(await readableMember(meant(query)), { node, signal }), node);

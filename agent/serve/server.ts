@@ -103,7 +103,7 @@ async function answer(asked: {
       await sendAll(reply.bytes, stream);
     }
   } catch (thrown) {
-    // Not close(), which would end the body cleanly before signalling the error.
+    // Use destroy(), because close() would end the body cleanly before signalling the error.
     if (stream.headersSent) stream.destroy(new Error('the reply was interrupted'));
     else respondJson(stream, thrown instanceof UnknownRequest ? 404 : 500, failureToRecord(thrown, node));
   }
@@ -146,7 +146,7 @@ function headerOf(headers: IncomingHttpHeaders, name: string): string | undefine
 }
 
 function respondJson(stream: ServerHttp2Stream, status: number, value: unknown): void {
-  // respond() throws once the caller has reset the stream, which is before the stream is destroyed.
+  // respond() throws if the caller has reset the stream, even if the stream isn't destroyed yet.
   if (stream.destroyed || stream.closed) return;
   stream.respond({ ':status': status, 'content-type': 'application/json' });
   stream.end(JSON.stringify(value));

@@ -31,7 +31,10 @@ const usualIdleMs = 60_000;
 /** After this many requests, the client must reconnect. */
 const mostRequests = 10_000;
 const listenAgainAfterMs = 2_000;
-/** Covers notifying the other agents: at worst two attempts of 2.5 s each. */
+/**
+ * How long `spare` keeps a revoked certificate's connections open. Enough to notify the other agents: at worst two
+ * attempts of 2.5 s each.
+ */
 const sparedMs = 10_000;
 
 /** The agent's port: TLS 1.3, only for clients with a valid certificate of this installation. */
@@ -186,7 +189,7 @@ export class TlsListener {
       requests += 1;
       if (requests === mostRequests) session.close();
     });
-    // Node's idle timer ignores incoming pings, and a followed log may be silent for hours.
+    // Count pings as activity. Node's idle timer ignores them, and a log stream may send nothing else for hours.
     const { idleMs = usualIdleMs } = this.#options;
     let heardAtMs = performance.now();
     session.on('ping', () => (heardAtMs = performance.now()));

@@ -27,10 +27,10 @@ export type { Credentials, Issued } from './sign-certificate.ts';
 export const dayMs = 24 * 3_600_000;
 const authorityLifeMs = 3_652 * dayMs;
 export const certificateLifeMs = 365 * dayMs;
-/** Backdating keeps a clock that is an hour or a time zone behind from locking anyone out. */
+/** Certificates are backdated by this much, so that a clock that is an hour or a time zone behind locks nobody out. */
 const backdatedMs = dayMs;
 
-/** X.520's upper bound. */
+/** The maximum length of a common name, according to X.520. */
 const commonNameLength = 64;
 
 /** A new P-256 key pair as PEM: PKCS#8 for the private key, SubjectPublicKeyInfo for the public key. */

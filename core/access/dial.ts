@@ -26,8 +26,8 @@ const nextAddressAfterMs = 250;
 const silentForMs = 20_000;
 
 /**
- * Connects to an agent. Resolves once the agent has presented `node`'s certificate and accepted ours. We know that it
- * has when it sends its HTTP/2 settings, which go only to trusted clients.
+ * Connects to an agent. Resolves once the agent has presented `node`'s certificate and accepted ours. Its HTTP/2
+ * settings prove acceptance, since it sends them only to trusted clients.
  * @throws {Failure} `agent-unreachable`, `agent-untrusted`, `clocks-differ`, `access-refused`; or the signal's reason.
  */
 export async function dialAgent(
@@ -79,7 +79,8 @@ async function dialAddress({ target, address, credentials, signal, answerWithinM
     minVersion: 'TLSv1.3',
     ALPNProtocols: ['h2'],
   });
-  // Errors are handled below or by the connection's user. This keeps one that arrives in between from being unhandled.
+  // Errors are handled below, and later by the code that uses the connection. This listener catches any that occur in
+  // between.
   socket.on('error', () => undefined);
   const late = AbortSignal.timeout(answerWithinMs);
   try {
@@ -101,7 +102,10 @@ async function firstByte(socket: TLSSocket, signal: AbortSignal): Promise<void> 
   if (socket.readableLength === 0) throw new Error('it closed the connection');
 }
 
-/** In TLS 1.3, the server validates our certificate after our side of the handshake has completed. */
+/**
+ * The failure for a certificate that the agent rejected. In TLS 1.3, that happens after our side of the handshake has
+ * completed.
+ */
 function refused(target: DialTarget, address: string, cause: unknown): Failure {
   return new Failure({
     reason: 'access-refused',

@@ -39,7 +39,9 @@ export const accessState = v.object({
 });
 export type AccessState = v.InferOutput<typeof accessState>;
 
-/** GET and PUT /v1/access/authority: only over the node's own socket, which is exec through the API server, or root. */
+/**
+ * GET and PUT /v1/access/authority. Served only on the node's socket: to root, or to an exec through the API server.
+ */
 export const authorityMessage = v.object({
   certificate: pem,
   key: pem,

@@ -1,17 +1,20 @@
 /**
- * The access requests. All are served on the node's socket, and those marked also on the agent's port. On the port, the
- * certificate identifies the caller: another agent, or a user with an access file.
+ * The access requests. All are served on the node's socket, and some, as noted, also on the agent's port. On the port,
+ * the certificate identifies the caller: another agent, or a user with an access file.
  */
 export const accessPath = {
   /** GET, also on the port: the agent's state and its register. */
   state: '/v1/access',
   /** GET and PUT, socket only: the CA with its key, and the initial register. */
   authority: '/v1/access/authority',
-  /** PUT, on the port for agents only: merges a register into the agent's own and returns the result. */
+  /**
+   * PUT, also on the port but only for agents: merges the given register into this agent's register and returns the
+   * result.
+   */
   register: '/v1/access/register',
   /** POST, also on the port: issues a certificate for a public key. */
   certificates: '/v1/access/certificates',
-  /** POST, socket only: issues a one-command certificate to root on the node. */
+  /** POST, socket only: issues root on the node a certificate for a single command. */
   pass: '/v1/access/pass',
   /** POST, also on the port: adds the new addresses of nodes to the register. */
   moved: '/v1/access/moved',

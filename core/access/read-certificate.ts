@@ -23,8 +23,8 @@ export interface CertificateFacts {
 /** Parses a certificate (PEM) without verifying it. @throws if the text isn't a certificate. */
 export function readCertificate(certificate: string | X509Certificate): CertificateFacts {
   const x509 = typeof certificate === 'string' ? new X509Certificate(certificate) : certificate;
-  // Otherwise toLegacyObject half-loads node:tls, which breaks all later TLS connections in this process (Node.js
-  // 24.21).
+  // Load node:tls first. Otherwise toLegacyObject half-loads it, which breaks all later TLS connections in this process
+  // (Node.js 24.21).
   process.getBuiltinModule('node:tls');
   // Keyed by attribute. A repeated attribute becomes an array, and our certificates never have one.
   const subject = x509.toLegacyObject().subject as unknown as Readonly<Record<string, unknown>>;

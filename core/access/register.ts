@@ -48,7 +48,10 @@ export const certificateRecord = v.object({
   expiresAt: time,
   /** The requester: the name in its certificate, or the node's name for root or an exec. */
   issuedBy: shortText,
-  /** The serial of the requesting certificate. Revoking that one revokes this one too. Absent for root or an exec. */
+  /**
+   * The serial of the certificate that requested this one. Revoking that certificate also revokes this one. Absent for
+   * root or an exec.
+   */
   issuedWith: v.optional(serial),
   /** For listings only: agents read the role from the certificate. Absent means full access. */
   role: v.optional(shortText),
@@ -85,7 +88,7 @@ export type DefinitionRecord = v.InferOutput<typeof definitionRecord>;
 
 /**
  * The limit on stores, and separately on schedules, including recently removed ones. Far below the schema's limit,
- * because agents that are out of sync may each add the last one.
+ * because several agents that are out of sync may each add one more before they see that the limit is reached.
  */
 export const mostDefinitions = 200;
 
@@ -169,7 +172,7 @@ export function pruneRegister(whole: Register, nowMs: number): Register {
   };
 }
 
-/** The items that expire after `expiredMs`, plus the latest of the rest, in their original order. */
+/** The items that expire after `expiredMs`, plus the most recently expired ones, in their original order. */
 function withoutOld<Item extends { readonly serial: string; readonly expiresAt: string }>(
   items: readonly Item[],
   nowMs: number,
@@ -249,7 +252,7 @@ function fenceKey({ node, operation }: FenceRecord): string {
   return `${node} ${operation}`;
 }
 
-/** A lifted fence always wins. */
+/** Merges two records of the same fence. If only one says that it was lifted, that record wins. */
 function lifted(one: FenceRecord, other: FenceRecord): FenceRecord {
   if ((one.lifted === undefined) === (other.lifted === undefined)) return sameForAll(one, other);
   return one.lifted === undefined ? other : one;

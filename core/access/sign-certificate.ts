@@ -24,7 +24,7 @@ import {
   Version,
 } from '@peculiar/asn1-x509';
 
-/** PEM texts. The key is a secret: it goes into files of mode 0600 and nowhere else. */
+/** A certificate and its key, as PEM. The key is a secret: it goes into files of mode 0600 and nowhere else. */
 export interface Credentials {
   readonly certificate: string;
   readonly key: string;

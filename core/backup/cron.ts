@@ -61,7 +61,8 @@ export class Ticks {
 const hourMs = 3_600_000;
 
 /**
- * crontab(5): either day field may match, unless one starts with a star, as in "every second day, if it is a Monday".
+ * Whether a date must match both the day of the month and the day of the week. In crontab(5) either is enough, unless
+ * one of the two fields starts with a star, as in "every second day, if it is a Monday".
  */
 function bothDaysMustMatch(cron: string): boolean {
   const [, , ofMonth = '', , ofWeek = ''] = cron.trim().split(/\s+/);

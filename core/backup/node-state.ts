@@ -75,7 +75,7 @@ export const chainCheck = v.object({
   fullTick: v.optional(time),
   /** Why newer backups cannot be restored; `why` names the file too. */
   broken: v.optional(v.object({ file: v.string(), why: v.string() })),
-  /** Snapshots named in the `holdsLess` of this node's runs that are now missing or unusable. */
+  /** The earlier, larger snapshots that this node's runs name in `holdsLess`, if they are now missing or unusable. */
   gone: v.optional(v.array(v.string())),
 });
 export type ChainCheck = v.InferOutput<typeof chainCheck>;

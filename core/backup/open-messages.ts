@@ -9,7 +9,10 @@ export const openPath = {
    * the reply is JSON lines (`openEvent`).
    */
   snapshot: '/v1/open',
-  /** POST, with `?id=`: both bodies are one TLS connection to the API server of an open snapshot. */
+  /**
+   * POST, with `?id=`: tunnels one TLS connection to the API server of an open snapshot, through the request and
+   * response bodies.
+   */
   connect: '/v1/open/connect',
   /** POST: reads stored values (JSON lines, `valueToRead`) through an API server. Replies with a `valueRead` for each. */
   values: '/v1/open/values',

@@ -1,4 +1,4 @@
-/** The single definition of "overdue". Pure. */
+/** The only code that decides whether a backup is overdue. Pure. */
 import { Ticks } from './cron.ts';
 import type { Restorable } from './restorable.ts';
 import { defaultJitterSeconds, defaultLimitSeconds, sinceMsOf, type ScheduleRecord } from './schedule.ts';
@@ -40,7 +40,7 @@ function lastDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined 
   return dueMs === undefined || dueMs < sinceMsOf(schedule) ? undefined : dueMs;
 }
 
-/** Long enough for a short outage of the store, and for the full backup that follows it. */
+/** How late increments may be. Long enough for a short outage of the store, and for the full backup that follows it. */
 const incrementsMayMissMs = 15 * 60_000;
 
 function lastIncrementDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined {

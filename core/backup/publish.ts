@@ -12,9 +12,9 @@ export interface Publishing {
   readonly store: WritableStore;
   readonly name: string;
   readonly writing: WriteOptions;
-  /** The snapshot or increment. Its pages must have been checked by the time these bytes end. */
+  /** The snapshot or increment. The caller must have checked its pages before this stream ends. */
   readonly plain: AsyncIterable<Buffer>;
-  /** Gets each piece of `plain` before the next is requested. */
+  /** Receives each chunk of `plain` before the next chunk is read. */
   readonly hash?: SnapshotHash | undefined;
   readonly seal: SealOptions;
   /** Called after the last byte and before the file gets its final name. If it throws, the store keeps nothing. */
@@ -22,9 +22,11 @@ export interface Publishing {
   /** Called once the file has its final name, before its manifest is written. */
   readonly onNamed?: (() => Promise<void>) | undefined;
   readonly onReadBack: (doneBytes: number, totalBytes: number) => void;
-  /** Adds fields to the manifest before it is signed. A bundle that it names is deleted if publishing fails. */
+  /**
+   * Adds fields to the manifest before it is signed. If it adds a bundle and publishing fails, the bundle is deleted.
+   */
   readonly complete?: ((manifest: SnapshotManifest) => Promise<SnapshotManifest>) | undefined;
-  /** Called when publishing has failed after `onNamed`, and all of its files were deleted again. */
+  /** Called if publishing fails after `onNamed`, once all the files that it wrote have been deleted. */
   readonly onTakenBack?: (() => Promise<void>) | undefined;
   /** Undefined leaves the manifest unsigned. */
   readonly signer: Parameters<typeof signManifest>[1] | undefined;

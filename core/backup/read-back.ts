@@ -10,7 +10,10 @@ export type WritableStore = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
   readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
 };
 
-/** Scripts depend on both names: agents report the first, and the plugin the second. */
+/**
+ * The failure reason for a file that the store altered. Agents report the first and the plugin the second; scripts
+ * depend on both.
+ */
 export type AlteredReason = 'backup-altered' | 'snapshot-altered-by-store';
 
 export interface ReadingBack {

@@ -19,9 +19,9 @@ export type BrokenChain = NonNullable<ChainCheck['broken']> & { readonly node: s
 type Account = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: readonly RunRecord[] };
 
 /**
- * A check of the store takes precedence over an agent's record of what it saved. The record of a full backup counts
- * until the store is checked again. The record of an increment counts only if the store was never checked, as with
- * older agents.
+ * Works out what a schedule's backups can restore. A check of the store takes precedence over an agent's record of what
+ * it saved. The record of a full backup counts until the store is checked again. The record of an increment counts only
+ * if the store was never checked, as with older agents.
  */
 export function restorableOf({ name, store }: ScheduleRecord, accounts: readonly Account[]): Restorable {
   const checks = currentChecks(

@@ -33,7 +33,7 @@ export type SealChoice = v.InferOutput<typeof sealChoice>;
 
 const seconds = v.pipe(v.number(), v.safeInteger(), v.minValue(0), v.maxValue(7 * 86_400));
 
-/** The intervals below a minute. Each divides a minute. */
+/** The allowed increment intervals below a minute. Each divides a minute evenly. */
 export const incrementSeconds = [10, 15, 20, 30] as const;
 
 export const defaultJitterSeconds = 60;

@@ -1,4 +1,7 @@
-/** Decides which agent takes a scheduled backup. Every agent computes the same order; later ones first check whether an earlier one did it. */
+/**
+ * Decides which agent takes a scheduled backup. All agents compute the same order, and each first checks whether an
+ * agent ahead of it has already taken the backup.
+ */
 import { createHash } from 'node:crypto';
 
 /** The order in which the nodes take their turns. It differs for each scheduled run, which spreads the work. */

@@ -3,7 +3,7 @@ import { bucketHeadBytes, pageHeadBytes, readPageId } from './format.ts';
 import { Page } from './page.ts';
 import type { Pages } from './pages.ts';
 
-/** Deeper than any etcd tree: even with only two children per branch, this allows 2^32 leaves. */
+/** The maximum tree depth, far beyond any etcd tree: even with only two children per branch, it allows 2^32 leaves. */
 export const deepest = 32;
 
 /** A leaf page, and the index of the first (or only) matching element. */
@@ -147,8 +147,8 @@ export function childBounds(page: Page, index: number, bounds: Bounds): Bounds {
 }
 
 /**
- * Checks, like bbolt, that a child's keys lie between its key in the parent and the next one. Skips keys that aren't in
- * memory.
+ * Checks, like bbolt, that a child page's keys lie between the parent's key for that child and the parent's next key.
+ * Skips keys that aren't in memory.
  */
 export function assertWithin(page: Page, bounds: Bounds): void {
   if (page.count === 0) throw page.damage(10, 'an empty page inside a tree');

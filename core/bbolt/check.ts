@@ -116,7 +116,7 @@ function markUsed(
   const needed = Math.ceil(page.usedBytes / pageBytes) - 1;
   if (page.overflow !== needed && page.overflow !== Math.floor(page.usedBytes / pageBytes))
     onDamage(page.damage(12, `spans ${page.overflow} pages; its elements need ${needed}`));
-  // bbolt writes from zeroed buffers, so non-zero bytes after the last element mean that it used to be longer.
+  // bbolt writes from zeroed buffers, so non-zero bytes after the last element mean that the page originally held more.
   const rest = page.bytes.length - page.usedBytes;
   if (rest > 0 && rest <= zeros.length && page.bytes.compare(zeros, 0, rest, page.usedBytes) !== 0)
     onDamage(page.damage(page.usedBytes, 'unexpected data after the last element'));

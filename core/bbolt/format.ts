@@ -14,7 +14,7 @@ export const bucketElementFlag = 0x01;
 
 export const magic = 0xed0cdaed;
 export const formatVersion = 2;
-/** The meta's freelist field if no freelist is stored on disk, as with etcd on Linux. */
+/** The value of a meta page's freelist field if no freelist is stored on disk, as with etcd on Linux. */
 export const noFreelist = 0xffff_ffff_ffff_ffffn;
 
 /**

@@ -8,7 +8,11 @@ const countInList = 0xffff;
 const entryBytes = 8;
 const readBytes = 1024 * 1024;
 
-/** Checks every entry of the freelist. Marks its own pages in `used` and the free ones in `free`. @param onDamage called for each problem. */
+/**
+ * Checks every entry of the freelist. Adds the pages that store the list to `used`, and the pages that it lists to
+ * `free`.
+ * @param onDamage called for each problem.
+ */
 export async function checkFreelist(
   database: Database,
   sets: { readonly used: PageSet; readonly free: PageSet },

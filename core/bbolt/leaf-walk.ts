@@ -80,7 +80,10 @@ export class LeafWalk {
   }
 }
 
-/** The number of branch levels, by majority: one damaged page must not make all others look wrong. */
+/**
+ * Counts the branch levels along several paths and takes the majority, so that one damaged page doesn't make all others
+ * look wrong.
+ */
 async function branchLevels(pages: Pages, root: Page): Promise<number> {
   const votes = new Map<number, number>();
   const ways = [0, 1, 2, root.count - 1].filter((index) => index < root.count);

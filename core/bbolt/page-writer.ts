@@ -16,7 +16,10 @@ export class PageWriter {
   readonly pageBytes: number;
   /** The next page's number; in the end, the database's size in pages. */
   next = 2;
-  /** The pages since the last `take`, followed by zeros. One allocation for each page would cost more than filling it. */
+  /**
+   * The pages since the last `take`, followed by zeros. They share a buffer because allocating each page would cost
+   * more than filling it.
+   */
   #block = Buffer.alloc(0);
   #pendingBytes = 0;
   /** The open leaf: its keys and values back to back, and their lengths. */

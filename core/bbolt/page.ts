@@ -26,7 +26,7 @@ export class Page {
   /** The bytes that were read: the whole page, unless `isWhole` is false. */
   readonly bytes: Buffer;
   readonly isWhole: boolean;
-  /** Up to the end of the last element; what follows is unused. */
+  /** The number of bytes up to the end of the last element; the rest is unused. */
   readonly usedBytes: number;
   readonly #view: DataView;
 

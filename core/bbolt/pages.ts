@@ -6,8 +6,8 @@ import { Page, type PagePlace } from './page.ts';
 /** The size of the page cache. */
 const cacheBytes = 8 * 1024 * 1024;
 /**
- * A page is loaded together with its overflow. bbolt puts at most four large elements in a page, and etcd accepts
- * requests of up to about 10 MiB, so anything larger is rejected.
+ * The size limit for a page, which is loaded together with its overflow. bbolt puts at most four large elements in a
+ * page, and etcd accepts requests of up to about 10 MiB, so a valid page is never larger.
  */
 const largestPageBytes = 64 * 1024 * 1024;
 

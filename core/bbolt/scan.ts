@@ -13,7 +13,7 @@ export interface ScanOptions extends WalkOptions {
   readonly heads?: boolean | undefined;
 }
 
-/** Leaves whose first pages are read together. */
+/** How many leaves have their first pages read together. */
 const leavesInWindow = 64;
 /**
  * Pages at most this far apart are read together, because copying is cheaper than a second read. The gap is usually

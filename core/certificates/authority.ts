@@ -5,7 +5,7 @@ import { Failure } from '../failure.ts';
 import { identityOf } from './identity.ts';
 
 const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
-/** kubeadm's default. */
+/** Ten years, which is kubeadm's default. */
 const authorityLifeMs = 3_650 * 24 * 3_600_000;
 
 /** @throws if a block isn't a certificate. */

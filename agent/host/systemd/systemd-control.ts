@@ -25,7 +25,7 @@ export class SystemdControl implements WorkloadControl {
   }
 
   async isRunning(): Promise<boolean> {
-    // Not is-active, which exits non-zero for a stopped unit.
+    // Avoid `systemctl is-active`, which exits non-zero for a stopped unit.
     const state = await this.#parts.run(['systemctl', 'show', '--property=ActiveState', '--value', this.#unit]);
     return !['inactive', 'failed'].includes(state.trim());
   }
@@ -69,7 +69,7 @@ export class SystemdControl implements WorkloadControl {
     await this.#systemctl('start', '--no-block');
   }
 
-  /** Stopping isn't enough: a reboot would start the unit while its data is being replaced. */
+  /** Keeps the unit from starting. Stopping isn't enough: a reboot would start it while its data is being replaced. */
   async #hold(): Promise<void> {
     const path = await this.#parts.root.here(this.#dropIn);
     await mkdir(dirname(path), { recursive: true, mode: 0o755 });

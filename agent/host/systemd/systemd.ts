@@ -13,9 +13,13 @@ import { findUnit, servicesNamed } from './service.ts';
 
 /** etcd's usual unit name. */
 export const unitName = 'etcd.service';
-/** Excludes our own agent's unit, which would otherwise be parsed on every request. */
+/**
+ * Matches unit names that may be etcd's. Excludes our agent's unit, which would otherwise be parsed on every request.
+ */
 const maybeEtcd = /(?<!kubectl-)etcd/;
-/** The options that we need to locate a running etcd. Changes to other options don't matter until it restarts. */
+/**
+ * Matches the options that we need to locate a running etcd. Changes to other options don't matter until etcd restarts.
+ */
 const finds = /^(?:name|config-file)$|-(?:dir|urls|file)$/;
 
 /** Every unit that starts an etcd, whatever its name. Always includes `etcd.service` if it exists. */
@@ -100,7 +104,7 @@ function onHost({ etcd, tls, warnings, obstacles, inEffect, overridden }: EtcdUn
   return { etcd, tls, warnings, obstacles, inEffect, overridden };
 }
 
-/** The locating flags whose values differ between two sets of options. */
+/** The flags that differ between two sets of options, among those needed to locate etcd. */
 function changedFlags(one: EtcdOptions, other: EtcdOptions): readonly string[] {
   const names = [...new Set([...one.keys(), ...other.keys()])].filter((name) => finds.test(name));
   return names.filter((name) => (one.get(name) ?? '') !== (other.get(name) ?? '')).map((name) => `--${name}`);

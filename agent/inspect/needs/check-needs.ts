@@ -15,7 +15,10 @@ import { checkReplaceable, checkWritable } from './writable.ts';
 /** An unmet need, a warning, or space that has yet to be added up. */
 type Finding = Failure | string | SpaceUse;
 
-/** Checks needs on this node, and changes nothing. A check that fails gives a warning: unknown is not a reason to refuse. */
+/**
+ * Checks whether this node meets the needs, and changes nothing. A check that can't be completed only gives a warning,
+ * since an unknown result is no reason to refuse.
+ */
 export async function checkNeeds({ purpose, needs }: NeedsRequest, on: CheckedNode): Promise<NeedsReply> {
   const { node } = on;
   const starts = new Map<string, Promise<NextStart>>();

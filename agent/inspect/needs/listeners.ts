@@ -57,7 +57,10 @@ export function listenersOf(options: EtcdOptions): Listener[] {
   );
 }
 
-/** Binds a spare port instead of listing interfaces, so that ip_nonlocal_bind and local routes count as they will for etcd. */
+/**
+ * Whether this node lacks the address. Binds a spare port instead of listing interfaces, so that ip_nonlocal_bind and
+ * local routes count as they will for etcd.
+ */
 export async function isMissing(address: string): Promise<boolean> {
   if (isIP(address) === 0 || address === '0.0.0.0' || address === '::') return false;
   const server = createServer((socket) => socket.destroy());
@@ -102,7 +105,7 @@ async function checkPort({ option, url, address, port }: Listener, start: NextSt
   return [];
 }
 
-/** The etcd that is about to be stopped frees its ports. */
+/** Whether the process may be the etcd that the operation is about to stop, which will free its ports. */
 async function mayBeOwn(pid: number, { etcd: { dataDir }, pids }: NextStart, { root }: On): Promise<boolean> {
   const own = await pids();
   if (own === undefined || (await isDescendantOf(pid, own))) return true;

@@ -86,7 +86,7 @@ async function ofUnit({ unit: name }: By<'systemd'>, on: CheckedNode): Promise<N
   const shown = await run(['systemctl', 'show', `--property=${properties}`, name]);
   const valueOf = (property: string) => new RegExp(`^${property}=(.*)$`, 'm').exec(shown)?.[1] ?? '';
   const isSet = (property: string) => !['', 'no'].includes(valueOf(property));
-  // A container has its own network and users, as far as we know.
+  // Assume that a container has a separate network and separate users.
   const isPlain = etcd.host === 'systemd';
   return {
     etcd,

@@ -10,8 +10,8 @@ import type { CheckedNode } from './node.ts';
 type On = Pick<CheckedNode, 'root' | 'node'>;
 
 /**
- * New data inherits the old data's owner (copy-ownership.ts), and a missing directory its parent's. Checks that a
- * non-root etcd could write there.
+ * Checks that a non-root etcd could write to its new data. New data gets the old data's owner (copy-ownership.ts), and
+ * a missing directory gets its parent's owner.
  */
 export async function checkOwnership(
   data: NeedOf<'ownership'>['data'],

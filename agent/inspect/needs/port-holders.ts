@@ -24,7 +24,10 @@ export async function findListeningProcesses(address: string, port: number): Pro
   return found;
 }
 
-/** The holder is nearly always an etcd, and listing the files of all processes takes seconds on a busy node. */
+/**
+ * Lists process IDs, with etcd processes first. The port's holder is nearly always an etcd, and listing the files of
+ * all processes takes seconds on a busy node.
+ */
 async function likelyHoldersFirst(): Promise<number[]> {
   const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number);
   const etcds: number[] = [];
@@ -61,7 +64,7 @@ function addressFrom(hex: string): string {
   return new SocketAddress({ address: groups.join(':'), family: 'ipv6' }).address.replace(/^::ffff:(?=.*\.)/, '');
 }
 
-/** Whether the process is one of these, or was started by one, for example by a wrapper script. */
+/** Whether the process is one of `ancestors` or a descendant of one, such as the child of a wrapper script. */
 export async function isDescendantOf(pid: number, ancestors: readonly number[]): Promise<boolean> {
   if (ancestors.includes(pid)) return true;
   const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '');

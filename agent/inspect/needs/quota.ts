@@ -12,7 +12,10 @@ const answerWithinMs = 2_000;
 
 type Database = NeedOf<'quota'>['database'];
 
-/** A member whose database is larger than its quota raises NOSPACE at the first write, which blocks writes in the whole cluster. */
+/**
+ * Checks that the database fits in etcd's quota. A member that exceeds it raises NOSPACE at the first write, which
+ * blocks writes in the whole cluster.
+ */
 export async function checkQuota(database: Database, { etcd }: NextStart, on: CheckedNode): Promise<Failure[]> {
   const { quotaBytes, dataDir, configFile, environmentFile, source } = etcd;
   const sizeBytes = await sizeOfDatabase(database, dataDir, on).catch(() => undefined);

@@ -42,7 +42,7 @@ export async function defragmentationSpace(
   return [{ folder: dataDir, bytes, disk, explain: { why, next } }];
 }
 
-/** A member that is down does not compact now, and needs nothing. */
+/** The space that a compaction needs on this node. A member that is down does not compact now, so it needs none. */
 export async function compactionSpace(on: CheckedNode): Promise<SpaceUse[]> {
   const status = await ownStatus(on).catch(() => undefined);
   const bytes = status === undefined ? 0 : compactionBytes - (status.dbSize - status.dbSizeInUse);
@@ -57,7 +57,7 @@ export async function ownStatus({ etcd }: CheckedNode) {
   return await client.status(answerWithinMs);
 }
 
-/** `member` or `snap` may be a link to another disk. */
+/** The disk that holds the database. `member` or `snap` may be a link to another disk. */
 async function databaseDisk(dataDir: string, { root }: CheckedNode) {
   return await diskOf(await root.here(`${dataDir}/member/snap`));
 }

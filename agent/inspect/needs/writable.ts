@@ -15,7 +15,9 @@ export async function checkWritable(folder: string | undefined, on: On): Promise
   return notWritable(folder ?? stateDirectory, code, node);
 }
 
-/** Steps follow symbolic links, so the target's folder is the one that changes. */
+/**
+ * Checks that the file can be replaced. Steps follow symbolic links, so this checks the folder of the link's target.
+ */
 export async function checkReplaceable(file: string, on: On): Promise<Failure[]> {
   const real = await on.root.canonical(file);
   const ofFolder = await checkWritable(posix.dirname(real), on);

@@ -37,7 +37,7 @@ async function whyNotBack({ etcd, etcdProcess, progress, signal }: StepContext):
     if (why === undefined) return undefined;
     const { state, lastError } = await etcdProcess();
     const nowMs = performance.now();
-    // Never reset: a supervisor may keep restarting an etcd that exits at once.
+    // `firstDownMs` is never reset, because a supervisor may keep restarting an etcd that exits at once.
     const isDown = state === 'exited' || state === 'absent';
     if (isDown) firstDownMs ??= nowMs;
     if (isDown && nowMs - (firstDownMs ?? nowMs) > downForMs) return lastError ?? 'it exits';
@@ -47,7 +47,7 @@ async function whyNotBack({ etcd, etcdProcess, progress, signal }: StepContext):
   }
 }
 
-/** The option may be set somewhere else that overrides the edited file. */
+/** Describes the first flag that lacks its new value, if any. A setting elsewhere may override the edited file. */
 async function whyNotInEffect(etcdFlags: EtcdFlags, { etcdOptions }: StepContext): Promise<string | undefined> {
   const options = await etcdOptions?.();
   const [name] = Object.entries(etcdFlags).find(([each, value]) => (options?.get(each) ?? '') !== (value ?? '')) ?? [];

@@ -28,7 +28,7 @@ export const buildStep: StepDriver<'build'> = {
     const own = step.identity.members.find(({ name }) => name === step.name);
     if (own === undefined) throw new Error(`${step.name} is not among the members`);
     const { dataDir, walDir } = step.places;
-    // Create these first: the build would create any missing parent directories itself.
+    // Create these directories first, with their parent's owner. Otherwise the build would create them implicitly.
     for (const directory of [dataDir, walDir]) if (directory !== undefined) await makeFolderLikeParent(directory, root);
     const into = await root.here(built);
     const data = await buildData({

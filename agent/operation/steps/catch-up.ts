@@ -72,7 +72,10 @@ async function statusOf(context: StepContext, url?: string) {
   }
 }
 
-/** A snapshot arrives as a temporary file, and becomes the database by a rename. */
+/**
+ * How much of the database this member has received. A snapshot is written to a temporary file, which is then renamed
+ * to become the database.
+ */
 async function bytesTaken({ places, sizeBytes }: StepOf<'catch-up'>, { root }: StepContext): Promise<number> {
   const folder = await root.here(`${places.dataDir}/member/snap`);
   const sizes = await Promise.all(

@@ -26,7 +26,7 @@ export function apiFor({ apiServer }: { readonly apiServer: ApiServerPlace }, co
   };
 }
 
-/** kube-proxy reads its kubeconfig only at start. */
+/** Restarts kube-proxy, which reads its kubeconfig only at startup. */
 export async function restartKubeProxy(api: ReturnType<typeof apiFor>, operation: string): Promise<void> {
   await restartSystemPods(api, 'daemonsets/kube-proxy', operation);
 }

@@ -95,7 +95,7 @@ async function bringBack({ file, fresh, old, had }: Place): Promise<void> {
   }
   if (!hasOld) return;
   if (!hasFresh && hasFile) await linkDurably(file, fresh);
-  // The new file carries the old file's original mode.
+  // Restore the old file's original mode from the new file, which was staged with that mode.
   const like = await stat(fresh).catch(() => undefined);
   if (like !== undefined) await chmod(old, like.mode & 0o7777);
   // rename() does nothing if both names are links to the same file.

@@ -31,7 +31,8 @@ export const exchangeStep: StepDriver<'exchange'> = {
     if (await anyExists([at.undone, ...(at.wal === undefined ? [] : [at.wal.leaving, at.wal.undone])]))
       throw alreadyMovedBack(places, context.node);
     const built = join(at.built, 'member');
-    // Check for both before moving anything: a new database with an old WAL is worse than either state.
+    // Check for both the new database and the new WAL before moving anything: a new database with an old WAL is worse
+    // than all old or all new data.
     if (at.wal !== undefined && !(await anyExists([at.wal.built, at.wal.kept]))) throw lost(places, context.node);
     if (!(await anyExists([built, at.kept]))) throw lost(places, context.node);
     if (at.wal !== undefined) await exchangeFiles(at.wal);

@@ -15,8 +15,8 @@ const pollEveryMs = 100;
 const quorumAgainMs = 300;
 
 /**
- * Removes a member for good, after moving its leadership away, and only if the others keep quorum. Cannot be undone. Waits for a quorum that is about
- * to form.
+ * Removes a member permanently, but only if the remaining members keep quorum. If it is the leader, transfers
+ * leadership first. Cannot be undone. Waits for a quorum that is about to form.
  */
 export const memberRemoveStep: OneWayStep<'member-remove'> = {
   apply: async ({ member: { id, name } }, context) => {
@@ -72,7 +72,10 @@ export async function removeMember(
   return true;
 }
 
-/** etcd checks this too, but not when it sees the leaving member as down or when --strict-reconfig-check is off. */
+/**
+ * Refuses if the cluster would lose quorum without this member. etcd checks this too, but not when it sees the member
+ * as down or when --strict-reconfig-check is off.
+ */
 async function assertQuorumWithout(leaving: ListedMember, members: readonly ListedMember[], context: Context) {
   const voters = await Promise.all(
     members

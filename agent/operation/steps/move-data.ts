@@ -41,7 +41,7 @@ export async function moveDurably(from: string, to: string): Promise<void> {
   await renameDurably(from, to);
 }
 
-/** A rename would silently overwrite the destination. */
+/** Throws if the path exists, because a rename would silently overwrite it. */
 async function assertFree(path: string): Promise<void> {
   if (!(await isThere(path))) return;
   throw new Failure({
@@ -69,7 +69,10 @@ export async function anyExists(paths: readonly string[]): Promise<boolean> {
   return false;
 }
 
-/** bbolt locks its file, so ask the kernel who holds the lock. The container runtime may not know the process. */
+/**
+ * Throws if a process has the database open. Asks the kernel who holds bbolt's file lock, since the container runtime
+ * may not know the process.
+ */
 export async function assertNotInUse(
   { dataDir }: Pick<DataPlaces, 'dataDir'>,
   member: string,

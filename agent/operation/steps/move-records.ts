@@ -8,7 +8,10 @@ const configMaps = [
   'kube-public/configmaps/cluster-info',
   'kube-system/configmaps/kube-proxy',
 ];
-/** Records which operation edited a ConfigMap. Applying the edit twice would undo a swap of addresses. */
+/**
+ * Marks a ConfigMap with the operation that edited it. If two nodes swap addresses, applying the edit twice would swap
+ * them back.
+ */
 const mark = 'kubectl-etcd/readdressed-by';
 
 const strings = v.nullish(v.record(v.string(), v.string()));

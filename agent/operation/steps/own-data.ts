@@ -4,8 +4,8 @@ import { asFailure } from '../../../core/failure.ts';
 import type { OneWayStep } from './step.ts';
 
 /**
- * Restores the data directory owner's ownership of, and access to, the files in it. The plan records the old owners and
- * modes. There is no undo, because etcd couldn't start with the old ones.
+ * Gives files in the data directory back to the directory's owner, with read and write access. The plan records their
+ * old owners and modes. There is no undo, because etcd couldn't start with those.
  */
 export const ownDataStep: OneWayStep<'own-data'> = {
   apply: async ({ uid, gid, files }, { root, node }) => {

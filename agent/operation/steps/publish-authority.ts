@@ -9,12 +9,16 @@ const clusterInfo = v.object({ data: v.object({ kubeconfig: v.string() }) });
 const rootCaPath = '/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt';
 const rootCa = v.object({ data: v.object({ 'ca.crt': v.string() }) });
 
-/** Gives the extended CA to joining nodes, and to the pods that every Service depends on. They read it only at start. */
+/**
+ * Gives the extended CA to joining nodes, and to kube-proxy and CoreDNS, which every Service depends on. Restarts those
+ * pods, because they read the CA only at startup.
+ */
 export const publishAuthorityStep: OneWayStep<'publish-authority'> = {
   apply: async (step, context) => {
     const api = apiFor(step, context);
     await updateClusterInfo(api, step.certificate);
-    // The controller-manager updates this in every namespace, but perhaps only after the pods have restarted.
+    // The controller-manager updates this ConfigMap in every namespace, but possibly only after the pods have
+    // restarted.
     const old = v.safeParse(rootCa, await api.get(rootCaPath));
     if (old.success)
       await api.patch(rootCaPath, { data: { 'ca.crt': withExtended(old.output.data['ca.crt'], step.certificate) } });
@@ -23,7 +27,9 @@ export const publishAuthorityStep: OneWayStep<'publish-authority'> = {
   },
 };
 
-/** Only kubeadm creates cluster-info. The controller-manager signs it again. */
+/**
+ * Updates the CA in the cluster-info ConfigMap, which only kubeadm creates. The controller-manager then signs it again.
+ */
 async function updateClusterInfo(api: ReturnType<typeof apiFor>, certificate: string): Promise<void> {
   const found = v.safeParse(clusterInfo, await api.get(clusterInfoPath));
   if (!found.success) return;

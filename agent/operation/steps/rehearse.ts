@@ -51,7 +51,9 @@ function plannedMoves({ places, workloads }: StepOf<'rehearse'>): [from: string,
   ];
 }
 
-/** The probe file is harmless: the kubelet ignores dotfiles, and etcd ignores unknown files. */
+/**
+ * Tests a rename with a probe file. The file is harmless: the kubelet ignores dotfiles, and etcd ignores unknown files.
+ */
 async function tryMove(from: string, to: string, { root, operation }: StepContext) {
   const name = `.kubectl-etcd-${operation}.probe`;
   return { here: join(await root.here(from), name), there: join(await root.here(to), name) };

@@ -8,7 +8,10 @@ import type { StepDriver } from './step.ts';
 
 type ReplaceAddresses = StepOf<'replace-addresses'>;
 
-/** Replaces addresses in files. Each edit starts from the kept original, so a retry doesn't undo a swap. */
+/**
+ * Replaces addresses in files. Each edit starts from the saved original, so that a retry doesn't swap two exchanged
+ * addresses back.
+ */
 export const replaceAddressesStep: StepDriver<'replace-addresses'> = {
   apply: async (step, { root, operation, run }) => {
     for (const edited of await editedFiles(step, operation, root))

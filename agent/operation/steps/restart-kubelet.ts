@@ -4,7 +4,10 @@ import { scaled } from '../../../core/time-scale.ts';
 import { findStopObstacles } from '../../host/static-pod/stop-obstacles.ts';
 import type { OneWayStep, StepContext } from './step.ts';
 
-/** A kubelet that can't start exits within about a second, and systemd retries ten seconds later. */
+/**
+ * How long the kubelet must stay up. One that can't start exits within about a second, and systemd retries ten seconds
+ * later.
+ */
 const steadyForMs = scaled(3_000);
 const readyWithinMs = scaled(90_000);
 const pollEveryMs = 250;

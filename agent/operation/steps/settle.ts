@@ -6,7 +6,9 @@ import { otherMember, whyNotServing } from '../../etcd/other-member.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 const settledWithinMs = 90_000;
-/** A rollback continues regardless, so a dead member delays it by at most this long. */
+/**
+ * How long a rollback waits for the members. It then continues anyway, so a dead member delays it by at most this long.
+ */
 const undoneWithinMs = 30_000;
 const pollEveryMs = 150;
 const answerWithinMs = 2_000;
@@ -42,7 +44,7 @@ export const settleStep: StepDriver<'settle'> = {
     try {
       await waitUntilServing(endpoints, context, undoneWithinMs);
     } catch (thrown) {
-      // The restored certificates may have expired, so that no member can be queried.
+      // Continue the rollback: the restored certificates may have expired, in which case no member can be queried.
       if (!(thrown instanceof Failure)) throw thrown;
     }
   },

@@ -7,7 +7,10 @@ import { withPatientProbe } from '../../host/static-pod/edit-probe.ts';
 import type { StepDriver } from './step.ts';
 import { untilServes } from './until-serves.ts';
 
-/** An API server that has lost its etcd takes 30 s to shut down. The new state is being discarded anyway. */
+/**
+ * Undo uses a short grace period: an API server without its etcd takes 30 s to shut down, and the new state is being
+ * discarded anyway.
+ */
 const graceSeconds = 2;
 
 /**

@@ -13,7 +13,7 @@ export function certificateIn(pem: Buffer | string | undefined): X509Certificate
   }
 }
 
-/** The CA that signed a certificate, if the bundle has its key. A root CA signed itself. */
+/** The CA that signed a certificate, if the bundle has that CA's key. A root CA is its own issuer. */
 export function issuerOf(issued: X509Certificate | undefined, files: Files): Credentials | undefined {
   const all = [...files.values()];
   const issuer = all.map(certificateIn).find((each) => each?.ca === true && issued?.verify(each.publicKey) === true);

@@ -15,7 +15,10 @@ export interface BundleFile {
   readonly bytes: Buffer;
 }
 
-/** The stored bundle: tar, zstd, age. @throws {Failure} `bundle-not-encrypted` without a recipient; `bad-recipient` when read. */
+/**
+ * Packs the bundle for storage, with tar, zstd and age.
+ * @throws {Failure} `bundle-not-encrypted` without a recipient; `bad-recipient` when the result is read.
+ */
 export function sealBundle(
   files: AsyncIterable<BundleFile>,
   { encryptTo, at }: { readonly encryptTo: readonly string[]; readonly at: Date },
@@ -35,7 +38,7 @@ async function* relative(files: AsyncIterable<BundleFile>): AsyncGenerator<FileT
   for await (const { path, mode, bytes } of files) yield { path: path.replace(/^\/+/, ''), mode, bytes };
 }
 
-/** Each file is only a certificate or a manifest. */
+/** The size limit for one file. A bundle holds only small files, such as certificates and manifests. */
 const mostFileBytes = 4 * 1024 * 1024;
 const mostBundleBytes = 256 * 1024 * 1024;
 
@@ -60,7 +63,10 @@ export async function* readBundle(
   }
 }
 
-/** A relative path with no `.`, `..` or empty parts can't escape a directory that contains no links. */
+/**
+ * Whether the path is relative and has no `.`, `..` or empty parts. Such a path can't escape a directory that contains
+ * no links.
+ */
 function isPlain(path: string): boolean {
   return path !== '' && !/[\0\\]/.test(path) && path.split('/').every((part) => !['', '.', '..'].includes(part));
 }

@@ -148,7 +148,10 @@ function admissionLacks(configuration: string | undefined, files: BundleFiles): 
     .map((path) => `${path} is missing, which ${configuration} names`);
 }
 
-/** The configuration of other static pods, such as keepalived and haproxy. A mounted folder may be empty. */
+/**
+ * Lists missing configuration files of other static pods, such as keepalived and haproxy. Skips mounted folders, which
+ * may be empty.
+ */
 function mountLacks(files: BundleFiles): string[] {
   return [...files].flatMap(([manifest, bytes]) => {
     const read =

@@ -8,7 +8,7 @@ import bzip2 from 'unbzip2-stream/lib/bzip2.js';
 import type { ByteReader } from '../../seal/byte-reader.ts';
 import { sealDamaged } from '../../seal/damage.ts';
 
-/** The decoder cannot wait for input, so more than the largest compressed block is kept ready. */
+/** How much input to buffer. The decoder cannot wait for input, so this exceeds the largest compressed block. */
 const readyBytes = 2 * 1024 * 1024;
 const pieceBytes = 256 * 1024;
 

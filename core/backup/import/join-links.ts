@@ -17,7 +17,10 @@ export interface Link {
   readonly manifest: SnapshotManifest;
 }
 
-/** Increments are small, so the latency of a remote store (tenths of a second each) dominates. */
+/**
+ * How many files to fetch in parallel. Increments are small, so the latency of a remote store (tenths of a second each)
+ * dominates.
+ */
 const fetchedAtOnce = 8;
 
 /**
@@ -119,7 +122,7 @@ async function fetchPlain(
   await written.sync();
 }
 
-/** Don't trust the bytes until they end without an error. */
+/** Unseals a file and checks its hash at the end. Don't trust the bytes until the stream ends without an error. */
 async function* checkedPlain({ name, manifest }: Link, stored: AsyncIterable<Buffer>, how: Unsealing) {
   const hash = new SnapshotHash();
   for await (const piece of unseal(stored, how).bytes) {

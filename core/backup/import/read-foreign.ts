@@ -14,9 +14,11 @@ export interface ForeignSnapshot {
    * only then.
    */
   readonly bytes: AsyncIterable<Buffer>;
-  /** The layers that were removed, outermost first, such as `gzip`, `tar`. Valid after `bytes` has ended. */
+  /**
+   * The layers that were removed, outermost first, such as `gzip`, `tar`. Call only after `bytes` is fully consumed.
+   */
   found(): Found;
-  /** The digest of the original file. Valid after `bytes` has ended. */
+  /** The digest of the original file. Call only after `bytes` is fully consumed. */
   stored(): Digest;
 }
 
@@ -41,7 +43,10 @@ const tarMagicAt = 257;
 /** How many leading bytes are needed to detect the file type. */
 export const telltaleBytes = tarMagicAt + 5;
 
-/** One pass, bounded memory. @throws {Failure} when read: `import-ambiguous`, `import-nothing-found`, `import-too-large`, `archive-damaged`. */
+/**
+ * Extracts the database from another tool's snapshot, in one pass and with bounded memory.
+ * @throws {Failure} while reading: `import-ambiguous`, `import-nothing-found`, `import-too-large`, `archive-damaged`.
+ */
 export function readForeign(stored: AsyncIterable<Buffer>, options: ForeignOptions): ForeignSnapshot {
   const outer = unwrap(stored, options);
   const layers: string[] = [];
@@ -81,7 +86,7 @@ export function isArchive(beginning: Buffer): boolean {
   return isTar(beginning) || isZip(beginning);
 }
 
-/** A member's database is known by its path, even if its first page is destroyed. */
+/** Recognizes a member's database by its path, which works even if its first page is destroyed. */
 export function isMemberDatabase(path = ''): boolean {
   return /(^|\/)snap\/db$/.test(path);
 }

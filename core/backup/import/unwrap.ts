@@ -1,4 +1,6 @@
-/** Removes the encryption and compression of a file: our own kinds, then xz or bzip2, which only other tools write. */
+/**
+ * Decrypts and decompresses a file: first the formats that we write, then xz or bzip2, which only other tools write.
+ */
 import { ByteReader } from '../../seal/byte-reader.ts';
 import { sealDamaged } from '../../seal/damage.ts';
 import { layerOf } from '../../seal/magic.ts';
@@ -7,9 +9,9 @@ import { unseal, type Identities } from '../../seal/unseal.ts';
 
 export interface Unwrapped {
   readonly bytes: AsyncIterable<Buffer>;
-  /** Outermost first. Valid once the first bytes have been read. */
+  /** The layers that were removed, outermost first. Call only after the first bytes have been read. */
   layers(): readonly string[];
-  /** The digest of the original file. Valid after `bytes` has ended. */
+  /** The digest of the original file. Call only after `bytes` is fully consumed. */
   stored(): Digest;
 }
 

@@ -17,7 +17,7 @@ export interface Candidate {
   readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
 }
 
-/** Compares UIDs if both have one, because names can be reused or changed. */
+/** Compares the clusters by UID if both have one, because names can be reused or changed. */
 export function isSameCluster(one: Candidate['cluster'], other: Candidate['cluster']): boolean {
   if (one.uid !== undefined && other.uid !== undefined) return one.uid === other.uid;
   return one.name === other.name;

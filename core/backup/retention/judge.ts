@@ -107,8 +107,9 @@ function withIncrements<Whole extends Candidate>(whole: Whole, increments: reado
 }
 
 /**
- * The `backup` role can take any number of backups, but may not delete any. So its "extra" backups don't count towards
- * the rules, and each is judged as if it were the only extra one.
+ * Applies the rules to full snapshots. The `backup` role can take any number of backups, but must not cause others to
+ * be deleted. So its "extra" backups don't count towards the rules, and each is judged as if it were the only extra
+ * one.
  */
 function decideWhole<Entry extends Listed>(
   whole: readonly JudgedCandidate<Entry>[],

@@ -40,8 +40,8 @@ export function keep<Snapshot extends Candidate>(
   const wants = (name: string, because: string) => reasons.set(name, [...(reasons.get(name) ?? []), because]);
 
   const given = givenRules(rules);
-  // A clock that runs ahead would expire everything at once. And if backups have stopped, the last ones matter even
-  // more.
+  // Limit "now", because a clock that runs ahead would expire everything at once. And if backups have stopped, the last
+  // ones matter even more.
   const nowMs = Math.min(context.nowMs, (own[0]?.timeMs ?? Infinity) + mostAheadMs);
   for (const rule of given) for (const { name, because } of rule(own, nowMs)) wants(name, because);
   for (const { name, cluster } of newestFirst) {
@@ -53,7 +53,7 @@ export function keep<Snapshot extends Candidate>(
   const newestVerified = own.find(({ verified }) => verified);
   const newestConfirmed = own.find(({ verified, confirmed }) => verified && confirmed);
   if (newestVerified !== undefined) wants(newestVerified.name, 'the newest verified one');
-  // With nothing verified, the newest is the best guess.
+  // If no snapshot is verified, keep the newest as the best guess.
   else if (newest !== undefined) wants(newest.name, 'the newest, as none is verified');
   // A partitioned member's snapshot may have a later timestamp but older data.
   if (newestConfirmed !== undefined && newestConfirmed !== newestVerified)

@@ -2,7 +2,9 @@
 import { Chains } from '../../snapshot/increment/chain.ts';
 import type { SnapshotManifest } from '../../snapshot/manifest.ts';
 
-/** A restore that has already chosen its chain gets this long to fetch it. */
+/**
+ * How long replaced increments stay after a merge, so that a restore that has already chosen them can still fetch them.
+ */
 const graceMs = 15 * 60_000;
 
 interface Stored {
@@ -27,7 +29,7 @@ export function mergedAway<Entry extends Stored>(
     !isInUse(name) &&
     merges.some((merge) => replaces(merge.manifest, manifest) && typeof chains.of(merge) !== 'string');
   const redundant = new Map(stored.filter(isRedundant).map((entry) => [entry.name, entry]));
-  // Keep every increment that a remaining one continues. The loop also visits the entries that it adds.
+  // Keep every increment that a remaining increment builds on. The loop also visits the entries that it adds.
   const remaining = stored.filter(({ name }) => !redundant.has(name));
   for (const { manifest } of remaining) {
     const needed = redundant.get(manifest.increment?.after?.name ?? '');
