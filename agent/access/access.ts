@@ -23,7 +23,7 @@ import type { AccessStore, Kept } from './store.ts';
 
 /** The agent renews its own certificate after this fraction of its lifetime. */
 const renewAfterShare = 2 / 3;
-/** Lifetime of a one-off certificate: one day to allow for clock skew, and one for a long `logs --follow`. */
+/** Lifetime of a one-off certificate: one day to allow for clock skew, plus one day for a long `logs --follow`. */
 const passLifeMs = 2 * dayMs;
 
 interface Own {
@@ -35,8 +35,9 @@ interface Own {
 }
 
 /**
- * This agent's identity in the installation: the CA, a certificate that it issues to itself, and the register. Its own
- * certificate and key stay in memory only: the CA key on disk can issue new ones at any time, so they never go stale.
+ * This agent's identity in the installation: the CA, a certificate that the agent issues to itself, and the register
+ * (the state that all agents share). The agent's certificate and key stay in memory only: the CA key on disk can issue
+ * new ones at any time, so they never go stale.
  */
 export class AgentAccess {
   readonly node: string;
@@ -47,7 +48,7 @@ export class AgentAccess {
   #own: Own | undefined;
   #problem: Failure | undefined;
   #revoked: ReadonlySet<string> = new Set();
-  /** Serializes changes, because each one reads the result of the previous one. */
+  /** Serializes changes, because each change builds on the result of the previous one. */
   readonly #changing = new SerialQueue();
 
   constructor(options: { readonly node: string; readonly store: AccessStore; readonly lifeMs?: number | undefined }) {
@@ -199,7 +200,10 @@ export class AgentAccess {
     return this.#own === undefined ? Infinity : Math.max(1_000, this.#own.renewAtMs - nowMs);
   }
 
-  /** Validates the merged register before it is written: an agent that can't read its register serves nobody. */
+  /**
+   * Merges `other` into our register, and validates the result before it is written: an agent that can't read its
+   * register can't serve any request.
+   */
   #merged(other: Register): Register {
     const merged = mergePruned(this.#kept.register, other, Date.now());
     return decode(registerSchema, merged, { what: 'the register', node: this.node });

@@ -65,7 +65,7 @@ export function installationOf(parts: { readonly access: AgentAccess; readonly p
     register: () => access.register,
     nodes,
     put: async (kind, name, change, signal) => {
-      // Sync first, so that the change builds on any made through other agents.
+      // Sync first, so that this change builds on any changes made through other agents.
       const reached = await spread(parts, signal);
       const known = pruneRegister(access.register, Date.now())[kind] ?? [];
       const before = known.find((each) => each.name === name);
@@ -94,7 +94,8 @@ export function installationOf(parts: { readonly access: AgentAccess; readonly p
 }
 
 /**
- * Removed definitions count towards the limit while they remain in the register, because every agent receives them too.
+ * The failure for too many stores or schedules. Removed definitions count towards the limit while they remain in the
+ * register, because they are still sent to every agent.
  */
 function tooMany(kind: 'stores' | 'schedules', known: readonly DefinitionRecord[]): Failure {
   const present = presentDefinitions(known).length;

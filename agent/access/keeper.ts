@@ -9,8 +9,8 @@ const pollEveryMs = 60_000;
 /** Retry interval while a node lacks our register, such as after a start, when other agents may be starting too. */
 const againAfterMs = scaled(10_000);
 /**
- * A shorter retry interval, used in two cases. A fenced node may not know that it is fenced, and must be stopped within
- * 10 s of becoming reachable. And when all agents start at once, none may be listening yet.
+ * A shorter retry interval, used in two cases: for a fenced node, which may not know that it is fenced and must be
+ * stopped within 10 s of becoming reachable; and when all agents start at once, since none may be listening yet.
  */
 const soonAgainAfterMs = scaled(3_000);
 /** Debounces bursts of changes, such as a revocation and the other agents' replies to it. */
@@ -45,7 +45,7 @@ export async function keepAccess(options: {
         told = new Map();
         toldAllAtMs = performance.now();
       }
-      // The agent that made a change sent it to the reachable nodes. This catches up those that were down.
+      // The agent that made a change has already sent it to the reachable nodes. Send it to the nodes that were down.
       const untold = untoldOf(peers, told, access);
       if (untold.length > 0) {
         const text = JSON.stringify(access.register);

@@ -1,8 +1,8 @@
 import { refusal, type Failure } from '../../core/failure.ts';
 
 /**
- * Tracks whether this agent may have missed revocations while it was down. The agent syncs with the others before it
- * serves users. If none replies, it serves anyway, because it may be the last agent left, and reports the risk.
+ * Tracks whether this agent may have missed revocations while it was down. The agent syncs with the other agents before
+ * it serves users. If none replies, it reports the risk and serves users anyway, because it may be the last agent left.
  */
 export class Missed {
   readonly #node: string;
@@ -30,7 +30,7 @@ export class Missed {
     this.#asked.resolve(undefined);
   }
 
-  /** Undefined once another agent has replied. */
+  /** The warning that revocations may have been missed. Undefined once another agent has replied. */
   get problem(): Failure | undefined {
     if (!this.#mayMiss) return undefined;
     return refusal({

@@ -2,7 +2,10 @@ import type { MovedNodes } from '../../core/access/messages.ts';
 import { presentNodes, withCluster, withNode, type Register } from '../../core/access/register.ts';
 import { withMoves } from '../../core/operation/address-moves.ts';
 
-/** Adds the new addresses of nodes and API servers. Agents that moved together can't find each other otherwise. */
+/**
+ * Adds the new addresses of nodes and API servers to the register. Without them, agents whose addresses changed at the
+ * same time couldn't find each other.
+ */
 export function withMovedNodes(register: Register, { moves }: MovedNodes): Register {
   let changed = register;
   for (const { name, addresses, port } of presentNodes(register)) {

@@ -15,8 +15,8 @@ export interface PeerReply {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   /**
-   * Ends only if the other agent finished the response, and throws if the connection broke. Leaving the loop closes the
-   * connection.
+   * The response body. Iteration ends normally only if the other agent finished the response, and throws if the
+   * connection broke. Leaving the loop closes the connection.
    */
   readonly bytes: AsyncIterable<Buffer>;
 }

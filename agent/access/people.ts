@@ -7,7 +7,10 @@ import type { AgentAccess } from './access.ts';
 
 /** Limit on user certificates that are valid at once. More than this suggests a runaway script. */
 const mostCertificates = 1_000;
-/** Far below the limit that agents can read, because other agents may be adding revocations concurrently. */
+/**
+ * Limit on revocations. It is far below the number that agents can read, because other agents may be adding revocations
+ * concurrently.
+ */
 const mostRevocations = 5_000;
 
 /** The caller of a request, as named in records. */
@@ -23,8 +26,8 @@ export interface Revoked {
 }
 
 /**
- * Issues a user certificate. It is registered before it is returned, along with the certificate that requested it, and
- * expires no later than that certificate.
+ * Issues a user certificate, and records it in the register before returning. If the caller authenticated with a
+ * certificate, the record names that certificate, and the new certificate expires no later than it does.
  * @throws {Failure} `too-many-certificates`.
  */
 export async function issueFor(
@@ -70,13 +73,14 @@ export function named({ register }: AgentAccess, name: string): CertificateRecor
 }
 
 /**
- * Revokes the certificates that match `name` and all that were issued with them. Existing revocations are unchanged.
+ * Revokes the certificates that match `name`, and every certificate that was requested using one of them. Existing
+ * revocations are unchanged.
  */
 export async function revoke(access: AgentAccess, name: string, by: string): Promise<Revoked[]> {
   const revokedAt = new Date().toISOString();
   const meant = named(access, name);
   const revocations = meant.map(({ serial, expiresAt }) => ({ serial, revokedAt, by, expiresAt }));
-  // Merging also revokes the certificates that were issued with these.
+  // Merging also revokes the certificates that were requested using the revoked ones.
   await access.merge({ ...emptyRegister, revocations });
   const known = new Map(access.register.revocations.map((record) => [record.serial, record]));
   const all = new Set(meant.map(({ serial }) => serial));

@@ -34,7 +34,7 @@ export interface AccessParts {
   readonly announce: () => Promise<boolean>;
   readonly missed: Missed;
   readonly listener: () => { readonly listening: boolean; readonly problem: Failure | undefined };
-  /** Keeps the connections of a certificate that is about to be revoked open, until the returned function is called. */
+  /** Call before revoking a certificate, to keep its connections open until the returned function is called. */
   readonly spare: (serial: string) => () => void;
 }
 
@@ -45,8 +45,8 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
     const { listening, problem = parts.missed.problem } = parts.listener();
     return access.state({ listening, problem });
   };
-  // Hide definitions from callers that may not read secrets: a client that sees newer ones requests them, secrets
-  // included.
+  // Hide the store and schedule definitions from callers that may not read secrets. A client that sees newer
+  // definitions would request them, secrets included.
   const stateFor = ({ caller }: Asked) => {
     const all = state();
     if (mayReadSecrets(caller)) return all;
@@ -107,7 +107,7 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
 
     [`PUT ${autoRenewalPath}`]: async (asked) => {
       const { enabled } = await asked.json(autoRenewalRequest);
-      // Sync first, so that the change builds on any made through other agents.
+      // Sync first, so that this change builds on any changes made through other agents.
       await spread(parts, asked.signal);
       const version = (access.register.autoRenewal?.version ?? 0) + 1;
       await access.merge({ ...access.register, autoRenewal: { version, enabled } });
@@ -143,7 +143,7 @@ async function revokeEverywhere(
   signal: AbortSignal,
 ): Promise<RevocationReply> {
   const { access } = parts;
-  // Another agent may have issued it while this agent was down.
+  // Another agent may have issued the certificate while this agent was down.
   if (named(access, name).length === 0) await spread(parts, signal);
   const known = await revoke(access, name, by);
   if (known.length === 0)
@@ -154,7 +154,7 @@ async function revokeEverywhere(
       exit: exitCode.usage,
     });
   let reached = await spread(parts, signal);
-  // The sync may have revealed more certificates with this name, or issued with them.
+  // The sync may have revealed more certificates that have this name, or that were requested using a revoked one.
   const revoked = await revoke(access, name, by);
   if (revoked.length > known.length) reached = await spread(parts, signal);
   const names = new Set(revoked.map(({ certificate }) => certificate.name));
@@ -171,7 +171,7 @@ async function revokeEverywhere(
   };
 }
 
-/** Stores whose definition contains credentials, which are therefore in every administrator's access file. */
+/** The stores whose definitions contain credentials. Every administrator's access file holds those credentials too. */
 function storesWithSecrets({ stores }: Register): string[] {
   const withSecrets = v.looseObject({
     credentials: v.looseObject({ kind: v.picklist(['s3', 'sftp', 'azure', 'google']) }),

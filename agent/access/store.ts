@@ -27,7 +27,8 @@ export class AccessStore {
   }
 
   /**
-   * A CA without its register counts as damage, because the agent would serve without the revocation list.
+   * Reads the state. A CA without its register counts as damaged state, because the agent would otherwise serve
+   * requests without the revocation list.
    * @throws {Failure} `access-state-unreadable`.
    */
   async read(): Promise<Kept> {
@@ -47,7 +48,7 @@ export class AccessStore {
     }
   }
 
-  /** The CA certificate, even if the rest of the state is damaged. */
+  /** Reads the CA certificate. Works even if the rest of the state is damaged. */
   async certificate(): Promise<string | undefined> {
     return this.#text(file.certificate);
   }

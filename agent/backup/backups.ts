@@ -55,7 +55,10 @@ export interface Wish extends SealChoice {
 }
 
 const answerWithinMs = 1_000;
-/** Same timeout as a snapshot uses: a slower member would mark its snapshot as unconfirmed. */
+/**
+ * Timeout for confirming that the member has every write. Snapshots use the same timeout, so a slower member's snapshot
+ * would be marked as unconfirmed.
+ */
 const confirmWithinMs = 2_000;
 
 /** Takes, records and prunes this agent's backups. */
@@ -67,7 +70,7 @@ export class Backups {
   readonly told: Told;
   readonly checks: ChainChecks;
   readonly parts: BackupParts;
-  /** Files that schedules have started in a store and that have no manifest yet. */
+  /** Files that scheduled backups have begun writing to a store, and that have no manifest yet. */
   readonly #unfinished: Remembered;
 
   constructor(parts: BackupParts) {
@@ -289,7 +292,10 @@ function sealOf(wish: SealChoice, { definition }: OpenedStore) {
   return { compress: wish.compress ?? definition.compress ?? ('zstd' as const), encryptTo };
 }
 
-/** The PKI and service-account keys grant full control of the cluster, so they are never stored unencrypted. */
+/**
+ * The failure for saving the PKI without encryption. The PKI and service-account keys grant full control of the
+ * cluster, so they are never stored unencrypted.
+ */
 export function pkiNeedsEncryption(node: string): Failure {
   return refusal({
     reason: 'pki-needs-encryption',

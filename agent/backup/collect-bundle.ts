@@ -1,6 +1,6 @@
 /**
- * Collects the files for the recovery bundle: those that a control plane needs and etcd doesn't hold. Looks at the
- * paths in the flags of static pods and units, and at the standard paths of kubeadm and the kubelet.
+ * Collects the files for the recovery bundle: everything that a control plane needs and that isn't stored in etcd.
+ * Looks at the paths in the flags of static pods and units, and at the standard paths of kubeadm and the kubelet.
  */
 import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';

@@ -11,9 +11,11 @@ import { systemdEtcds } from '../host/systemd/systemd.ts';
 
 export interface FoundUnit {
   readonly unit: BundledUnit;
-  /** The files that its options name, with the certificates and keys beside them. Some may not exist. */
+  /**
+   * The files that the unit's options refer to, and the certificates and keys next to those files. Some may not exist.
+   */
   readonly reads: readonly string[];
-  /** The folders that must exist when it starts. */
+  /** The folders that must exist when the unit starts. */
   readonly folders: readonly string[];
 }
 
@@ -21,9 +23,9 @@ const controlPlane = ['kube-apiserver', 'kube-controller-manager', 'kube-schedul
 const ofNode = ['kubelet', 'kube-proxy'];
 
 /**
- * Returns nothing if the whole control plane runs as static pods. Otherwise the kubelet and kube-proxy are included,
- * since their units are likely to be handwritten too.
- * @param pods the names of the static pods, which win over leftover units.
+ * Finds the control plane's systemd units. Returns nothing if the whole control plane runs as static pods. Otherwise
+ * the kubelet and kube-proxy are included, since their units are likely to be handwritten too.
+ * @param pods the names of the static pods, which take precedence over leftover units.
  */
 export async function collectUnits(host: HostNode, pods: readonly string[]): Promise<readonly FoundUnit[]> {
   const read = async (component: string, name = `${component}.service`) =>
@@ -70,7 +72,8 @@ async function readUnit(component: string, name: string, host: HostNode): Promis
 }
 
 /**
- * Adds the files that these files refer to, and the keys in their folders, because no flag names the key of etcd's CA.
+ * Adds the files that the `named` files refer to. Also adds the keys in the same folders, because no flag names the key
+ * of etcd's CA.
  */
 async function withRelatives(named: readonly string[], root: HostRoot): Promise<readonly string[]> {
   const textOf = (path: string) => root.readTextIfThere(path).catch(() => undefined);

@@ -13,9 +13,10 @@ import { snapshotOf, type StoredSnapshot } from './retain.ts';
 const mostRead = 20;
 
 /**
- * Finds the snapshots to compare a new one with: this cluster's newest that was complete when the new one began. If
- * that snapshot had already shrunk, the larger one before it is returned first. The warning thus persists until a
- * snapshot is as large again, or someone deletes the larger one.
+ * Finds the snapshots to compare a new snapshot with. Returns this cluster's newest snapshot that was complete at
+ * `begun`. If that snapshot was itself flagged for holding far less data, the larger snapshot it was compared with is
+ * returned too, as the first item. The warning therefore persists until a snapshot is as large again, or someone
+ * deletes the larger snapshot.
  */
 export async function findBefore(options: {
   readonly store: Store;
@@ -46,7 +47,7 @@ export async function findBefore(options: {
   return [];
 }
 
-/** Finds the first snapshot in `before` that holds far more data, and describes the difference. */
+/** Finds the first snapshot in `before` that holds far more data than `one`, and describes the difference. */
 export function holdsLess(one: Holding, before: readonly StoredSnapshot[]): SnapshotManifest['holdsLess'] {
   for (const { name, manifest } of before) {
     const why = farLess(one, manifest);

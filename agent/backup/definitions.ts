@@ -161,9 +161,9 @@ export function askerOf({ caller }: Asked, node: string, by: string | undefined)
 }
 
 /**
- * Computes a schedule's next definition. A playbook may set the same schedule every half hour, and that must not abort
- * a running backup. If the times don't change, a backup that was due stays due, and counts as missed if no node takes
- * it.
+ * Computes a schedule's next definition. Setting an identical schedule changes nothing, because a playbook may do so
+ * every half hour and must not abort a running backup. If the schedule's times don't change, a backup that was due
+ * stays due, and counts as missed if no node takes it.
  * @returns `before` itself if nothing changes.
  */
 function changed(
@@ -174,8 +174,8 @@ function changed(
   const known = v.safeParse(scheduleRecord, before);
   if (before === undefined || before.removed === true || !known.success) return { ...wished, ...made };
   const { version, by, at, since, cron, timeZone, paused, encryptTo } = known.output;
-  // Keep the recipients unless the request has an explicit empty list. Older plugins omit options that weren't typed,
-  // and the next backup would be unencrypted.
+  // Keep the recipients unless the request has an explicit empty list. Older plugins omit options that the user didn't
+  // type, which would otherwise leave the next backup unencrypted.
   const wish = { ...defined({ encryptTo }), ...wished };
   const again = { ...wish, version, by, at, ...(since === undefined ? {} : { since }) };
   // Compare with the raw record: a newer version may have written fields that this one doesn't know.
@@ -186,7 +186,8 @@ function changed(
 }
 
 /**
- * Schedules without their own recipients use the store's, so dropping those would make their backups unencrypted.
+ * Refuses to remove a store's encryption recipients. Schedules without recipients of their own use the store's, so
+ * their backups would become unencrypted.
  * @throws {Failure} `store-would-lose-encryption`, exit code 5.
  */
 function refuseLostEncryption(

@@ -4,7 +4,7 @@ import { checkMember } from '../etcd/check-member.ts';
 import type { Backups } from './backups.ts';
 
 const pollEveryMs = 5_000;
-/** Interval for rechecking the same file that was found damaged. */
+/** Interval for rechecking a database file that is already known to be damaged. */
 const recheckEveryMs = 10 * 60_000;
 /**
  * After a check, pause for this multiple of its duration, so that a large database with frequent backups isn't checked
@@ -13,8 +13,9 @@ const recheckEveryMs = 10 * 60_000;
 const restFactor = 100;
 
 /**
- * Checks this node's member when no backup does: after another node has taken a scheduled backup, and while the member is marked as damaged. Otherwise
- * damage on a leader would go unnoticed, and so would a repair. Runs until `signal`, and never rejects.
+ * Checks this node's member for damage when no backup on this node would: after another node has taken a scheduled
+ * backup, and while the member is marked as damaged. Otherwise damage on a leader would go unnoticed, and so would a
+ * repair. Runs until `signal` aborts, and never rejects.
  */
 export async function keepChecking(backups: Backups, signal: AbortSignal): Promise<void> {
   const { etcd, node } = backups.parts;

@@ -19,13 +19,15 @@ export interface NodeDisksParts {
 }
 
 /**
- * Protects the node from backups to its own directories. An unmounted volume leaves an empty directory on the root
- * disk. Backups would land there, pass verification and fill etcd's disk, while everyone believes they are stored
+ * Guards against backups to a local directory harming the node. An unmounted volume leaves an empty directory on the
+ * root disk. Backups would land there, pass verification and fill etcd's disk, while everyone believes they are stored
  * elsewhere.
  */
 export class NodeDisks {
   readonly #parts: NodeDisksParts;
-  /** Stores that were seen on a separate disk: maps each URL to its definitions at that time. */
+  /**
+   * Stores that were seen on a disk other than the root disk. Maps each store's URL to its definitions at that time.
+   */
   readonly #mounted: Remembered;
 
   constructor(parts: NodeDisksParts) {
@@ -34,8 +36,8 @@ export class NodeDisks {
   }
 
   /**
-   * Called by core/store before it writes. Once a directory has been seen off the root disk, it must stay off it until
-   * its store is redefined.
+   * Checks a store's directory; core/store calls this before writing. A directory that was once on a separate disk is
+   * refused if it is now on the root disk, until its store is redefined.
    * @returns the bytes to leave free: the same reserve as for a drill if the disk holds etcd or the root file system,
    * otherwise 0.
    * @throws {Failure} `store-not-mounted`, or file system errors.
@@ -63,7 +65,7 @@ export class NodeDisks {
       .join(', ');
   }
 
-  /** Assumes true if etcd's data directory can't be found. */
+  /** Whether this device holds etcd's data directory. Assumes that it does if the directory can't be found. */
   async #isEtcds(device: number): Promise<boolean> {
     const { etcd, root } = this.#parts;
     try {

@@ -6,10 +6,10 @@ import { systemCode } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { backupFolder } from '../install/places.ts';
 
-/** Half a year of an hourly schedule. At about 600 bytes each, that is a few megabytes. */
+/** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
 const keptRecords = 4_000;
 const surplusRecords = 1_000;
-/** Thousands of increments a day would otherwise push out the records of the full backups. */
+/** Increments have a separate limit, or thousands of them a day would push out the records of the full backups. */
 const keptIncrements = 500;
 
 /**

@@ -11,8 +11,8 @@ import type { Remembered } from '../host/fs/remembered.ts';
 import { heldKey } from './node-stores.ts';
 
 /**
- * Minimum age of leftovers to delete, even if the backup timeout is shorter: another writer may be using the same
- * names, and S3 dates an upload by its start.
+ * Leftovers are deleted only once they are this old, even if the backup timeout is shorter. Another writer may be using
+ * the same names, and S3 dates an upload by when it started.
  */
 const leftForMs = 24 * 3_600_000;
 
@@ -56,7 +56,7 @@ export async function retain({ store, held, dryRun, signal, ...judging }: Retain
 }
 
 /**
- * Deletes oldest first, since those locks expire first.
+ * Deletes snapshots oldest first, since the oldest object locks expire first.
  * @returns the store's refusals, by name.
  * @throws {Failure} errors that affect the whole store.
  */
@@ -131,8 +131,8 @@ export async function sweepLeavings(options: {
   for await (const { name, modifiedAt } of store.list(signal)) files.set(name, modifiedAt);
   for (const [name, modifiedAt] of files) {
     if (parseStoredName(name)?.cluster !== prefix) continue;
-    // Keep a file that has a manifest, even an unreadable one: the manifest may be from a newer version, or be the only
-    // thing damaged.
+    // Keep a file that has a manifest, even an unreadable one: the manifest may be from a newer version, or the file
+    // may be intact although its manifest is damaged.
     if (files.has(manifestPath(name)) || Date.now() - modifiedAt.getTime() < olderThanMs) continue;
     const key = heldKey(store.url, name);
     if ((await unfinished.get(key)) === undefined) continue;
@@ -150,9 +150,9 @@ function prefixInName(name: string): string | undefined {
 }
 
 /**
- * Finds a tick's complete snapshot in the store, preferring a confirmed one. Names only select candidates: anyone can
- * write a file, and schedule `eu-daily` of `prod` has the same names as `daily` of `prod-eu`. The manifest decides, and
- * its file must exist.
+ * Finds the complete snapshot for a tick (a scheduled time) in the store, preferring a confirmed one. A matching name
+ * isn't enough: anyone can write a file, and schedule `eu-daily` of cluster `prod` has the same file names as `daily`
+ * of `prod-eu`. The manifest must match too, and the snapshot's file must exist.
  */
 export async function findTick(options: {
   readonly store: Store;
@@ -168,7 +168,8 @@ export async function findTick(options: {
   const files = new Map<string, StoredFile>();
   for await (const file of store.list(signal)) {
     const named = parseStoredName(snapshotOf(file.name));
-    // If the tick's own name was taken, the backup used one of the following seconds.
+    // If the name for the tick's exact time was already in use, the backup was named after one of the following
+    // seconds.
     const afterMs = (named?.time.getTime() ?? -Infinity) - tickMs;
     if (named?.kind === (isIncrement ? 'inc' : 'db') && named.cluster === prefix && afterMs >= 0 && afterMs < 60_000)
       files.set(file.name, file);

@@ -64,7 +64,10 @@ function nextOf<Key extends 'nextTick' | 'nextDrill'>(key: Key, when: When, nowM
   }
 }
 
-/** Restoring another cluster's snapshot changes the UID, and earlier backups are then of a different cluster. */
+/**
+ * Whether a run belongs to the current cluster. Restoring another cluster's snapshot changes the UID, so earlier
+ * backups then belong to a different cluster.
+ */
 function isOfCluster(run: RunRecord, clusterUid: string | undefined): boolean {
   return run.clusterUid === undefined || clusterUid === undefined || run.clusterUid === clusterUid;
 }

@@ -168,7 +168,7 @@ async function* catalogLines(
   signal: AbortSignal,
 ): AsyncGenerator<CatalogLine, void, undefined> {
   try {
-    // Check first, so that a newly damaged file is listed as damaged.
+    // Check the store before listing it, so that a newly damaged file is listed as damaged.
     const schedules = backups.schedules.filter(({ store }) => 'name' in choice && store === choice.name);
     await backups.checks.refresh(schedules, checksBeforeListingMs);
     await using opened = await backups.stores.open(choice, signal);

@@ -42,13 +42,15 @@ export interface TakeOptions {
   readonly signal: AbortSignal;
   readonly onEvent: (event: BackupEvent) => void;
   /**
-   * Tracks the file's name until its manifest is written or the file is deleted. After a crash, the entry identifies
-   * the leftover.
+   * Tracks the file's name until its manifest is written or the file is deleted, so that a file left over from a crash
+   * can be identified.
    */
   readonly unfinished?: Pick<Remembered, 'set' | 'forget'> | undefined;
   /** Opens the data to read from the member. Defaults to a full snapshot. */
   readonly open?: typeof openSnapshot | undefined;
-  /** Receives each piece before it is sealed. The next piece waits until it resolves. */
+  /**
+   * Receives each piece before it is sealed. The backup waits for the returned promise before it reads the next piece.
+   */
   readonly onPlain?: ((piece: Buffer) => Promise<void>) | undefined;
 }
 
@@ -57,10 +59,13 @@ export interface Taken extends Published {
   readonly lacks: readonly string[] | undefined;
 }
 
-/** If a name is taken, perhaps by an agent that this one can't see, the next second's name is tried. */
+/**
+ * How many names to try. If a name is in use, perhaps by an agent that this one can't reach, the timestamp in the name
+ * is advanced by a second.
+ */
 const mostNames = 20;
 const tellEveryMs = 250;
-/** Counting a million keys takes etcd less than a second. */
+/** Timeout for counting the keys. etcd counts a million in less than a second. */
 const countWithinMs = 5_000;
 
 /**
@@ -112,7 +117,10 @@ export async function takeBackup(options: TakeOptions): Promise<Taken> {
   return { ...published, lacks };
 }
 
-/** An increment reads only the newest pages. If those are damaged, the member is marked as for a full backup. */
+/**
+ * Opens the data to back up. An increment reads only the newest pages; if those are damaged, the member is marked as
+ * damaged, just as in a full backup.
+ */
 async function open(options: TakeOptions, hashed: SnapshotHash): Promise<OpenSnapshot> {
   const { etcd, node, signal } = options;
   try {
@@ -125,7 +133,10 @@ async function open(options: TakeOptions, hashed: SnapshotHash): Promise<OpenSna
   }
 }
 
-/** The manifest of a stream that has ended. @throws {Failure} if it is incomplete, unchecked, or lacks confirmed writes. */
+/**
+ * Builds the manifest, once the snapshot's stream is fully consumed.
+ * @throws {Failure} if the snapshot is incomplete, unchecked, or lacks confirmed writes.
+ */
 function describe(
   snapshot: OpenSnapshot,
   { hashes, begun }: { readonly hashes: FileHashes; readonly begun: Date },

@@ -7,8 +7,9 @@ import type { Installation } from '../access/installation.ts';
 import { listAnyMembers, type NodeEtcd } from '../serve/routes.ts';
 
 /**
- * Works out which members form the cluster, from the views of all of them. One view isn't enough: a wiped member founds
- * an empty cluster, leads it, and confirms every read. Never fails: a silent member is just unknown.
+ * Works out which members form the cluster, by combining what every member reports. One member's view isn't enough: a
+ * wiped member starts a new, empty cluster, leads it, and confirms every read. Never fails: a member that doesn't reply
+ * counts as unknown.
  */
 export async function viewCluster(
   { node, etcd, installation }: { readonly node: string; readonly etcd: NodeEtcd; readonly installation: Installation },

@@ -7,7 +7,10 @@ import { ByteReader } from '../../core/seal/byte-reader.ts';
 import type { Asked } from '../serve/asked.ts';
 import type { NodeStores } from './node-stores.ts';
 
-/** Enough for a store definition with credentials and a few CA certificates. */
+/**
+ * Size limit for the request, not counting the uploaded file: enough for a store definition with credentials and a few
+ * CA certificates.
+ */
 const longestRequestBytes = 1024 * 1024;
 
 /**

@@ -25,7 +25,7 @@ ${JSON.stringify(known)}
  */
 export async function blockStart(dataDir: string, known: KnownMember, node: string): Promise<boolean> {
   const { owner } = known;
-  // Restore the deleted directory's owner: etcd may not run as root.
+  // If the directory was deleted, recreate it with its former owner: etcd may run as a user other than root.
   if ((await mkdir(dataDir, { recursive: true, mode: owner.mode })) !== undefined) {
     await using folder = await open(dataDir);
     await folder.chown(owner.uid, owner.gid);
@@ -49,18 +49,24 @@ export async function isStartBlocked(dataDir: string): Promise<boolean> {
   return status?.isFile() === true && (await readFile(path, 'utf8')).startsWith(title);
 }
 
-/** Reads the member's record from the blocking file, in case the agent was reinstalled and lost its own. */
+/**
+ * Reads the member's record from the blocking file, in case the agent was reinstalled and lost the copy in its state
+ * directory.
+ */
 export async function memberWhenBlocked(dataDir: string): Promise<KnownMember | undefined> {
   const lines = (await readFile(join(dataDir, 'member'), 'utf8')).trimEnd().split('\n');
   return parseKnown(lines.at(-1) ?? '');
 }
 
-/** Whether the user replaced our blocking file with an empty `member` directory. etcd never leaves it empty. */
+/**
+ * Whether the user replaced our blocking file with an empty `member` directory. etcd itself never leaves that directory
+ * empty.
+ */
 export async function isOverridden(dataDir: string): Promise<boolean> {
   return (await readdir(join(dataDir, 'member')).catch(() => undefined))?.length === 0;
 }
 
-/** Does nothing if the start isn't blocked. */
+/** Removes the blocking file, if there is one. */
 export async function unblockStart(dataDir: string): Promise<void> {
   if (await isStartBlocked(dataDir)) await rm(join(dataDir, 'member'));
   if (await isThere(emptyMemberIn(dataDir))) await rm(emptyMemberIn(dataDir), { recursive: true });

@@ -24,7 +24,7 @@ import { stillListed } from './still-listed.ts';
  * up.
  */
 const founderWaitsMs = 30_000;
-/** An empty database is about a tenth of this size. */
+/** Size limit for a database to count as empty. A really empty one is about a tenth of this size. */
 const emptyDatabaseBytes = 1024 ** 2;
 
 interface Found {
@@ -36,7 +36,7 @@ interface Log {
   readonly now: LogTail | undefined;
 }
 
-/** Keeps etcd from starting when its data is gone, for as long as the other members still list it. */
+/** Keeps etcd from starting when its data is gone, for as long as the other members still list it as a member. */
 export class EmptyGuard {
   readonly #parts: MemoryParts;
   #held: { readonly sinceMs: number; readonly failure: Failure } | undefined;
@@ -89,7 +89,8 @@ export class EmptyGuard {
     const here = await this.#parts.root.here(dataDir);
     if ((await lstat(join(here, 'member')).catch(() => undefined)) === undefined)
       return segmentsAmong(log.files).length === 0;
-    // etcd may have started, failed to join or been rejected, and be about to restart.
+    // etcd may have created these files in a start that then failed to join or was rejected, and may be about to
+    // restart.
     const size = (await stat(join(here, 'member/snap/db')).catch(() => undefined))?.size ?? 0;
     const isOurs = now === undefined || (now.memberId === known.memberId && now.clusterId === known.clusterId);
     const isBegun = segmentsAmong(log.files).every(({ sequence }) => sequence === 0);
@@ -98,7 +99,7 @@ export class EmptyGuard {
     return true;
   }
 
-  /** Keeps the block while the other members list this one, or might. */
+  /** Keeps etcd blocked while the other members still list this member, or while we can't tell whether they do. */
   async #reconsider({ etcd, tls }: Found, known: KnownMember, dataDir: string): Promise<void> {
     const { root, stateDirectory, say } = this.#parts;
     const sinceMs = this.#held?.sinceMs ?? performance.now();

@@ -57,8 +57,8 @@ export function parseKnown(text: string): KnownMember | undefined {
 }
 
 /**
- * Flushes only once, because etcd's log may share this disk. A power cut leaves either this version or the previous
- * one.
+ * Writes the record with a single flush, because etcd's log may share this disk. A power cut leaves either this version
+ * or the previous one.
  */
 export async function writeKnown(stateDirectory: string, known: KnownMember): Promise<void> {
   const path = join(stateDirectory, memoryFile);

@@ -19,13 +19,16 @@ const answerWithinMs = 2_000;
 const tellForMs = 7 * 24 * 3_600_000;
 
 /**
- * Remembers the log position of this node's member, and reports if the member restarts with less. If the data is gone,
- * keeps etcd from starting. See DESIGN.md.
+ * Remembers the log position of this node's member, and reports if the member restarts with log entries missing. If the
+ * data is gone, keeps etcd from starting. See DESIGN.md.
  */
 export class MemberMemory {
   readonly #parts: MemoryParts;
   readonly #guard: EmptyGuard;
-  /** The position at the previous check. Only positions this old are saved, because etcd has flushed them by now. */
+  /**
+   * The log position at the previous check. This is what gets saved, rather than the current position, because etcd has
+   * flushed it by now.
+   */
   #seen: (LogTail & { readonly at: string }) | undefined;
   #told: Pick<KnownMember, 'revision' | 'otherPeerUrls'> | undefined;
   #toldAtMs = -Infinity;
@@ -83,7 +86,7 @@ export class MemberMemory {
     const now = await readNewEntries(log, seen);
     this.#seen = now && { ...now, at: new Date().toISOString() };
     if (await this.#guard.look(found, known, { log, now })) return;
-    // Every new log starts with the same records, so they can't identify it.
+    // Every new log starts with the same records, so a log that has only those can't be identified yet.
     if (now === undefined || now.last.term < 2) return;
     const isSame = known?.memberId === now.memberId && known.clusterId === now.clusterId;
     const before = isSame ? await this.#compare(known, log) : undefined;
@@ -128,7 +131,7 @@ export class MemberMemory {
       this.#told = { revision: header.revision, otherPeerUrls: others.flatMap(({ peerUrls }) => peerUrls) };
       this.#toldAtMs = performance.now();
     } catch {
-      // The log alone is enough.
+      // etcd didn't answer. The write-ahead log alone is enough.
     }
   }
 
@@ -146,7 +149,8 @@ export class MemberMemory {
       readonly now: LogTail;
     },
   ): Promise<void> {
-    // The entry is committed by now, and the term hasn't changed, so it can't have been overwritten.
+    // The entry seen at the previous check can't have been overwritten if it is now committed and the term hasn't
+    // changed.
     const isSure =
       seen !== undefined && seen.last.index > 0 && seen.last.term === now.last.term && now.commit >= seen.last.index;
     const log = isSure ? { ...seen.last, mark: seen.mark } : before?.log;

@@ -10,7 +10,9 @@ import type { KnownMember } from './known-member.ts';
 const answerWithinMs = 2_000;
 const peersList = v.array(v.object({ id: v.string() }));
 
-/** Whether the other members still list this one. Asks their peer URLs, which also answer without a quorum. */
+/**
+ * Whether the other members still list this node's member. Asks at their peer URLs, which answer even without a quorum.
+ */
 export async function stillListed(
   known: Pick<KnownMember, 'memberId' | 'clusterId' | 'otherPeerUrls'>,
   { tls, root }: { readonly tls: TlsFiles | undefined; readonly root: HostRoot },

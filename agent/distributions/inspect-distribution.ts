@@ -88,7 +88,10 @@ async function readIfAllowed(root: HostRoot, path: string): Promise<string | und
   return await root.readTextIfThere(path).catch(() => undefined);
 }
 
-/** Finds cluster-backup.sh directories that contain both files. Red Hat's manual uses the first path. */
+/**
+ * Finds the directories in which cluster-backup.sh has left both a snapshot and its static_kuberesources archive. Red
+ * Hat's manual uses the first path.
+ */
 async function openshiftBackups(root: HostRoot): Promise<DistributionNode['backups']> {
   const folders = ['/home/core/assets/backup', '/home/core/backup'];
   const complete = await Promise.all(

@@ -1,4 +1,4 @@
-/** Receives a snapshot into a distribution's directory. The file appears complete and verified, or not at all. */
+/** Receives a snapshot into a distribution's directory. The file appears only once it is complete and verified. */
 import { createHash } from 'node:crypto';
 import { readFile, rm, rmdir, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
@@ -74,7 +74,7 @@ export async function sweep(stateDirectory: string): Promise<void> {
   await rm(record, { force: true });
 }
 
-/** Also removes the directory if it is empty. */
+/** Deletes the partial file, and its directory if that is then empty. */
 async function removePart(part: string): Promise<void> {
   await rm(part, { force: true });
   await rmdir(dirname(part)).catch(() => undefined);

@@ -26,7 +26,7 @@ export class Handover {
     this.#stateDirectory = stateDirectory;
     this.#find = find;
     this.#swept = sweep(stateDirectory);
-    // A failure is reported when the next snapshot arrives.
+    // If this cleanup fails, the error is reported when the next snapshot is uploaded.
     this.#swept.catch(() => undefined);
   }
 

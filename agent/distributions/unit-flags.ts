@@ -2,7 +2,9 @@ import type { DistributionNode } from '../../core/protocol/distributions.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { findUnit, readService } from '../host/systemd/service.ts';
 
-/** Matches the names of flags and variables, and of settings passed on as in `--kubelet-arg=NAME=VALUE`. */
+/**
+ * Matches names that suggest a secret: of flags, of variables, and of nested settings as in `--kubelet-arg=NAME=VALUE`.
+ */
 const secret = /(?:^-t|token|secret|password|(?:secret|access)[-_]key|vpn[-_]auth|datastore[-_]endpoint)(?:=|$)/i;
 
 /**

@@ -41,7 +41,8 @@ export async function checkDatabaseOf(
 }
 
 /**
- * For a member whose file the agent cannot read: passes etcd's own stream on, and checks a temporary copy of it at the end.
+ * Streams a snapshot from etcd, and checks a temporary copy of it at the end. Used if the agent cannot read the
+ * member's database file.
  * @returns undefined if there is no room for the copy.
  */
 export async function* streamThenCheck(

@@ -11,7 +11,9 @@ import { beginCall, openSession, outcomeOf } from '../grpc/session.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { streamBroken, joinSmall, silenceMs } from './snapshot-stream.ts';
 
-/** A small window makes etcd block early. Whatever it has sent by then is discarded. */
+/**
+ * Flow-control window, kept small so that etcd's Snapshot stream stalls early. The data sent until then is discarded.
+ */
 const windowBytes = 64 * 1024;
 /**
  * Minimum database size, well above what etcd sends before it blocks. A smaller database could be sent completely,
@@ -112,7 +114,7 @@ export class HeldDatabase implements AsyncDisposable {
         if (bytesRead === 0) throw new Error(`its database file ends at ${at} of ${this.#sizeBytes} bytes`);
         const piece = buffer.subarray(0, bytesRead);
         at += bytesRead;
-        // Cannot reject unobserved: readAt attaches a handler.
+        // No unhandled rejection is possible here: readAt attaches a handler.
         next = readAt(at);
         update(piece);
         yield piece;
@@ -160,8 +162,8 @@ export class HeldDatabase implements AsyncDisposable {
 }
 
 /**
- * Whether the transaction belongs to this file: one of the file's two alternating meta pages has the same ID and
- * checksum.
+ * Whether the transaction belongs to this file. It does if one of the file's two alternating meta pages has the
+ * transaction's ID and checksum.
  */
 async function isOf(file: FileHandle, beginning: Buffer, { pageBytes }: Meta): Promise<boolean> {
   const meta = beginning.subarray(pageHeadBytes, smallestMetaPage);

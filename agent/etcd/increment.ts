@@ -10,18 +10,18 @@ import { openLive, type LiveDatabase } from './live-database.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import type { OpenSnapshot } from './snapshot.ts';
 
-/** A backup that an increment may continue. */
+/** A backup that an increment may build on. */
 export interface Before {
   readonly name: string;
   readonly manifest: SnapshotManifest;
 }
 
 /**
- * Opens the changes that this node's member has written since a backup, reading only those pages however large the
- * database is. If the backup can't be continued, starts a new chain with an empty increment. Later increments continue
- * that one, and the next full snapshot makes them restorable.
- * @param before the backup to continue, or why there is none.
- * @param merge marks the increment as merged. It continues `since` instead of `before`, if etcd still has all changes
+ * Opens the changes that this node's member has written since a backup. Reads only the pages with those changes,
+ * however large the database is. If an increment can't build on that backup, starts a new chain with an empty
+ * increment. Later increments build on the empty one, and the next full snapshot makes them restorable.
+ * @param before the backup to build on, or why there is none.
+ * @param merge marks the increment as merged. It builds on `since` instead of `before`, if etcd still has all changes
  * since then.
  * @throws {Failure} `etcd-silent`; `snapshot-behind` if the member can't confirm that it has every write;
  * `database-out-of-reach` if its file can't be read.
@@ -79,8 +79,8 @@ function linkTo({ name, manifest: { sha256, time } }: Before) {
 }
 
 /**
- * A backup can be continued only if the history is the same and no later change, especially a deletion, has been
- * compacted away.
+ * Why an increment can't build on this backup, if it can't. The database must have the same history as the backup, and
+ * no later change, especially a deletion, may have been compacted away.
  */
 async function whyNotAfter(
   database: Database,
@@ -101,7 +101,7 @@ async function* heldToTheEnd(
 ): AsyncGenerator<Buffer, void, undefined> {
   await using held = live;
   yield* bytes;
-  // Check before the stream ends, which would mark it as complete.
+  // Check before the stream ends, because ending it marks the increment as complete.
   await held.source().assertUnchanged();
 }
 

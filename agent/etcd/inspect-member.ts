@@ -6,7 +6,7 @@ import type { ListedMember, MemberListReply, StatusReply } from './messages.ts';
 import { otherMember } from './other-member.ts';
 import { silentMember } from './silent-member.ts';
 
-/** A slower member is shown as not answering, so that `status` finishes within 3 s. */
+/** A member that takes longer than this is shown as not answering, so that `status` finishes within 3 s. */
 const answerWithinMs = 1_500;
 
 /**
@@ -48,8 +48,8 @@ async function askMember(member: ListedMember, { own, header, members }: AskOpti
       isOwn ? undefined : client.membersNow(answerWithinMs).catch(() => undefined),
     ]);
     const { memberId, clusterId } = status.header;
-    // If a member advertises only a loopback address, a different member answers there. Don't mistake one for the
-    // other.
+    // If a member advertises only a loopback address, dialling it from here reaches a different member. Don't confuse
+    // the two.
     const apart = clusterId === header.clusterId ? {} : { otherCluster: clusterId };
     const isForeign = clusterId !== header.clusterId && !members.some(({ id }) => id === memberId);
     if (memberId !== member.id && !isForeign) {

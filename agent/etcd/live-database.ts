@@ -5,8 +5,8 @@ import type { MemberEndpoint } from './member-client.ts';
 import { streamSnapshot } from './snapshot-stream.ts';
 
 /**
- * A database up to this size is read into memory if we can't hold a transaction on its file. This is only a little more
- * than etcd sends before it blocks.
+ * A database up to this size is read into memory if we can't hold a transaction on its file. The limit is only a little
+ * more than etcd sends before its Snapshot stream stalls (see HeldDatabase).
  */
 const smallBytes = 16 * 1024 * 1024;
 

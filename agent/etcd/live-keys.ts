@@ -16,7 +16,7 @@ import { silentMember } from './silent-member.ts';
 
 const confirmWithinMs = 2_000;
 const pageWithinMs = 10_000;
-/** etcd loads a page's values into memory even for a keys-only request. */
+/** Limit on keys per page. etcd loads a page's values into memory even for a keys-only request. */
 const keysPerPage = 1_000;
 const valuesPerPage = 50;
 /** Target size of a page with values. */

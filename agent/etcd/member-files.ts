@@ -24,8 +24,8 @@ export interface HeldByFiles {
 }
 
 /**
- * Read only the newest segments: gigabytes of log would make an inspection time out. The last segment may be nearly
- * empty.
+ * Read only this many of the newest log segments: gigabytes of log would make an inspection time out. One isn't enough,
+ * because the last segment may be nearly empty.
  */
 const fewSegments = 3;
 
@@ -43,7 +43,8 @@ export async function readHeld({ member, wal }: MemberFiles): Promise<HeldByFile
       why: `${wal} ends at entry ${facts.last.index}, but ${commitIndex} were committed: its end is lost`,
       next: 'use another member, or a snapshot',
     });
-  // etcd ignores a raft snapshot that is not committed, and finishes installing a database that the leader has sent.
+  // A database that is older than the raft snapshot is fine in two cases: etcd ignores a raft snapshot that isn't
+  // committed, and it finishes installing a database that the leader has sent.
   const names = await namesIn(join(member, 'snap'));
   const snapshot = newestSnapshot(names);
   const wasSent = names.includes(`${snapshot.toString(16).padStart(16, '0')}.snap.db`);

@@ -2,7 +2,7 @@ import type { KeyRange } from './member-client.ts';
 
 /** A single zero byte. As a range's start it means the first key, and as its end, no upper bound. */
 const zero = Buffer.from([0]);
-/** Up to this many remaining keys, recounting them for each page is cheaper than requesting more ranges. */
+/** If at most this many keys remain, letting etcd recount them for each page is cheaper than splitting the range. */
 const mostLeft = 8_000;
 
 /** The range for a prefix or for a single key. @param name latin1. */

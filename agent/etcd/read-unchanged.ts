@@ -3,13 +3,16 @@ import { join } from 'node:path';
 import { systemCode } from '../../core/failure.ts';
 import { scaled } from '../../core/time-scale.ts';
 
-/** With a quorum and an API server, etcd writes every second or two as leases are renewed. */
+/**
+ * How long the files must be unchanged for etcd to count as idle. With a quorum and an API server, etcd writes every
+ * second or two as leases are renewed.
+ */
 const quietForMs = scaled(3_000);
 
 /**
- * Runs `read` on a member's database, provided that nothing writes to it meanwhile. If etcd has it open, it must also
- * have been idle for a few seconds, as it is while etcd waits for a quorum.
- * @returns undefined if it was written to, even if `read` failed.
+ * Runs `read` on a member's database, provided that nothing writes to the database meanwhile. If etcd has the database
+ * open, etcd must also have been idle for a few seconds, as it is while waiting for a quorum.
+ * @returns undefined if the database was written to, even if `read` failed.
  */
 export async function readUnchanged<Value>(
   snap: string,

@@ -12,7 +12,9 @@ import { SnapshotBlobs } from './snapshot-blobs.ts';
  */
 const windowBytes = 1024 * 1024;
 const pieceBytes = 128 * 1024;
-/** etcd sends the first bytes immediately, and stalls only if its disk does. */
+/**
+ * Timeout for a stream that sends nothing. etcd sends the first bytes immediately, and stalls only if its disk does.
+ */
 export const silenceMs = 30_000;
 
 /**
@@ -34,7 +36,7 @@ export async function* streamSnapshot(
     stream.setTimeout(silenceMs, () => {
       if (!stream.isPaused()) stream.destroy(new Error(`etcd sent nothing for ${silenceMs / 1000} s`));
     });
-    // Cannot reject unobserved: it never rejects.
+    // Safe to await later: this promise never rejects.
     const outcome = outcomeOf(stream);
     try {
       yield* joinSmall(stream);

@@ -17,13 +17,25 @@ import type { MemberEndpoint } from './member-client.ts';
 
 export interface OpenSnapshot {
   readonly source: SnapshotSource;
-  /** @throws {Failure} `member-damaged` instead of ending, unless damage is allowed; `snapshot-interrupted`. */
+  /**
+   * The snapshot's bytes.
+   * @throws {Failure} `member-damaged` if the page check fails, unless `allowDamaged` is set; `snapshot-interrupted`.
+   */
   readonly bytes: AsyncIterable<Buffer>;
-  /** Valid once `bytes` has ended: the length, the sha256 that etcd appends, and the result of the page check. */
+  /**
+   * The length, the sha256 that etcd appends, and the result of the page check. Call only after `bytes` is fully
+   * consumed.
+   */
   readonly end: () => StreamEnd;
-  /** Valid once `bytes` has ended. Undefined if this node could not check the pages: the reader must then check its own copy. */
+  /**
+   * The result of the page check. Call only after `bytes` is fully consumed. Undefined if this node could not check the
+   * pages: the reader must then check the copy it received.
+   */
   readonly verdict?: () => PagesVerdict | undefined;
-  /** For a full snapshot's manifest. Valid once `bytes` has ended; undefined if it could not be read. */
+  /**
+   * The `lastRecord` field for a full snapshot's manifest; undefined if it could not be read. Call only after `bytes`
+   * is fully consumed.
+   */
   readonly lastRecord?: () => string | undefined;
   /** Set for an increment. */
   readonly increment?: {
@@ -37,8 +49,8 @@ export interface OpenSnapshot {
 
 export interface SnapshotOptions {
   /**
-   * The reader's own hash, which avoids hashing everything twice. The reader must hash each piece before requesting the
-   * next.
+   * A hash that the reader maintains, shared so that the data isn't hashed twice. The reader must hash each piece
+   * before requesting the next.
    */
   readonly hashed?: SnapshotHash | undefined;
   /** Delivers a damaged database too. The verdict still reports the damage. */
@@ -110,7 +122,7 @@ async function* checkedMeanwhile(
     await checking;
     failed.signal.throwIfAborted();
   } catch (thrown) {
-    // If the file can't be read, the check fails too. Prefer its error, which marks the member as damaged.
+    // If the file can't be read, the check fails too. Prefer the check's error, which marks the member as damaged.
     await checking;
     failed.signal.throwIfAborted();
     throw thrown;

@@ -1,7 +1,7 @@
 /**
- * gRPC directly on node:http2, which takes only a five-byte envelope and two trailers. @grpc/grpc-js has two problems
- * (see agent/etcd/DESIGN.md). Its close() doesn't end a connection to a peer that accepts and then stays silent, as a stopped etcd
- * does. And it needs three times the CPU for a long stream of small messages.
+ * Implements gRPC directly on node:http2; the protocol adds only a five-byte envelope and two trailers. We avoid
+ * @grpc/grpc-js for two reasons (see agent/etcd/DESIGN.md). Its close() doesn't end a connection to a peer that accepts
+ * and then stays silent, as a stopped etcd does. It also needs three times the CPU for a long stream of small messages.
  */
 import { connect as connectSocket } from 'node:net';
 import { connect, constants, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2';
@@ -67,7 +67,7 @@ export function openSession({ url, credentials }: GrpcTarget, windowBytes: numbe
   session.once('connect', () => {
     if (!session.destroyed) session.setLocalWindowSize(windowBytes);
   });
-  // Errors of the session arrive at its streams as well, and are reported from there.
+  // Session errors are also emitted on the session's streams, and are reported from there.
   session.on('error', () => undefined);
   return session;
 }

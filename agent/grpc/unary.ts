@@ -4,7 +4,7 @@ import { messageOf } from '../../core/failure.ts';
 import { beginCall, GrpcError, grpcStatus, openSession, outcomeOf, type GrpcTarget } from './session.ts';
 
 const windowBytes = 256 * 1024;
-/** For comparison, a node's container list is tens of kilobytes. */
+/** Size limit for a reply. For comparison, a node's container list is tens of kilobytes. */
 const largestReplyBytes = 16 * 1024 * 1024;
 const envelopeBytes = 5;
 
@@ -25,7 +25,7 @@ export class GrpcEndpoint implements Disposable {
     const stream = beginCall(this.#openSession(), definition.path, definition.requestSerialize(request));
     const late = setTimeout(() => stream.destroy(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs);
     try {
-      // Cannot reject unobserved: it never rejects.
+      // Safe to await later: this promise never rejects.
       const outcome = outcomeOf(stream);
       const [reply, failed] = [await readReply(stream), await outcome];
       if (failed !== undefined) throw failed;

@@ -6,7 +6,7 @@ import { hostAndPort, isLoopback } from '../../core/url.ts';
 import type { EtcdOnHost, EtcdSetUp } from './host.ts';
 
 export interface Candidate extends EtcdSetUp {
-  /** Its configuration, or the reason that can't be read. */
+  /** The etcd's configuration, or the reason why it can't be read. */
   readonly found: EtcdOnHost | Failure;
 }
 
@@ -24,19 +24,19 @@ export interface ChooseOptions {
   readonly candidates: readonly Candidate[];
   /** `--etcd-servers` of the node's API server. Empty if there is none, or it is stopped. */
   readonly servers: readonly string[];
-  /** The sources that an earlier look at `--etcd-servers` identified as separate etcds. */
+  /** The source files of etcds that an earlier check of `--etcd-servers` showed not to be the cluster's. */
   readonly knownOthers: readonly string[];
   /** The user's choice: an address, a unit or a manifest. */
   readonly wanted?: string | undefined;
   readonly node: string;
 }
 
-/** Names that suggest another purpose than the API server's main store. */
+/** Names that suggest an etcd isn't the API server's main store. */
 const otherPurposes = /event|calico|cilium|flannel|patroni|apisix/i;
 
 /**
- * Picks the etcd that the API server uses, or else the one named etcd. Undefined if none fits: while the cluster's etcd
- * is stopped, another must not be mistaken for it.
+ * Picks the etcd that the API server uses, or else the one named `etcd`. Undefined if none fits, so that a different
+ * etcd isn't mistaken for the cluster's while that one is stopped.
  * @throws {Failure} `unknown-etcd`.
  */
 export function chooseEtcd(among: ChooseOptions): Choice | undefined {
@@ -93,7 +93,7 @@ function matchesName({ name, source, found }: Candidate, wanted: string): boolea
   return servesAny(found, [address]);
 }
 
-/** Whether both describe the same member and data, so that it doesn't matter which one runs. */
+/** Whether two candidates describe the same member and data, so that it doesn't matter which of them runs. */
 function isSameMember({ found: one }: Candidate, { found: other }: Candidate): boolean {
   if (one instanceof Failure || other instanceof Failure) return false;
   const facts = ({ etcd, tls }: EtcdOnHost) =>

@@ -30,7 +30,7 @@ const anyUse = '2.5.29.37.0';
 /**
  * Chooses a client certificate for etcd: the first pair that is readable, has a matching key, is currently valid,
  * allows client use and was issued by the CA that etcd trusts. The health check's pair comes first, since kubeadm
- * creates it for reading clients like us. Also validates the server's certificate and the CA, because nothing can
+ * creates it for clients that read, as we do. Also validates the server's certificate and the CA, because nothing can
  * connect once they expire.
  * @throws {Failure} `certificate-expired`, `certificate-not-yet-valid`, `certificate-unreadable` or `certificate-unfit`
  * for the first pair; `certificate-missing` if etcd requires a pair and there is none.
@@ -109,7 +109,10 @@ async function readUsable(
   }
 }
 
-/** The CA that verifies the server: --trusted-ca-file, else the rest of the server's own file, which also covers --auto-tls. */
+/**
+ * The CA to verify the server with: --trusted-ca-file, if it holds the issuer of the server's certificate. Otherwise
+ * adds the certificates in the server's certificate file, which covers --auto-tls, and any ca.crt next to that file.
+ */
 async function authorityOf(
   root: HostRoot,
   tls: TlsFiles,

@@ -50,8 +50,8 @@ export class DamageMark {
   }
 
   /**
-   * Stays true until a check passes, even if the file was replaced, because defragmentation copies bad records into the
-   * new file.
+   * Whether the database may still be damaged. Stays true until a check passes, even if the file was replaced, because
+   * defragmentation copies bad records into the new file.
    */
   async isSuspect(): Promise<boolean> {
     return (await this.#read()) !== undefined;

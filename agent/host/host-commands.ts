@@ -41,8 +41,8 @@ export async function throughHost(hostRoot: string, argv: readonly string[]): Pr
 }
 
 /**
- * `hostRoot` may be a copy of a node's files. nsenter would then run the command on the wrong machine: the one that
- * owns PID 1.
+ * Checks that `hostRoot` is this machine's root. If it were a copy of a node's files, nsenter would run the command on
+ * the wrong machine: the one that owns PID 1.
  */
 async function assertRootOf(hostRoot: string, argv: readonly string[]): Promise<void> {
   if (await isSameFile(hostRoot, '/proc/1/root')) return;

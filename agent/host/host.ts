@@ -45,7 +45,7 @@ export interface LogsWanted {
 export interface EtcdHost {
   /** @throws {Failure} naming the file that can't be parsed, and why. */
   find(): Promise<EtcdOnHost>;
-  /** Returns the state `unknown` instead of failing if it can't tell. */
+  /** The state of the etcd process. Returns `unknown` instead of failing if the state can't be determined. */
   state(): Promise<EtcdProcess>;
   /** etcd's own log, in chunks of whole lines. Uses little memory, whatever the log's size. Fails with `no-log` where there is none. */
   logs(wanted: LogsWanted): Readable;

@@ -4,8 +4,8 @@ import * as v from 'valibot';
 import { writeDurably } from './fs/durable.ts';
 
 /**
- * Remembers the source files of the node's etcds that aren't the cluster's. Nothing else tells them apart while the API
- * server is stopped.
+ * Remembers the source files of this node's etcds that don't belong to the cluster. While the API server is stopped,
+ * this is the only way to tell them from the cluster's etcd.
  */
 export interface OtherEtcds {
   readonly all: () => Promise<readonly string[]>;

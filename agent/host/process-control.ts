@@ -59,7 +59,7 @@ export class ProcessControl implements WorkloadControl {
 
   async deleteDraft(text: string): Promise<void> {
     if ((await readFile(this.#file, 'utf8').catch(() => undefined)) === undefined) return;
-    // Ignore the record of the process, which has been stopped.
+    // Leave the `process` field out of the comparison, since that process has been stopped.
     const described = Object.entries(await this.#read()).filter(([field]) => field !== 'process');
     if (isDeepStrictEqual(Object.fromEntries(described), JSON.parse(text))) await rm(this.#file);
   }
@@ -84,7 +84,7 @@ export class ProcessControl implements WorkloadControl {
       throw new Failure({ reason: 'not-started', what: 'etcd exited immediately', node: this.#node });
   }
 
-  /** Applies an edit to the command. `commandBefore` then holds what a rollback of this edit restores. */
+  /** Applies an edit to the command, and saves the previous command in `commandBefore` for a rollback. */
   async #tell(edit: ((text: string) => string) | undefined): Promise<void> {
     const { commandBefore, ...description } = await this.#read();
     if (edit === undefined) {

@@ -43,7 +43,7 @@ export async function findEtcdAmong(pids: readonly number[], root: HostRoot): Pr
     const [program, ...words] = await stringsOf(pid, 'cmdline', root);
     if (program === undefined || posix.basename(program) !== 'etcd') continue;
     const environment = readVariables(await stringsOf(pid, 'environ', root));
-    // The link names the directory as the process itself sees it.
+    // The `cwd` link gives the working directory as the process itself sees it.
     const cwd = posix.join(await root.here(`/proc/${pid}`), 'cwd');
     const workingDirectory = await readlink(cwd).catch(() => '/');
     return { pid, workingDirectory, invocation: { kind: 'etcd', words, environment } };

@@ -40,7 +40,10 @@ export class ChainChecks {
   readonly #last = new Map<string, ChainCheck>();
   readonly #queues = new Map<string, SerialQueue>();
   readonly #refreshing = new Map<string, Promise<unknown>>();
-  /** Keyed by the manifest objects that the catalog caches. Verifying hundreds of signatures takes a second. */
+  /**
+   * Caches whether each backup is ours, because verifying hundreds of signatures takes a second. Keyed by the manifest
+   * objects that the catalog caches.
+   */
   readonly #isOwn = new WeakMap<SnapshotManifest, { readonly own: string; readonly isOwn: boolean }>();
   /** Files that were re-read, with the reason for each. */
   readonly #reread = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
@@ -67,7 +70,10 @@ export class ChainChecks {
     return await queue.run(() => this.#check(schedule, AbortSignal.any([signal, AbortSignal.timeout(limitMs)])));
   }
 
-  /** Checks for a request, waiting at most `withinMs`. Concurrent requests share one check. Never fails. */
+  /**
+   * Checks the schedules' stores on behalf of a request, waiting at most `withinMs`. Concurrent requests share one
+   * check. Never fails.
+   */
   async refresh(schedules: readonly ScheduleRecord[], withinMs: number): Promise<void> {
     const checks = schedules.map(async (schedule) => {
       const check =
@@ -119,7 +125,7 @@ export class ChainChecks {
     };
     const before = this.#last.get(schedule.name);
     this.#last.set(schedule.name, check);
-    // Every `status` triggers a check, and etcd shares this disk, so write only on change.
+    // Write the result only if it changed: every `status` triggers a check, and etcd shares this disk.
     if (JSON.stringify({ ...before, at }) !== JSON.stringify(check))
       await this.#saved.set(schedule.name, JSON.stringify(check));
     return judged;
@@ -156,8 +162,8 @@ export class ChainChecks {
   }
 
   /**
-   * Re-reads every relevant link that is in doubt, because it was modified after it was saved or because a drill failed
-   * on it.
+   * Judges the chain, re-reading each relevant backup that may be damaged: one that was modified after it was saved, or
+   * that failed a drill.
    */
   async #judgeIntact(store: Store, found: Found, signal: AbortSignal): Promise<JudgedChain> {
     const judged = judgeChain(found);

@@ -11,7 +11,7 @@ import { viewCluster } from '../view-cluster.ts';
 const checksEveryMs = 5 * 60_000;
 /** How long each node waits for the previous node to start the backup. */
 const turnMs = 3_000;
-/** Retry interval while another node is taking the backup, or this node isn't allowed to. */
+/** Retry interval while another node is taking the backup, or while this node isn't allowed to take it. */
 const asksAgainMs = 15_000;
 /** Backoff after a full backup that failed or didn't fix the chain. Doubles each time. */
 const firstBackOffMs = 60_000;
@@ -29,7 +29,9 @@ export class ChainKeeper {
   readonly #schedule: ScheduleRecord;
   readonly #takeFull: TakeFull;
   #woken = new AbortController();
-  /** Full backups attempted since the chain was last healthy, and the earliest time for the next. */
+  /**
+   * The number of full backups attempted since the chain was last healthy, and the earliest time for the next attempt.
+   */
   #tried = { times: 0, againAtMs: 0 };
 
   constructor(backups: Backups, schedule: ScheduleRecord, takeFull: TakeFull) {
@@ -91,7 +93,10 @@ export class ChainKeeper {
     return needsFull ?? (links.length === 0 && hadBackups ? 'the store has none' : undefined);
   }
 
-  /** False during an operation, while another node is taking the backup, or if the member may lack writes. */
+  /**
+   * Whether this node may take the full backup. False during an operation, while another node is taking it, or if this
+   * node's member may be missing writes.
+   */
   async #mayTake(signal: AbortSignal): Promise<boolean> {
     const { node, parts, underWay } = this.#backups;
     if ((await this.#backups.held()) !== undefined || !(await this.#backups.isConfirmed())) return false;

@@ -13,7 +13,7 @@ export interface Unusable {
 export interface Found {
   /** The schedule's own verified backups, newest first. */
   readonly stored: readonly StoredSnapshot[];
-  /** The schedule's files that are damaged, or missing apart from their manifest. */
+  /** The schedule's backups whose file is damaged, or is missing although the manifest exists. */
   readonly unusable: readonly Unusable[];
   /** The schedule's drills, from all nodes. */
   readonly drills: readonly RunRecord[];
@@ -29,17 +29,20 @@ export interface JudgedChain {
   readonly broken: { readonly file: string; readonly why: string } | undefined;
   /** Maps each link of a chain that failed a drill to that drill. */
   readonly suspects: ReadonlyMap<StoredSnapshot, RunRecord>;
-  /** The backup that the next increment continues, or why it must start a new chain. */
+  /** The backup that the next increment builds on, or the reason why the increment must start a new chain. */
   readonly before: StoredSnapshot | string;
-  /** The newest merged increment, if the next one can continue it. */
+  /** The newest merged increment, if the next merged increment can build on it. */
   readonly lastMerged: StoredSnapshot | undefined;
-  /** The backups that aren't suspect because of a failed drill. */
+  /** The backups that no failed drill has cast doubt on. */
   readonly trusted: readonly StoredSnapshot[];
   /** Why a full backup is needed now. */
   readonly needsFull: string | undefined;
 }
 
-/** A restore fetches every link, and more would take minutes from a remote store. */
+/**
+ * Limit on a chain's length. A restore fetches every link, and a longer chain would take minutes to fetch from a remote
+ * store.
+ */
 const mostLinks = 500;
 const otherRecipients = 'the recipients have changed';
 
@@ -92,7 +95,7 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
     newestFull: counted.find((entry) => entry.manifest.increment === undefined && !suspects.has(entry)),
     broken,
     suspects,
-    // Increments never build on an extra backup, so that deleting an extra backup breaks no chain.
+    // Increments never build on a backup marked `extra`, so deleting such a backup can't break a chain.
     before: continuing(counted.find(({ manifest }) => manifest.schedule?.extra !== true)),
     lastMerged: typeof lastMerged === 'string' ? undefined : lastMerged,
     trusted: stored.filter((entry) => !suspects.has(entry)),
@@ -105,9 +108,9 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
 }
 
 /**
- * In an idle cluster, a full backup from before a key change can match the increments after it. That chain doesn't
- * count, because the current key can't decrypt it. Reports the full backup for the current key as the cause, if it is
- * unusable.
+ * Detects a chain whose full backup was encrypted to an earlier key. In an idle cluster, such a backup can still match
+ * the increments taken after the key change, but the current key can't decrypt it, so the chain doesn't count. If a
+ * newer full backup is unusable, reports that backup as the cause.
  */
 function lockedBase(
   [base, first]: readonly StoredSnapshot[],
@@ -122,7 +125,10 @@ function lockedBase(
     : { file: damaged.name, why: `${damaged.name}: ${damaged.why}` };
 }
 
-/** A failed drill does not say which link is at fault, so all of them are suspect until a later drill restores them. */
+/**
+ * Finds the backups that failed drills cast doubt on. A failed drill doesn't say which link of the chain is at fault,
+ * so every link is suspect until a later drill restores it.
+ */
 function suspectsOf(
   stored: readonly StoredSnapshot[],
   chains: Chains<StoredSnapshot>,

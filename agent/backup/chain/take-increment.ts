@@ -7,13 +7,16 @@ import type { Backups } from '../backups.ts';
 import { heldKey } from '../node-stores.ts';
 import { deleteSnapshot } from '../retain.ts';
 
-/** A merged increment reads its changes from etcd again, which keeps at least five minutes of history. */
+/**
+ * Interval between merged increments. A merge reads the changes from etcd again, and etcd keeps at least five minutes
+ * of history.
+ */
 const mergeEveryMs = 4 * 60_000;
 
 /**
  * Saves the changes since the schedule's last backup, whichever node took it, or starts a new chain. If increments are
- * only seconds apart, one every few minutes is merged: it repeats the small ones since the last merged one, which can
- * then be deleted. Never throws: the record holds the outcome.
+ * only seconds apart, a merged increment is taken every few minutes. It holds all changes since the previous merged
+ * increment, so the small increments in between can be deleted. Never throws: the record holds the outcome.
  */
 export async function takeIncrement(
   backups: Backups,

@@ -6,14 +6,19 @@ import { KeyValueParser } from '../../../core/snapshot/keys/key-value.ts';
 import { readRuns, readValue, type KeyRecord } from '../../../core/snapshot/keys/keyspace.ts';
 import type { MemberClient } from '../../etcd/member-client.ts';
 
-/** Counting and hashing visit every key, which is slow on a busy node with gigabytes of data. */
+/**
+ * Timeout for counting or hashing the keys. Both visit every key, which is slow on a busy node with gigabytes of data.
+ */
 const walkWithinMs = 300_000;
 const answerWithinMs = 10_000;
 
 /** The snapshot's contents, according to our own reader. */
 export interface Expected extends KeyContent {
   readonly revision: number;
-  /** If the keys of the last revisions were all compacted away, etcd continues from this revision. */
+  /**
+   * The revision up to which the history was compacted. etcd resumes from it if compaction removed all keys of the
+   * latest revisions.
+   */
   readonly compactedRevision: number | undefined;
 }
 
@@ -64,7 +69,7 @@ export async function compareSample(
   return sample.length;
 }
 
-/** The newest records that fit into one run of the reader: roughly ten thousand. */
+/** The newest records, as many as `readRuns` returns in one batch: roughly ten thousand. */
 async function newestRecords({
   source,
   signal,

@@ -163,12 +163,14 @@ export async function sweepDrill({ root, stateDirectory }: DrillPlace): Promise<
   await rm(folder, { recursive: true, force: true });
 }
 
-/** Kept short, because a socket path is limited to about 100 bytes. */
+/** The drill's folder. Its path is kept short, because a socket path is limited to about 100 bytes. */
 export function drillFolder(stateDirectory: string): string {
   return join(stateDirectory, 'drill');
 }
 
-/** Checks for enough memory for a second etcd, and disk space for the snapshot and the restored data. */
+/**
+ * Checks that there is enough memory for a second etcd, and enough disk space for the snapshot and the restored data.
+ */
 async function checkNeeds(expectedBytes: number, { stateDirectory, root, node }: DrillPlace): Promise<void> {
   const [noMemory] = await checkMemory({ root, node });
   if (noMemory !== undefined) throw noMemory;

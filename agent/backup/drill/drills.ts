@@ -73,8 +73,8 @@ export class Drills {
   }
 
   /**
-   * Runs a scheduled drill on the newest snapshot in the schedule's store. Nodes can't decrypt, so an encrypted
-   * schedule takes a new backup instead and drills its bytes before they are sealed.
+   * Runs a scheduled drill on the newest snapshot in the schedule's store. Nodes can't decrypt snapshots, so for an
+   * encrypted schedule this takes a new backup instead, and runs the drill on its data before encryption.
    */
   async scheduled(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<void> {
     if (isEncrypted(schedule, this.#backups.stores)) {
@@ -150,7 +150,7 @@ export class Drills {
     readonly snapshot: string;
     readonly from: DrillReport['from'];
     readonly plain: AsyncIterable<Buffer>;
-    /** An increment's manifest doesn't describe the joined file. */
+    /** Undefined for an increment, whose manifest doesn't describe the database assembled from the chain. */
     readonly manifest: SnapshotManifest | undefined;
     readonly expectedBytes?: number;
     readonly withApiServer?: boolean | undefined;

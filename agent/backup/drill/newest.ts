@@ -20,7 +20,11 @@ interface Newest {
 
 const mostSkipped = 5;
 
-/** The newest snapshot that a restore would take: of this cluster, verified, and signed by this installation. @throws {Failure} `no-snapshot`. */
+/**
+ * The snapshot that a restore would choose: the newest that belongs to this cluster, is verified, and is signed by this
+ * installation.
+ * @throws {Failure} `no-snapshot`.
+ */
 export async function newestToDrill(
   store: Store,
   { own, node }: { readonly own: Own; readonly node: string },

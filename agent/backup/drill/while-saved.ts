@@ -5,9 +5,12 @@ import { failureFrom } from '../../../core/protocol/failure-record.ts';
 const heldBytes = 1024 * 1024;
 
 export interface WhileSaved {
-  /** Ends once the backup has been stored and read back. @throws {Failure} the backup's failure. */
+  /**
+   * The backup's unsealed bytes. The stream ends only after the backup has been stored and read back.
+   * @throws {Failure} if the backup fails.
+   */
   readonly plain: AsyncIterable<Buffer>;
-  /** The backup's name; valid once `plain` has ended. */
+  /** The backup's name. Call only after `plain` is fully consumed. */
   name(): string;
 }
 
@@ -19,7 +22,7 @@ export function whileSaved(
   async function* plain(): AsyncGenerator<Buffer, void, undefined> {
     const passing = new PassThrough({ highWaterMark: heldBytes });
     const taking = take(async (piece) => {
-      // Copy the piece: the buffers from etcd are reused, and this one is read later.
+      // Copy the piece, because it is read later and the buffers from etcd are reused.
       if (!passing.destroyed && !passing.write(Buffer.from(piece))) await drained(passing);
     }).finally(() => passing.end());
     taking.catch(() => undefined);

@@ -5,9 +5,9 @@ import { postNews, type Message } from './post-news.ts';
 import { runNews } from './run-news.ts';
 
 /**
- * Sends a message to all of a schedule's `--notify` targets, and logs those that fail.
- * @returns `isTold` if at least one target accepted it (a retry would send it a duplicate), and `why` the others
- * failed, or an empty string.
+ * Sends a message to all of a schedule's `--notify` targets, and logs each failure.
+ * @returns `isTold`: whether any target accepted the message (a retry would send that target a duplicate). `why`: the
+ * errors of the targets that failed, or an empty string.
  */
 export async function deliverNews(
   urls: readonly string[],

@@ -10,7 +10,10 @@ export interface News {
   readonly text: string;
 }
 
-/** Another node takes over within two minutes. If it succeeds, the first failure isn't worth a notification. */
+/**
+ * How long to wait before notifying about a failed backup. Another node takes over within two minutes, and if it
+ * succeeds, the failure isn't worth a notification.
+ */
 const madeUpWithinMs = 5 * 60_000;
 
 /**

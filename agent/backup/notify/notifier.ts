@@ -11,7 +11,7 @@ import { tellDamage } from './tell-damage.ts';
 
 const everyMs = 30_000;
 const othersAnswerWithinMs = 10_000;
-/** After a failed delivery, a node leaves notifying to the others for this long. */
+/** After a failed delivery, this node waits this long before trying again, and lets other nodes notify meanwhile. */
 const triesAgainAfterMs = 120_000;
 
 /**

@@ -3,9 +3,10 @@ import { Database } from '../../../core/bbolt/database.ts';
 import { openFile } from '../../../core/files/source.ts';
 
 /**
- * Hides three things in a scratch copy, without touching its keys: leases (they would expire and delete events),
- * alarms, and the authentication setting (it would lock out the API server). Renames each bucket by decrementing its
- * last letter, which keeps the names sorted. etcd then creates an empty bucket under the old name.
+ * Hides three things in a scratch copy of the database, without touching its keys: leases (they would expire and delete
+ * events), alarms, and the authentication setting (it would lock out the API server). Renames each of these buckets by
+ * decrementing the last letter of its name, which keeps the names sorted. etcd then creates an empty bucket under the
+ * old name.
  */
 export async function hideBuckets(scratchDatabase: string): Promise<void> {
   const letters = new Map<number, number>();

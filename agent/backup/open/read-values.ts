@@ -9,8 +9,8 @@ import { refusalOf, type Resource, type ScratchApi } from './scratch-api.ts';
 import { requireMemoryFor, withScratchCluster, type ScratchCluster } from './scratch-cluster.ts';
 
 /**
- * Writes values to an empty etcd and reads each back through the API server. They keep their keys, because some
- * encryption providers bind a value to its key.
+ * Writes values to an empty etcd and reads each back through the API server. Each value is stored under its original
+ * etcd key, because some encryption providers bind a value to that key.
  */
 export async function readValues(
   lines: AsyncIterable<Buffer>,

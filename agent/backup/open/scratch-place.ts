@@ -38,7 +38,7 @@ export class ScratchPlace {
     for (const id of await readdir(this.#base).catch(() => []))
       if (!this.#inUse.has(id)) await this.#remove(id).catch(() => undefined);
     if (this.#operations.parts.configuration.processDirectory !== undefined) return;
-    // Wait first: an agent that has just started may be needed for a repair, and the copy takes disk time.
+    // Wait before copying: an agent that has just started may be needed for a repair, and copying keeps the disk busy.
     for (let waitMs = 60_000; !this.#ended.aborted; waitMs = copyEveryMs)
       await sleep(waitMs, undefined, { signal: this.#ended, ref: false })
         .then(() => apiServerOf(this.#operations))

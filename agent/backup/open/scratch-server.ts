@@ -13,7 +13,10 @@ import { ScratchApi } from './scratch-api.ts';
 import { prepareFlags } from './server-flags.ts';
 
 const readyWithinMs = 120_000;
-/** These checks fail if some values can't be decrypted, but everything else can still be read. */
+/**
+ * The readiness probe. It excludes checks that fail when some values can't be decrypted, since the other values can
+ * still be read.
+ */
 const readyPath = '/readyz?exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0';
 
 /**

@@ -32,7 +32,7 @@ export async function prepareFlags(options: {
     '--etcd-servers=unix://client:0',
     '--etcd-compaction-interval=0',
     '--bind-address=127.0.0.1',
-    // Loopback isn't accepted here. This address is reserved for documentation, and is never dialled.
+    // This flag doesn't accept a loopback address. Use one that is reserved for documentation; it is never dialled.
     '--advertise-address=192.0.2.1',
     `--secure-port=${securePort}`,
     '--cert-dir=.',

@@ -1,6 +1,7 @@
 /**
  * Decides when this agent runs a due task. A pure function of the time and the known state, called again whenever
- * either may have changed. DESIGN.md explains how this yields one backup per tick without a coordinator.
+ * either may have changed. DESIGN.md explains how this yields one backup per tick (scheduled time) without a
+ * coordinator.
  */
 import type { Ticks } from '../../../core/backup/cron.ts';
 import { jitterOf, turnsOf } from '../../../core/backup/turn.ts';
@@ -10,7 +11,7 @@ export interface Task {
   /** Identifies the task; the same on all of the cluster's agents. */
   readonly key: string;
   readonly ticks: Pick<Ticks, 'around'>;
-  /** Earlier ticks are never due. */
+  /** Ticks before this time are never due. */
   readonly sinceMs: number;
   readonly jitterMs: number;
   /** Time limit for one run. */
@@ -37,21 +38,24 @@ export interface Known {
 export interface Attempt {
   readonly tickMs: number;
   readonly endedAtMs: number;
-  /** `settled` means that another node did it. */
+  /** `settled` means that another node ran the task. */
   readonly result: 'done' | 'failed' | 'settled';
 }
 
 /** What the store and the other agents report about a tick, just before acting. */
 export interface Seen {
   readonly tickMs: number;
-  /** The store has a complete backup, and this node couldn't take a better one. */
+  /** Whether the store already has a complete backup for this tick, and this node couldn't take a better one. */
   readonly stored: boolean;
   /** Agents that completed the tick. */
   readonly doneBy: readonly string[];
   /** The number of failed attempts by other agents. */
   readonly failures?: number | undefined;
   readonly underWay: readonly { readonly node: string; readonly sinceMs: number }[];
-  /** Why this node's member may not belong to the cluster. Its snapshot could be of an empty cluster of its own. */
+  /**
+   * Why this node's member may not belong to the cluster. If it has formed an empty cluster by itself, its snapshot
+   * would be empty too.
+   */
   readonly outside?: string | undefined;
   /** This node's member can't confirm that it has every write; it may be cut off from the others. */
   readonly unconfirmed?: boolean | undefined;
@@ -67,13 +71,16 @@ export type Action =
   | { readonly do: 'take'; readonly tickMs: number }
   /** Record that this node can't run the task, and that no other node has. */
   | { readonly do: 'refuse'; readonly tickMs: number; readonly because: string }
-  /** Record that another node did it, since that node may be down when someone asks. */
+  /** Record that another node ran the task, since that node may be down when someone asks about the run. */
   | { readonly do: 'settle'; readonly tickMs: number; readonly because: string };
 
 const minuteMs = 60_000;
-/** Only the most recent missed run is made up, once, and only if it is younger than this. */
+/**
+ * A missed run is caught up only if it is younger than this. Only the most recent missed run is caught up, and only
+ * once.
+ */
 export const madeUpWithinMs = 7 * 24 * 60 * minuteMs;
-/** Polling interval while the task is held, since the hold may end at any time. */
+/** Polling interval while this node must not run the task (see `held`), since that may change at any time. */
 const heldAgainMs = 15_000;
 /** Caps each wait, so that a stuck clock can't make it endless. */
 const longestWaitMs = 15 * minuteMs;
@@ -108,7 +115,8 @@ export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Ac
     return wait(next, 'it has failed often enough');
   const other = seen.underWay.find(({ sinceMs }) => nowMs - sinceMs <= task.limitMs + patienceMs);
   if (other !== undefined) return wait(nowMs + patienceMs, `${other.node} is at it`);
-  // A partitioned member may have stale data, so its turn comes after all the others, even if it can't see them.
+  // A partitioned member may have stale data, so this node waits until every other node has had its turn, even if it
+  // can't reach them.
   const afterAllMs = beginsMs + known.nodes.length * patienceMs;
   if (seen.outside !== undefined)
     return nowMs < afterAllMs && !task.onEach
@@ -131,7 +139,7 @@ export function takeoverAfterMs(periodMs: number): number {
   return Math.min(Math.max(periodMs / 10, 2_000), 2 * minuteMs);
 }
 
-/** Doubles with each failure, up to 16 minutes for schedules with long periods. */
+/** The delay before a retry. Doubles with each failure, up to 16 minutes for schedules with long periods. */
 function backOffMs(failures: number, patienceMs: number): number {
   return Math.min(patienceMs * 2 ** (failures - 1), patienceMs * 8);
 }

@@ -43,7 +43,7 @@ export async function inspectTick(
   const tick = new Date(tickMs).toISOString();
   const isThis = (each: Partial<Pick<RunRecord, 'kind' | 'schedule' | 'tick'>>) =>
     each.kind === kind && each.schedule === schedule.name && each.tick === tick;
-  // A snapshot from a cut-off member is better than nothing, but a healthy member should still take its own.
+  // A snapshot from a member that is cut off is better than nothing, but a healthy member should still take a new one.
   const isEnough = (isUnconfirmed: boolean) => !isUnconfirmed || !confirmed;
   const isDone = (run: RunRecord) => isThis(run) && run.result === 'done' && isEnough(run.unconfirmed === true);
   const runsOf = ({ runs, increments = [] }: BackupState) => (kind === 'increment' ? increments : runs);

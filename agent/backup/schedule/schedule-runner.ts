@@ -58,7 +58,7 @@ export class ScheduleRunner {
     refresh();
   }
 
-  /** Starts loops for the current schedules, and aborts those of outdated definitions, even mid-run. */
+  /** Starts a loop for each current schedule, and aborts the loops of outdated definitions, even mid-run. */
   #refresh(signal: AbortSignal): void {
     if (signal.aborted) return;
     const { schedules } = readSchedules(this.#backups.parts.installation.register());
@@ -122,7 +122,8 @@ export class ScheduleRunner {
           await recordFailed(this.#backups, schedule, kind, action, memberOutside(this.#backups.node, action.because));
         else if (action.do === 'take') {
           const { tickMs } = action;
-          // Increments are small and don't queue behind a backup: by then etcd may have compacted the changes.
+          // Increments are small, so they skip the queue. If one waited behind a backup, etcd might compact its changes
+          // meanwhile.
           if (kind === 'increment') {
             await this.#act(schedule, kind, task, tickMs, signal);
             continue;
@@ -201,7 +202,8 @@ export class ScheduleRunner {
       return;
     }
     const record = await this.#take(schedule, tick, limited);
-    // Clean up under a separate time limit, even after a failure, which leftovers may have caused.
+    // Clean up under a separate time limit. Do so even after a failed backup, since leftovers may have caused the
+    // failure.
     const tidying = AbortSignal.any([signal, timeLimit(schedule.name, kind, task.limitMs)]);
     await this.#backups.cleanUp(schedule, { isThin: record.result === 'done', stopped: signal }, tidying);
     if (record.result === 'done' && schedule.defrag !== undefined) await this.#beside.defragment?.(schedule, signal);
@@ -235,7 +237,10 @@ function memberOutside(node: string, why: string): Failure {
   });
 }
 
-/** A function, because the compiler would otherwise assume that `aborted` hasn't changed. */
+/**
+ * Reads `signal.aborted` through a function, because the compiler would otherwise assume that it hasn't changed since
+ * the last check.
+ */
 function isOver(signal: AbortSignal): boolean {
   return signal.aborted;
 }

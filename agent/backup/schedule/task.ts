@@ -12,8 +12,8 @@ import type { Task } from './decide.ts';
 export type Kind = 'backup' | 'drill' | 'increment';
 
 /**
- * Each try fetches and restores a whole database. A second try, usually on another node, tells a bad backup from a
- * transient failure; a third adds nothing.
+ * Limit on attempts per drill, since each fetches and restores a whole database. A second attempt, usually on another
+ * node, distinguishes a bad backup from a transient failure; a third adds nothing.
  */
 const mostDrillTries = 2;
 const leastDrillLimitMs = 3_600_000;
@@ -40,14 +40,14 @@ export function taskOf(
         ...usual,
         ticks: every((incrementsEverySeconds(schedule) ?? 60) * 1000),
         isSteady: true,
-        // With a period of seconds there is no time for jitter, because every node needs its turn.
+        // If increments are only seconds apart, there is no time for jitter, because every node needs its turn.
         jitterMs: schedule.incrementSeconds === undefined ? usual.jitterMs : 0,
       };
     case 'drill':
       return {
         ...usual,
         ticks: new Ticks(schedule.drill ?? schedule),
-        // The drill may have been added in this version of the schedule.
+        // Count from the schedule's last change, since that change may have added the drill.
         sinceMs: Date.parse(schedule.at),
         // A drill needs its own limit: fetching, restoring and reading a backup can take much longer than saving it.
         limitMs: Math.max(leastDrillLimitMs, 2 * usual.limitMs),

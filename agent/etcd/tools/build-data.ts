@@ -151,7 +151,7 @@ function checkNewData(
   });
 }
 
-/** The agent deletes only paths that carry its name, so that a wrong path can't destroy a member's data. */
+/** Guards a deletion: the name must contain `kubectl-etcd`, so that a wrong path can't destroy a member's data. */
 function assertOurs(path: string): void {
   if (!basename(path).includes('kubectl-etcd')) throw new Error(`${path} does not belong to kubectl-etcd`);
 }

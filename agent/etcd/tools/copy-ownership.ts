@@ -5,7 +5,10 @@ import { isFolder, syncPath } from '../../host/fs/durable.ts';
 import type { HostRoot } from '../../host/fs/root.ts';
 import type { HostCommand } from '../../host/host-commands.ts';
 
-/** Creates a missing data or WAL directory, owned like its parent: etcd may not run as root. */
+/**
+ * Creates a missing data or WAL directory with the same owner as its parent, since etcd may run as a user other than
+ * root.
+ */
 export async function makeFolderLikeParent(directory: string, root: HostRoot): Promise<void> {
   const here = await root.here(directory);
   let above = here;

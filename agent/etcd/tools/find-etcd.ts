@@ -16,8 +16,8 @@ export interface EtcdProgram {
 }
 
 /**
- * Finds an etcd of the same minor version, among the kept copies or on the host. Other versions can't read the data, or
- * make it unreadable for the cluster.
+ * Finds an etcd binary of the same minor version, among the copies saved by `keepTools` or on the host. Other versions
+ * can't read the data, or make it unreadable for the cluster.
  * @throws {Failure} `no-etcd-program`, listing all candidates.
  */
 export async function findEtcd(options: Omit<FindToolOptions, 'needsBump'>): Promise<EtcdProgram> {

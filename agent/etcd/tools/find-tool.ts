@@ -92,7 +92,7 @@ async function tryPrograms(
   return { said };
 }
 
-/** Runs the program directly or, if that fails, through the loader that was kept with it. */
+/** Runs the program directly or, if that fails, through the dynamic loader that was saved with it. */
 export async function askEither(
   path: string,
   loader: readonly string[] | undefined,
@@ -106,8 +106,8 @@ export async function askEither(
 }
 
 /**
- * The search order: kept copies of this exact version, then of the same minor version, then the host, then the agent's
- * image.
+ * The search order: copies that `keepTools` saved of this exact version, then of the same minor version, then the host,
+ * then the agent's image.
  */
 export async function* placesOf({ version, stateDirectory, root, etcdFolder }: FindToolOptions): AsyncGenerator<Place> {
   const tools = join(stateDirectory, toolsFolder);

@@ -16,8 +16,9 @@ const programs = ['etcd', 'etcdutl', 'etcdctl'] as const;
 const usualFolders = ['/usr/local/bin', '/usr/bin', '/bin'];
 
 /**
- * Copies etcd and its tools out of the running container, for use when it is down. Also keeps the previous version.
- * Does nothing if etcd runs in the host's root, where findTool looks anyway, or if its version has changed meanwhile.
+ * Copies etcd and its tools out of the running container, for use when etcd is down. Also keeps the previous version.
+ * Does nothing if etcd runs from the host's file system, where findTool looks anyway, or if etcd's version has changed
+ * meanwhile.
  * @param options.pid as the host sees it.
  * @throws {Failure} `tools-not-kept`
  */
@@ -81,8 +82,8 @@ async function copyPrograms({
 }
 
 /**
- * The directory of a process's binary, relative to the process's root. The kernel shows both links from our point of
- * view, which matters if that root isn't a separate mount.
+ * The directory of a process's binary, relative to the process's root. The kernel shows the `root` and `exe` links from
+ * our point of view, so `exe` includes the root's path if that root isn't a separate mount.
  */
 async function folderOf(process: string): Promise<string> {
   const [root, executable] = await Promise.all([readlink(join(process, 'root')), readlink(join(process, 'exe'))]);

@@ -11,7 +11,7 @@ import { toolEnvironment } from './ask-version.ts';
 import type { EtcdProgram } from './find-etcd.ts';
 import { killFirst, lowerPriority } from './lower-priority.ts';
 
-/** etcd first builds its index from the database, which takes seconds per gigabyte. */
+/** Startup timeout. etcd first builds its index from the database, which takes seconds per gigabyte. */
 const readyWithinMs = 180_000;
 const answerWithinMs = 2_000;
 const stopsWithinMs = 30_000;
@@ -54,15 +54,15 @@ export async function withLoneMember<Result>(
   const [path = '', ...words] = [...program.argvPrefix, program.path, ...flagsOf(member)];
   await dropSockets(folder);
   const child = spawn(path, words, { env: environment, cwd: folder, stdio: ['ignore', 'ignore', 'pipe'] });
-  // Register this first: without free file descriptors the child has no pipes, the next lines throw, and 'error'
-  // follows.
+  // Attach this handler first. If file descriptors have run out, the child has no pipes, so the next lines throw before
+  // 'error' is emitted.
   child.on('error', () => undefined);
   let output = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-keptOutput)));
   const gone = new AbortController();
   const hasEnded = () => gone.signal.aborted;
   let ending = '';
-  // Cannot reject unobserved: it never rejects.
+  // Safe to await later: this promise never rejects.
   const ended = new Promise<void>((resolve) => {
     child.once('error', (thrown) => {
       ending = messageOf(thrown);
@@ -147,7 +147,7 @@ function flagsOf({ data, dataDir, walDir, name, peerUrls, clientUrls }: LoneMemb
     `--name=${name}`,
     `--listen-client-urls=unix://${clientSocket}`,
     `--listen-peer-urls=unix://${peerSocket}`,
-    // The advertised URLs are written to its data.
+    // Advertise the member's real URLs, because etcd writes them to the data directory.
     `--advertise-client-urls=${clientUrls.join(',')}`,
     `--initial-advertise-peer-urls=${peerUrls.join(',')}`,
     `--initial-cluster=${peerUrls.map((url) => `${name}=${url}`).join(',')}`,

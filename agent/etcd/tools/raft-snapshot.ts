@@ -10,7 +10,7 @@ export interface RaftMember {
   readonly peerUrls: readonly string[];
 }
 
-/** A freshly built directory's raft snapshot is a few KB. */
+/** Size limit for the file. In a freshly built data directory, the raft snapshot is only a few KB. */
 const limitBytes = 16 * 1024 * 1024;
 
 const children = <Entries extends v.ObjectEntries>(entries: Entries) => v.object({ Children: v.object(entries) });

@@ -26,8 +26,8 @@ export interface RestoreRun {
 export async function runRestore({ argv, databasePath, onBytes, signal }: RestoreRun): Promise<string | undefined> {
   const [program = '', ...rest] = argv;
   const child = spawn(program, rest, { env: toolEnvironment, stdio: ['ignore', 'pipe', 'pipe'] });
-  // Register this first: without free file descriptors the child has no pipes, the next lines throw, and 'error'
-  // follows.
+  // Attach this handler first. If file descriptors have run out, the child has no pipes, so the next lines throw before
+  // 'error' is emitted.
   child.on('error', () => undefined);
   let output = '';
   for (const stream of [child.stdout, child.stderr])
@@ -77,7 +77,7 @@ async function watch({
   try {
     while (!signal.aborted) {
       await lowerPriority(pid);
-      // The file may not exist yet, or any more. Try again on the next round.
+      // The file may not exist yet, or may be gone already. Try again on the next round.
       database ??= await open(databasePath, 'r').catch(() => undefined);
       if (database !== undefined) {
         await database.datasync();

@@ -11,8 +11,8 @@ export interface ClientPair {
 }
 
 /**
- * kubeadm's kubeconfigs. super-admin.conf (first node, since 1.29) is an administrator by group alone, so it needs no
- * RBAC role in the restored cluster.
+ * kubeadm's kubeconfigs. super-admin.conf (on the first node, since 1.29) gets admin rights from its group alone, so it
+ * needs no RBAC role in the restored cluster.
  */
 const kubeconfigs = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
 

@@ -28,7 +28,7 @@ export interface ApiServerProgram {
 
 export interface ProgramSearch extends HostNode {
   readonly stateDirectory: string;
-  /** Local mode only: the client URL of the etcd, whose API server is a plain process. */
+  /** Local mode only: etcd's client URL. In that mode the API server is a plain process. */
   readonly localEtcdUrl?: string | undefined;
 }
 
@@ -62,7 +62,7 @@ async function ofStaticPod({ root, node, stateDirectory }: ProgramSearch): Promi
   const { pid } = await containerState(root, { namespace, pod: `${podName}-${node}`, container: name });
   const folder = join(stateDirectory, apiServerFolder);
   if (pid !== undefined) {
-    // The first process may be a wrapper that writes the log.
+    // The container's first process may be a logging wrapper, so check its children too.
     const children = (await root.readTextIfThere(`/proc/${pid}/task/${pid}/children`))?.split(' ') ?? [];
     const running = await executableAmong([pid, ...children.map(Number)], { root, node });
     if (running !== undefined) await copying.run(() => keepCopy(running, folder));

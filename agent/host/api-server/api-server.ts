@@ -26,7 +26,10 @@ export interface ApiServerOnHost {
   >;
   /** The exact value of `--etcd-servers`; empty if the flag is missing. */
   readonly etcdServers: string;
-  /** The one editable file that sets the flag, if any: a manifest, or an administrator's file for the unit. */
+  /**
+   * The file that sets `--etcd-servers`, if exactly one editable file does: a manifest, or a file in /etc that belongs
+   * to the unit.
+   */
   readonly source: string | undefined;
   /** Its encryption configuration: the path in the flag, and the host path if the file is on a host volume. */
   readonly encryptionConfig: { readonly named: string; readonly file: string | undefined } | undefined;
@@ -55,12 +58,15 @@ export async function findApiServer(
   };
 }
 
-/** A unit with a missing environment file can't start anyway. */
+/** Treats a unit that can't be read as absent. One with a missing environment file couldn't start anyway. */
 function ignoreFailure(thrown: unknown): undefined {
   if (!(thrown instanceof Failure)) throw thrown;
 }
 
-/** Also handles `hyperkube kube-apiserver`, and log wrappers that have flags of their own. */
+/**
+ * Parses the API server's flags. Also handles `hyperkube kube-apiserver`, and log wrappers that have flags of their
+ * own.
+ */
 export function flagsOf(argv: readonly string[]): EtcdOptions {
   const own = argv.slice(argv.findLastIndex((word) => posix.basename(word) === program) + 1);
   const first = own.findIndex((word) => word.startsWith('-'));

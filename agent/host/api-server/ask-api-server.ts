@@ -65,8 +65,8 @@ interface Asked {
 }
 
 /**
- * Sends one request to the API server of this node, as an administrator if possible. Does not check the server's certificate: it may not name this
- * address, and receives no secret.
+ * Sends one request to the API server of this node, as an administrator if possible. Does not check the server's
+ * certificate: the certificate may not cover this address, and the request contains no secret.
  */
 export async function askApiServer(
   place: ApiServerPlace,

@@ -1,6 +1,6 @@
 /**
- * Detects whether a distribution manages the node's control plane. The last guard before anything is stopped or edited,
- * whatever the plan says.
+ * Detects whether a distribution manages the node's control plane. This is the last check before anything is stopped or
+ * edited, and it applies regardless of the plan.
  */
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
@@ -24,7 +24,10 @@ export function installerOfPod(pod: Pod, node: string): Installer | undefined {
   return containersOf(pod, node).some((container) => managerFlags(container) !== undefined) ? 'kops' : undefined;
 }
 
-/** A distribution that owns etcd's static pod owns the other control-plane pods too. */
+/**
+ * The distribution that manages this workload, if any. One that owns etcd's static pod owns the other control-plane
+ * pods too.
+ */
 async function installerOf(workload: Workload, root: HostRoot): Promise<Installer | undefined> {
   if (workload.by === 'systemd') return units[workload.unit];
   if (workload.by === 'process') return undefined;

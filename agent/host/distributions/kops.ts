@@ -31,7 +31,7 @@ interface Member {
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
-  /** The URLs that it uses while quarantined, when only etcd-manager should reach it. */
+  /** The URLs that the member uses while quarantined, when only etcd-manager should reach it. */
   readonly quarantinedUrls: readonly string[];
 }
 
@@ -116,7 +116,7 @@ function subjectOf(pem: Buffer | undefined): string | undefined {
   }
 }
 
-/** Reads the state file of every mounted volume; each etcd has its own. */
+/** Reads the state file of every mounted volume. Each etcd has a separate state file. */
 async function statesOn(root: HostRoot, dataDir: string | undefined): Promise<State[]> {
   const below = async (folder: string) =>
     ((await root.namesIn(folder).catch(() => undefined)) ?? []).map((name) => posix.join(folder, name));

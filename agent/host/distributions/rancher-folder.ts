@@ -5,7 +5,7 @@ import type { HostNode, HostRoot } from '../fs/root.ts';
 import { findUnit, readService } from '../systemd/service.ts';
 
 type Product = 'k3s' | 'rke2';
-/** The unit names that their install scripts use. */
+/** The unit names that the k3s and RKE2 install scripts use. */
 export const serverUnit = { k3s: 'k3s.service', rke2: 'rke2-server.service' } as const;
 
 /**
@@ -60,7 +60,7 @@ function settingIn(text: string, name: string): string | undefined {
       typeof config === 'object' && config !== null ? new Map(Object.entries(config)).get(name) : undefined;
     return typeof value === 'string' && value !== '' ? value : undefined;
   } catch {
-    // The server wouldn't start with this file either, and gives a better error.
+    // The server wouldn't start with this file either, and reports a clearer error than we could.
     return undefined;
   }
 }

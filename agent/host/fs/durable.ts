@@ -21,12 +21,12 @@ export async function writeDurably(
   text: string | Buffer,
   { like, mode = 0o600 }: { readonly like?: string | undefined; readonly mode?: number } = {},
 ): Promise<void> {
-  // The kubelet and systemd ignore dot files.
+  // Name the temporary file with a leading dot, so that the kubelet and systemd ignore it.
   const part = join(dirname(path), `.${basename(path)}.part`);
   await makeFolders(dirname(path));
   await rm(part, { force: true });
   {
-    // Create the file private, so that its contents are never exposed.
+    // Create the file with owner-only permissions, so that its contents are never exposed.
     await using file = await open(part, 'wx', 0o600);
     await file.writeFile(text);
     const other = like === undefined ? undefined : await stat(like);

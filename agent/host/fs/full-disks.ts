@@ -7,7 +7,9 @@ import { isThere } from './durable.ts';
 import type { HostNode } from './root.ts';
 
 const mib = 1024 ** 2;
-/** etcd preallocates its next WAL file at startup. Space for new data is checked by the plan. */
+/**
+ * Space for the next WAL file, which etcd preallocates at startup. The plan separately checks the space for new data.
+ */
 const forLogBytes = 64 * mib;
 /** For journals, manifests, pod directories and logs, and the runtime's container metadata. */
 const forOthersBytes = 16 * mib;

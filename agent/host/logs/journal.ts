@@ -30,8 +30,8 @@ async function* journal(
 ): AsyncGenerator<Buffer, void, undefined> {
   const [program = 'journalctl', ...before] = await hostProgram('journalctl', of.root);
   const child = spawn(program, [...before, ...words], { stdio: ['ignore', 'pipe', 'pipe'] });
-  // Register this first: without free file descriptors the child has no pipes, the next lines throw, and 'error'
-  // follows.
+  // Attach this handler first. If file descriptors have run out, the child has no pipes, so the next lines throw before
+  // 'error' is emitted.
   child.on('error', () => undefined);
   const stop = () => child.kill('SIGTERM');
   signal.addEventListener('abort', stop);

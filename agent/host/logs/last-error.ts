@@ -30,7 +30,7 @@ const zapWeights: Readonly<Record<string, ReadLine['weight']>> = {
 };
 /** capnslog: `2026-11-21 10:00:00.000000 C | etcdmain: …`. */
 const capnslogWeights: Readonly<Record<string, ReadLine['weight']>> = { C: 'fatal', E: 'error' };
-/** Peer connections log errors during shutdown, but never cause it. */
+/** The logger for peer connections. It logs errors during a shutdown, but those never cause the shutdown. */
 const ofPeers = 'rafthttp';
 
 function readLine(line: string): ReadLine {
@@ -42,7 +42,7 @@ function readLine(line: string): ReadLine {
     return { weight: (source === ofPeers ? undefined : capnslogWeights[level]) ?? 'other', text };
   }
   const runtime = /^(?:panic|fatal error): (.*)$/.exec(line);
-  // Not fatal, so that zap's more detailed line just before a panic takes precedence.
+  // Rank this as an error rather than fatal, so that zap's more detailed line just before a panic takes precedence.
   if (runtime !== null) return { weight: 'error', text: runtime[1] ?? '' };
   if (
     /^(?:Error: |error verifying flags?|flag provided but not defined|invalid value |conflicting environment variable)/i.test(

@@ -12,19 +12,23 @@ const lookAgainMs = 1_000;
 
 export interface LogReading {
   /**
-   * The path to read, as this process sees it. Called again while following: a different path or file continues the
-   * log.
+   * Returns the path to read, as this process sees it. Called repeatedly while following: if the path or the file
+   * changes, reading continues in the new file.
    */
   readonly newest: () => Promise<string>;
   readonly decoder: () => LineDecoder;
-  /** Counts lines in the file, so a line that the kubelet split in two counts twice. */
+  /**
+   * How many lines to read from the end. Counts lines in the file, so a line that the kubelet split in two counts
+   * twice.
+   */
   readonly tailLines: number | undefined;
   readonly follow: boolean;
   readonly signal: AbortSignal;
 }
 
 /**
- * Streams a log as Buffers of whole lines. Fails if the first call to `newest` does; later it waits for missing files.
+ * Streams a log as Buffers of whole lines. Fails if the first call to `newest` fails. If the file goes missing after
+ * that, waits for a new one.
  */
 export function readLog(reading: LogReading): Readable {
   return Readable.from(chunks(reading), { objectMode: true, highWaterMark: 1 });

@@ -124,7 +124,8 @@ export function hostsExchanged(
   flags: ReadonlyMap<string, string | undefined>,
 ): Map<string, string> {
   const hosts = new Map<string, string>();
-  // If peers and clients share a host, the client mapping wins: uses outside the flags are client addresses.
+  // If peers and clients share a host, the client mapping wins, because occurrences outside the flags are client
+  // addresses.
   for (const flag of ['initial-advertise-peer-urls', 'advertise-client-urls']) {
     const [before, after] = [options.get(flag), flags.get(flag)].map(
       (urls) => new URL((urls ?? '').split(',')[0] ?? ''),

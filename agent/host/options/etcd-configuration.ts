@@ -53,7 +53,7 @@ export async function tryFlags(workload: Workload, flags: EtcdFlags, root: HostR
   configuration.withFlags(await root.readYaml(file, yamlLimitBytes), flags);
 }
 
-/** Converts null to undefined, which JSON can't carry. */
+/** Converts null values to undefined. The flags use null because JSON can't represent undefined. */
 function wanted(flags: EtcdFlags): Map<string, string | undefined> {
   return new Map(Object.entries(flags).map(([name, value]) => [name, value ?? undefined]));
 }

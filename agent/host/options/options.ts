@@ -23,7 +23,7 @@ export interface Member {
   /** Problems for the user to fix, which don't block us. */
   readonly warnings: readonly string[];
   readonly inEffect: EtcdOptions;
-  /** Directories that exist only inside etcd's container, with their flags. */
+  /** Directories that exist only inside etcd's container, each with the flag that names it. */
   readonly inContainer: readonly string[];
 }
 

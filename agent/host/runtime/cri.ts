@@ -21,7 +21,7 @@ import {
   type RuntimeContainer,
 } from './cri-messages.ts';
 
-/** A healthy runtime answers within milliseconds, but a full disk can slow it down. */
+/** Timeout for a call. A healthy runtime answers within milliseconds, but a full disk can slow it down. */
 const answerWithinMs = 3_000;
 
 /**

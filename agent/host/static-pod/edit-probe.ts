@@ -2,7 +2,10 @@ import { isScalar } from 'yaml';
 import { placeOf } from '../options/edit-yaml.ts';
 import { editManifest, notEditable, readManifestText } from './manifest-text.ts';
 
-/** One day at kubeadm's ten-second period. Finite in case the original value is never restored. */
+/**
+ * The probe's failure threshold: one day at kubeadm's ten-second period. It is finite in case the original value is
+ * never restored.
+ */
 const mostFailures = 8640;
 
 /**

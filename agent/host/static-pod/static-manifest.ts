@@ -18,7 +18,10 @@ const list = <Item extends v.GenericSchema>(item: Item) =>
     [],
   );
 const text = v.nullish(v.string());
-/** Only the checks before an operation read this; a value that they don't understand must not make the manifest unreadable. */
+/**
+ * Only the checks before an operation use this field, so an unexpected value is ignored instead of making the manifest
+ * unreadable.
+ */
 const securityContext = v.fallback(v.optional(v.object({ runAsUser: v.optional(v.number()) })), undefined);
 const container = v.object({
   name: v.string(),

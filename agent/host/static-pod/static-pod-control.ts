@@ -19,13 +19,16 @@ import { parseManifest } from './static-manifest.ts';
 
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 
-/** The kubelet notices a removed manifest within milliseconds, and then stops restarting its containers. */
+/**
+ * How long to wait for the kubelet to notice a removed manifest. It does so within milliseconds, and then stops
+ * restarting the pod's containers.
+ */
 const noticedAfterMs = 200;
 const pollEveryMs = 100;
 const goneWithinMs = 60_000;
 /**
- * After a failed start the kubelet retries in 10 to 15 s, or immediately if the manifest is removed and put back. Since
- * 1.22, a normal start may take 3 s.
+ * How long to wait for a start before removing the manifest and putting it back. That makes the kubelet retry a failed
+ * start immediately, instead of in 10 to 15 s. Since 1.22, a normal start may take 3 s.
  */
 const placedAgainAfterMs = 5_000;
 const forgottenAfterMs = 1_200;
@@ -34,7 +37,10 @@ const forgottenAfterMs = 1_200;
  * 30 s (kubeadm#2395).
  */
 const kubeletSlowAfterMs = 40_000;
-/** Such a kubelet needs 40 s to start its first pod, and restarting it would reset that wait. */
+/**
+ * A kubelet counts as newly started for this long. One that started while the API server was down needs 40 s to start
+ * its first pod, and restarting it would reset that wait.
+ */
 const kubeletNewForMs = 60_000;
 const runsWithinMs = 120_000;
 
@@ -86,7 +92,10 @@ export class StaticPodControl implements WorkloadControl {
     await this.#untilRunning(file, options);
   }
 
-  /** Refuses a manifest that someone else has put back, for example kubeadm: etcd would run with the old flags on the new data. */
+  /**
+   * Refuses a manifest that someone else, such as kubeadm, has put back. etcd would otherwise run with the old flags on
+   * the new data.
+   */
   async #assertOurs(edit: ((text: string) => string) | undefined): Promise<void> {
     const { root } = this.#parts;
     const [placed, kept] = await Promise.all([
@@ -128,7 +137,8 @@ export class StaticPodControl implements WorkloadControl {
     using runtime = await this.#runtime();
     const endMs = performance.now() + goneWithinMs + graceSeconds * 1000;
     await sleep(noticedAfterMs, undefined, { signal });
-    // Require two empty checks: one could fall between a container's exit and its restart.
+    // Require two checks that find no container, since a single check could fall between a container's exit and its
+    // restart.
     for (let emptyLooks = 0; emptyLooks < 2;) {
       const late = performance.now() > endMs;
       try {

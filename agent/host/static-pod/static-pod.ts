@@ -77,7 +77,7 @@ function staticPodEtcd(
     state: () => containerState(root, named),
     logs: ({ previous, tailLines, follow, signal }) => {
       const newest = async () => containerLogFile(root, named, previous);
-      // An exited container's log doesn't grow.
+      // Don't follow the previous container's log: it has exited, so its log doesn't grow.
       return readLog({ newest, decoder: containerLines, tailLines, follow: follow && !previous, signal });
     },
   };

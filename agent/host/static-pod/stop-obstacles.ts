@@ -36,7 +36,7 @@ export async function findStopObstacles(
   return (await Promise.all(checks.map(orFailure))).filter((found) => found instanceof Failure);
 }
 
-/** Only the kubelet can start a static pod. */
+/** Checks the kubelet, because nothing else can start a static pod again. */
 async function checkKubelet(pods: readonly StaticPod[], { root, node }: Parts): Promise<void> {
   const running = await findKubelet(root);
   if (running === undefined)
@@ -60,8 +60,8 @@ async function checkKubelet(pods: readonly StaticPod[], { root, node }: Parts): 
 }
 
 /**
- * A runtime with no pods at all, although manifests exist, is the wrong runtime. A stop would find nothing and report
- * success.
+ * Checks the container runtime. If it has no pods at all although manifests exist, it is the wrong runtime, and a stop
+ * would find nothing and report success.
  */
 async function checkRuntime(pods: readonly StaticPod[], { root, node }: Parts): Promise<void> {
   using runtime = new ContainerRuntime(await findRuntimeSocket(root));

@@ -2,7 +2,10 @@ import { isDeepStrictEqual } from 'node:util';
 import { refusal } from '../../../core/failure.ts';
 import { readEnvironmentFile } from './environment-file.ts';
 
-/** Shells read these files too, and treat these characters inside quotes differently from systemd. */
+/**
+ * Matches values that are safe to write. Shells read these files too, and inside quotes they treat the excluded
+ * characters differently from systemd.
+ */
 const isSpellable = /^[^"'`\\$\p{Cc}]*$/u;
 
 /** A line of an environment file, including its continuation lines. */

@@ -104,8 +104,8 @@ async function startOf({ invocation, throughWrapper }: Launch, service: Service,
 }
 
 /**
- * The flags on the command line. Excludes flags that just expand their own variable, since editing the
- * variable changes them.
+ * The names of the flags on the command line. Excludes a flag whose value is just the matching variable
+ * (`--name=${ETCD_NAME}`), since editing the variable changes the flag.
  */
 function literalFlags(words: readonly string[], { files }: Service): readonly string[] {
   const says = (variable: string) =>

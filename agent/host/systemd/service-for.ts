@@ -30,7 +30,8 @@ export function serviceFileFor({ path, text, kind }: ServiceFile, { flags, hosts
   const isVariables = kind === 'environment';
   const said = isVariables ? new Set(Object.keys(readEnvironmentFile(text))) : readConfigFile(text, path);
   const called = isVariables ? variableOf : (flag: string) => flag;
-  // Edit only the options that this file sets. Add the state next to the initial cluster, because it defaults to `new`.
+  // Edit only the options that this file sets. If it sets `initial-cluster`, also set `initial-cluster-state`, which
+  // would otherwise default to `new`.
   const here = new Map(
     [...flags]
       .filter(([flag]) => said.has(called(flag === 'initial-cluster-state' ? 'initial-cluster' : flag)))
@@ -39,9 +40,12 @@ export function serviceFileFor({ path, text, kind }: ServiceFile, { flags, hosts
   return isVariables ? setEnvironment(moved, here, path) : setConfigFile(moved, here, path);
 }
 
-/** Replaces literal flag values in a command. A flag that expands a variable changes with that variable. */
+/**
+ * Replaces literal flag values in a command. Flags that get their value from a variable are left alone, because editing
+ * the variable changes them.
+ */
 function withWords(text: string, flags: Exchanged['flags']): string {
-  // Without this flag, an empty member would found its own cluster.
+  // Without `--initial-cluster-state=existing`, a member without data would start a new cluster.
   const isNew = !text.includes('initial-cluster-state');
   let changed = isNew
     ? text.replace(/(--?)(initial-cluster[= ])(?!\$)/, '$1initial-cluster-state=existing $1$2')

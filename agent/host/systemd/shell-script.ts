@@ -15,7 +15,7 @@ export interface ScriptGiven {
   readonly files?: ReadonlyMap<string, string>;
 }
 
-/** Startup scripts are short. */
+/** Limit on a script's length. Startup scripts are short. */
 const mostCharacters = 8 * 1024;
 const opens: ReadonlySet<string> = new Set(['if', 'while', 'until', 'for', 'select', 'case']);
 const closes: ReadonlySet<string> = new Set(['fi', 'done', 'esac']);
@@ -67,7 +67,7 @@ class Walk {
       else if (isOperator) {
         // An unmatched `)` ends a `case` pattern.
         if (text === ')' && brackets === 0) words = words.slice(0, words.indexOf('in') + 1);
-        // An array.
+        // An array assignment: `NAME=(...)`.
         if (text === '(' && words.at(-1)?.endsWith('=') === true) words.push(`${words.pop() ?? ''}$(array)`);
         brackets = Math.max(0, brackets + Number(text === '(') - Number(text === ')'));
         this.#command(words, follows === '&&' || follows === '||');
