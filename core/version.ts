@@ -1,4 +1,4 @@
 import packageFile from '../package.json' with { type: 'json' };
 
-/** The version of this program; plugin and agent of one release carry the same. */
+/** The version of this program. The plugin and the agent of a release have the same version. */
 export const programVersion: string = packageFile.version;

@@ -1,4 +1,4 @@
-/** Sums up Jest's coverage by room. Pure. */
+/** Sums up Jest's coverage by room (a source folder with declared exports). Pure. */
 import { relative } from 'node:path';
 
 /** Jest's coverage-final.json. With V8's coverage, `s` says for each line of a file how often it ran. */

@@ -5,7 +5,9 @@ import { checkout, filesOf, readSource } from '../test/environment/projects.ts';
 import { readOptions, usage, type Options } from './test-options.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 
-/** The lab stories of the second tier, most important first. `--all` runs every file in test/e2e. */
+/**
+ * The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e.
+ */
 const labStories = ['restore', 'recover', 'damaged-member'];
 
 /** Integration files that only `--all` runs: the second tier has no time for them on two slow cores. */
@@ -53,7 +55,7 @@ async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
     files.filter((file) => !runsHere(file)),
     'they need Kubernetes 1.34, and so micromamba',
   );
-  // These spend more time waiting for elections than using the CPU.
+  // Use more workers than cores, because these tests spend most of their time waiting for elections.
   await run.tests('integration tests', files.filter(runsHere), cores + 1);
   await run.check('compatible with the last release', ['test/released/check']);
 }
@@ -93,7 +95,7 @@ async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
   run.skip(others, 'left to --all');
 }
 
-/** `status` and `plugin/commands/status` both name the room `status`. */
+/** The test files of a room (source folder), given as either `status` or `plugin/commands/status`. */
 function filesOfRoom(room: string): string[] {
   const name = basename(room);
   const isInRoom = (file: string) => file.split('/').some((part) => [name, `${name}.test.ts`].includes(part));

@@ -56,7 +56,7 @@ export function fileResults(run: {
   return results.map((each, at) => (at === 0 ? { ...each, failed: ['Jest failed although no test did'] } : each));
 }
 
-/** The second run of a file replaces its first. */
+/** Merges two runs. If a file ran twice, its second result replaces the first. */
 export function withRetries(first: readonly FileResult[], second: readonly FileResult[]): FileResult[] {
   return first.map((before) => {
     const after = second.find(({ file }) => file === before.file);

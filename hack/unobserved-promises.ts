@@ -28,7 +28,7 @@ function nodesIn(root: ts.Node, found: ts.Node[] = []): ts.Node[] {
   return found;
 }
 
-/** Calls that handle their own rejection, and `new Promise((resolve) => …)`, which has none. */
+/** True for calls that handle their own rejection, and for `new Promise((resolve) => …)`, which takes no `reject`. */
 function cannotReject(call: Call): boolean {
   if (ts.isNewExpression(call))
     return (call.arguments ?? []).every((each) => ts.isFunctionLike(each) && each.parameters.length < 2);
@@ -37,7 +37,10 @@ function cannotReject(call: Call): boolean {
   return ['catch', 'allSettled', 'resolve'].includes(name) || (name === 'then' && call.arguments.length === 2);
 }
 
-/** The positions from a promise's creation to its first use. Undefined if it is used at once, or if that isn't known. */
+/**
+ * The source range from a promise's creation to its first use. Undefined if the promise is used at once, or if we can't
+ * tell.
+ */
 function unobservedRange(call: Call, nodes: readonly ts.Node[]): readonly [start: number, end: number] | undefined {
   const passesOn = (node: ts.Node) =>
     ts.isConditionalExpression(node) || ts.isParenthesizedExpression(node) || hasOperator(node, '??', '||', '&&');

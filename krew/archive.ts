@@ -44,8 +44,8 @@ export async function pluginContent(from: {
 }
 
 /**
- * Returns the library files to include. In a Linux archive, those for its own architecture go where the launcher looks
- * for them.
+ * Returns the library files to include. In a Linux archive, the libraries for the archive's architecture go in the
+ * folder where the launcher looks for them.
  */
 async function librariesIn(program: string, { os, arch }: Pick<Platform, 'os' | 'arch'>): Promise<ArchiveContent> {
   const content: Record<string, string> = {};

@@ -6,7 +6,7 @@
 import * as v from 'valibot';
 
 const set = v.pipe(v.string(), v.nonEmpty('has to be set'));
-/** krew names the plugin's files after the plugin, on Windows too. */
+/** File names that Windows reserves. They matter because krew names a plugin's files after the plugin. */
 const forbiddenOnWindows = /^(?:con|prn|aux|nul|com[1-9]|lpt[1-9])$/;
 /** krew's listings cut or wrap longer lines. A single long word is allowed. */
 const lines = (longest: number) =>

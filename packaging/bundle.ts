@@ -4,7 +4,10 @@ import { commonJsExports } from './commonjs-exports.ts';
 
 /** The programs as ES modules, not yet written. */
 export interface Bundle {
-  /** By file name. A program starts in `NAME.mjs`; every other name contains a hash of its content. */
+  /**
+   * Keyed by file name. A program's entry point is `NAME.mjs`; every other name contains a hash of the module's
+   * content.
+   */
   readonly modules: ReadonlyMap<string, Uint8Array>;
   /** The licence comments found in the bundled sources, which a minifier may not drop. */
   readonly legalComments: readonly string[];
@@ -51,13 +54,14 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     target: 'node24',
     // Node 24 supports `using`. esbuild's replacement keeps an error in a `var`, and throws it again in the next round of a loop.
     supported: { using: true },
-    // Names stay, for stack traces and error classes. Shortening them would need `keepNames`, which slows every start by a fifth.
+    // Don't minify names: stack traces and error classes need them. The alternative, `keepNames`, slows every start by
+    // a fifth.
     minifyWhitespace: true,
     minifySyntax: true,
     legalComments: 'external',
     loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },
     banner: { js: commonJsRequire },
-    // Not in the banner, where they would clash with packages that declare these names themselves.
+    // Define these here, because in the banner they would clash with packages that declare the same names.
     define: { __dirname: 'import.meta.dirname', __filename: 'import.meta.filename' },
     plugins: [withoutNativeCode, commonJsExports],
     write: false,

@@ -40,7 +40,7 @@ export async function writePrograms(options: {
     files.set(`${name}.cjs`, `require('./modules/${name}.mjs');\n`);
     files.set(name, launcher);
   }
-  // Without it, Node searches every parent directory for a package.json.
+  // Without this file, Node searches every parent directory for a package.json.
   files.set('package.json', '{"type":"commonjs"}\n');
   files.set(
     'THIRD-PARTY-NOTICES',

@@ -40,8 +40,8 @@ const knownFields = v.object({
   memberId: snapshotSource.entries.memberId,
   pluginVersion: v.string(),
   /**
-   * The minimum revision that the snapshot holds, from a linearizable read right before it, or why that read was not
-   * possible.
+   * A revision that the snapshot must contain, taken from a linearizable read just before the snapshot. If that read
+   * was not possible, holds the reason instead.
    */
   confirmed: v.union([v.object({ revision: count }), v.object({ unconfirmed: v.string() })]),
   /** Set if the user named a member that was not known to belong to the cluster. Holds the reason. */
@@ -67,7 +67,7 @@ const knownFields = v.object({
   unleased: v.optional(unleased),
   /** Every page and record passed the checks of `snapshot verify` when it was saved. Older versions did not check them. */
   pagesChecked: v.optional(v.boolean()),
-  /** Set if it holds far less than the previous snapshot: names that snapshot and what shrank. */
+  /** Set if this snapshot holds far less data than the previous one. Names that snapshot and says what shrank. */
   holdsLess: v.optional(v.object({ than: v.string(), why: v.string() })),
   /**
    * The stored file, if compressed or encrypted (core/seal). `sha256` and `sizeBytes` above always describe the plain
@@ -90,7 +90,10 @@ const knownFields = v.object({
     v.object({
       name: v.string(),
       tick: utcTime,
-      /** Requested by somebody who may not delete backups, so retention never lets it push out another. */
+      /**
+       * Set if the requester isn't allowed to delete backups. Retention never deletes another backup to make room for
+       * this one.
+       */
       extra: v.optional(v.boolean()),
     }),
   ),
@@ -102,7 +105,7 @@ const knownFields = v.object({
    */
   increment: v.optional(
     v.object({
-      /** Holds the revisions after this one. */
+      /** The increment holds the revisions after this revision. */
       from: count,
       /** The preceding backup; absent if this starts a new chain. */
       after: v.optional(v.object({ name: fileName, sha256, time: v.pipe(v.string(), v.isoTimestamp()) })),
@@ -113,8 +116,8 @@ const knownFields = v.object({
     }),
   ),
   /**
-   * A few bits of the last record's hash, too few to reveal its value. etcd still has that record unless it has been
-   * restored since.
+   * A few bits of the last record's hash, too few to reveal the record's value. etcd still has that record unless the
+   * cluster has been restored since.
    */
   lastRecord: v.optional(v.pipe(v.string(), v.regex(/^[0-9a-f]{4}$/))),
   /** Reveals tampering by anyone with access to the store: core/seal/sign.ts. */

@@ -8,7 +8,7 @@ const layers = String.raw`(?<suffix>(?:\.zst|\.gz)?(?:\.age)?)`;
 const pattern = new RegExp(
   String.raw`^(?<cluster>.+)-(?<year>\d{4})(?<month>\d\d)(?<day>\d\d)T(?<hour>\d\d)(?<minute>\d\d)(?<second>\d\d)Z\.(?<kind>db|inc)${layers}$`,
 );
-/** Store names are limited to 200 bytes, and a manifest's name is five longer than its snapshot's. */
+/** A file name in a store is limited to 200 bytes, and a manifest's name is five bytes longer than its snapshot's. */
 const mostClusterCharacters = 150;
 
 export interface StoredName {
@@ -37,13 +37,13 @@ export function parseStoredName(name: string): StoredName | undefined {
   const { cluster = '', year, month, day, hour, minute, second, kind, suffix = '' } = found;
   const text = `${year}-${month}-${day}T${hour}:${minute}:${second}.000Z`;
   const time = new Date(text);
-  // Date accepts days such as 31 November.
+  // Reject days that don't exist, such as 31 November, which Date accepts.
   return Number.isNaN(time.getTime()) || time.toISOString() !== text
     ? undefined
     : { cluster, time, kind: kind === 'inc' ? 'inc' : 'db', suffix };
 }
 
-/** Explains how to open snapshots without this program. */
+/** The file that explains how to open snapshots without this program. */
 export const readmeName = 'README.txt';
 
 /** `NAME.damaged` is a note that an agent leaves beside a snapshot whose bytes no longer match its manifest. */

@@ -2,8 +2,9 @@
 const storesToleranceMs = 1_000;
 
 /**
- * When a snapshot was taken, in ms since 1970: as its manifest says, but never after it was stored. Otherwise a clock that is ahead would make
- * retention delete the others. @param storedAt the store's time.
+ * When a snapshot was taken, in ms since 1970: the manifest's time, capped at the time it was stored. Without the cap,
+ * a snapshot from a node whose clock is ahead would make retention delete the other snapshots.
+ * @param storedAt the file's time according to the store.
  */
 export function takenAtMs({ time }: { readonly time: string }, storedAt: Date | string): number {
   const saidMs = Date.parse(time);

@@ -26,7 +26,10 @@ export type TakenSummary = Pick<SnapshotSummary, 'revision' | 'compactedRevision
   readonly keys?: number | undefined;
 };
 
-/** The snapshot must contain the revision that was confirmed right before. @throws {Failure} `snapshot-behind`. */
+/**
+ * Checks that the snapshot contains the revision that was confirmed just before it was taken.
+ * @throws {Failure} `snapshot-behind`.
+ */
 export function assertConfirmed(
   { confirmedRevision, node }: SnapshotSource,
   { revision, compactedRevision }: TakenSummary,

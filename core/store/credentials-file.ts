@@ -22,7 +22,10 @@ export async function readCredentialsFile(path: string, { url, hostRoot = '/' }:
 
 const otherFile = 'give the store other credentials, or put that file on every node';
 
-/** Runs a parser on a node's file. @throws {Failure} `store-credentials-missing`, with the parser's reason. */
+/**
+ * Runs `parse` on a credentials file on the node.
+ * @throws {Failure} `store-credentials-missing`, with the parser's reason.
+ */
 export async function parsedOnNode<Parsed>(
   { path, url }: { readonly path: string; readonly url: string },
   parse: () => Promise<Parsed>,

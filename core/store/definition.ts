@@ -30,9 +30,9 @@ const sftpCredentials = v.object({
 });
 
 /**
- * A file on each node, read whenever the store is opened, so it can be renewed without telling us. S3: the format of
- * ~/.aws/credentials (the `default` or only profile). SFTP: a private key, or a password on the first line. Azure: a
- * connection string. Google: a JSON key.
+ * A credentials file on each node. It is read whenever the store is opened, so it can be renewed without changing the
+ * definition. S3: the format of ~/.aws/credentials (the `default` or only profile). SFTP: a private key, or a password
+ * on the first line. Azure: a connection string. Google: a JSON key.
  */
 const fileCredentials = v.object({
   kind: v.literal('node-file'),
@@ -73,7 +73,10 @@ export const storeOptions = v.object({
    */
   checksums: v.optional(v.picklist(['required', 'supported'])),
   storageClass: v.optional(v.pipe(shortText, v.regex(/^[A-Z0-9_]+$/, 'it is not a storage class'))),
-  /** S3: requested for each object, for buckets that require it: `AES256`, `aws:kms`, or `aws:kms:KEY`. */
+  /**
+   * S3: the server-side encryption to request for each object, if the bucket requires it: `AES256`, `aws:kms`, or
+   * `aws:kms:KEY`.
+   */
   serverSideEncryption: v.optional(
     v.pipe(shortText, v.regex(/^(AES256|aws:kms(:[\w:/-]+)?)$/, 'it is neither AES256 nor aws:kms')),
   ),
@@ -117,7 +120,10 @@ export type RedactedDefinition = Omit<StoreDefinition, 'credentials'> & {
     | { readonly kind: 'node-file'; readonly path: string };
 };
 
-/** A stored definition may hold a secret in place of the ID: a whole NAME=SECRET line, or one of Amazon's 40-character secrets. */
+/**
+ * The key ID for display. Hides it if it looks like a secret that was stored in the ID's place: a whole NAME=SECRET
+ * line, or one of Amazon's 40-character secrets.
+ */
 function shownKeyId(id: string): string {
   return /[=\s]/.test(id) || /^(?=.*[A-Z])(?=.*[a-z])[A-Za-z0-9+/]{40,}$/.test(id) ? '(hidden)' : id;
 }

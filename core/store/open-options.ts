@@ -2,9 +2,12 @@ import type { AdmitWrite } from './directory/directory-store.ts';
 
 export interface OpenOptions {
   readonly signal: AbortSignal;
-  /** Where the host's root is seen from here: `/host` in an agent's pod. */
+  /** Where the host's root is mounted: `/host` in an agent's pod. */
   readonly hostRoot?: string | undefined;
-  /** Whether this is a node of the cluster: `node:///DIR` is a directory here, and `file:///DIR` is somewhere else. */
+  /**
+   * Whether this process runs on a cluster node. If so, `node:///DIR` is a local directory, and `file:///DIR` is on
+   * another machine.
+   */
   readonly onNode: boolean;
   /** Decides whether a directory on this node may be written to. */
   readonly admit?: AdmitWrite | undefined;

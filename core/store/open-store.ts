@@ -5,8 +5,8 @@ import { parseStoreUrl } from './parse-store-url.ts';
 import type { Store } from './store.ts';
 
 /**
- * The only place that knows the drivers. They load lazily, because the S3 client alone takes longer to load than most
- * commands take to run. Doesn't contact the store.
+ * Opens a store without contacting it. This is the only place that knows the drivers. They load lazily, because the S3
+ * client alone takes longer to load than most commands take to run.
  * @throws {Failure} `bad-store-url`, `store-elsewhere`; `store-credentials-missing` or similar if the credentials are
  * unreadable.
  */

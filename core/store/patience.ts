@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Long enough for a server restart or a brief network outage. */
+/** How long to keep retrying: enough for a server restart or a brief network outage. */
 const outageMs = 70_000;
-/** Shorter until the server has responded once, because the address may be wrong. */
+/** How long to retry a server that has never responded. Shorter, because its address may be wrong. */
 const firstMs = 6_000;
 const longestPauseMs = 5_000;
 

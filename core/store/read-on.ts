@@ -3,7 +3,7 @@ import type { Failure } from '../failure.ts';
 import { storeInterrupted } from './store-failure.ts';
 import type { ReadRange } from './store.ts';
 
-/** Consecutive attempts that receive no data. */
+/** Give up after this many consecutive attempts that receive no data. */
 const attempts = 5;
 const firstPauseMs = 200;
 

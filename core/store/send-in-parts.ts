@@ -10,15 +10,15 @@ export interface Part {
 
 export interface SentInParts {
   readonly sizeBytes: number;
-  /** The whole data if it fits in one part. Nothing was sent in that case. */
+  /** All the data, if it fits in one part. In that case nothing has been sent yet. */
   readonly only: Buffer | undefined;
 }
 
 /**
  * Sends data in equal parts, several at once. Reads from `bytes` only when a buffer is free.
  * @param options.buffers the number of buffers: one fills while the others are in flight.
- * @param options.send its signal aborts when another part fails. All parts are awaited regardless, because one that
- * arrived after cleanup would stay.
+ * @param options.send sends one part; its signal aborts when another part fails. All parts are still awaited, because a
+ * part that reached the server after cleanup would be left there.
  * @throws errors from `bytes`; the first failed part's error; the signal's reason.
  */
 export async function sendInParts(

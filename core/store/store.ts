@@ -50,8 +50,8 @@ export interface Store {
   delete(name: string, signal: AbortSignal): Promise<void>;
 
   /**
-   * Deletes the leftovers of killed writes that have been idle for `olderThanMs`. A write that is still running but
-   * slower than that fails with `store-interrupted`. Never touches listed files.
+   * Deletes the leftovers of killed writes that have been idle for `olderThanMs`. A running write that has been idle
+   * for that long fails with `store-interrupted`. Never touches listed files.
    * @param isOurs selects leftovers by their final name, because other writers may share the store. Default: all.
    * @returns the number of leftovers deleted.
    */
@@ -64,7 +64,7 @@ export interface Store {
 export interface StoredFile {
   readonly name: string;
   readonly sizeBytes: number;
-  /** By the store's clock. */
+  /** According to the store's clock. */
   readonly modifiedAt: Date;
 }
 

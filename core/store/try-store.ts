@@ -28,7 +28,7 @@ export async function tryStore(store: Store, signal: AbortSignal): Promise<Tried
       refusesToReplace: await refusesToReplace(store, name, signal),
     };
   } finally {
-    // Uses its own signal, so that cleanup also runs after Ctrl-C.
+    // Use a separate signal, so that cleanup also runs after Ctrl-C.
     await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);
   }
 }

@@ -1,4 +1,4 @@
-/** Reads the entries of a write-ahead log in the order in which etcd applies them, past any damage. */
+/** Reads the entries of a write-ahead log in the order in which etcd applies them, continuing past damaged parts. */
 import { ifProtobuf, readFields } from '../protobuf.ts';
 import type { WalFolder } from './read-wal.ts';
 import { entryIn, hardStateIn, idsIn, recordType, snapshotIn, type LogPosition } from './record.ts';
@@ -7,7 +7,7 @@ import { soundRecords, type DamagedBytes, type SoundRecord } from './sound-recor
 
 export interface LogEntry extends LogPosition {
   readonly kind: 'entry';
-  /** For `decodeRequest`. Empty for a change of membership and for a new leader's first entry. */
+  /** The request, to pass to `decodeRequest`. Empty for a membership change and for a new leader's first entry. */
   readonly data: Buffer;
   /** The raftpb.ConfChange, if the entry changes the membership. */
   readonly membership: Buffer | undefined;
@@ -16,7 +16,7 @@ export interface LogEntry extends LogPosition {
    * committed.
    */
   readonly isCommitted: boolean;
-  /** The location of `data`. */
+  /** The file and offset at which `data` is stored. */
   readonly file: string;
   readonly offset: number;
 }

@@ -6,7 +6,7 @@ export interface HoppedRecord extends RecordHead {
   readonly offset: number;
   /** The start of the data: an entry's header, or a whole hard state or raft snapshot. */
   readonly start: Buffer;
-  /** No record follows, so etcd may still be writing this one. */
+  /** True if no record follows, in which case etcd may still be writing this one. */
   readonly isLast: boolean;
 }
 

@@ -27,9 +27,9 @@ export interface LogTail {
 }
 
 /**
- * Continues reading from the previous result, or reads the newest segment.
- * @param since must be from the same log: see `findMark`.
- * @returns undefined without a log.
+ * Finds the end of the log, continuing from the previous result or else from the start of the newest segment.
+ * @param since the previous result, which must be from the same log: see `findMark`.
+ * @returns undefined if there is no log.
  */
 export async function readNewEntries(folder: WalFolder, since?: LogTail): Promise<LogTail | undefined> {
   const newest = segmentsAmong(folder.files).at(-1);

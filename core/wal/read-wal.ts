@@ -31,7 +31,7 @@ export interface WalFolder {
 export interface WalFacts {
   readonly memberId: string;
   readonly clusterId: string;
-  /** Undefined if nothing has been voted on or written yet. */
+  /** Undefined if the member has not yet voted or written anything. */
   readonly hardState: HardState | undefined;
   /** The newest entry, or the raft snapshot that replaced all entries. Zero in an empty log. */
   readonly last: LogPosition;

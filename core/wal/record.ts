@@ -36,7 +36,10 @@ export function readFrame(bytes: Buffer): Frame | undefined {
 /** Upper bound on the size of a record's header. */
 export const mostHeadBytes = 64;
 
-/** Reads the head of a record from its first bytes. @throws {NotProtobuf} if it is not one that etcd writes. */
+/**
+ * Reads the head of a record from its first bytes.
+ * @throws {NotProtobuf} if etcd could not have written this record.
+ */
 export function readHead(bytes: Uint8Array, recordBytes: number): RecordHead {
   const reader = new WireReader(bytes.subarray(0, recordBytes));
   const type = numberField(reader, 1);

@@ -6,7 +6,10 @@
  */
 import { NotProtobuf, wire, WireReader, type Field } from '../protobuf.ts';
 
-/** One key if `end` is empty, all keys from `key` on if it is "\0", and otherwise those from `key` to before `end`. */
+/**
+ * A range of keys. If `end` is empty, it is just `key`. If `end` is "\0", it is every key from `key` on. Otherwise it
+ * runs from `key` up to, but not including, `end`.
+ */
 export interface KeyRange {
   readonly key: string;
   readonly end: string;
@@ -38,7 +41,7 @@ const results = ['equal', 'greater', 'less', 'not-equal'] as const;
 export interface Comparison extends KeyRange {
   readonly target: (typeof targets)[number] | undefined;
   readonly result: (typeof results)[number] | undefined;
-  /** The operand, unless the target is `value`. */
+  /** The value to compare against, unless the target is `value`. */
   readonly number: bigint;
   readonly value: Buffer;
 }
@@ -68,7 +71,9 @@ export type Action =
 export type Request = Action & { readonly user: string };
 
 const nothing = Buffer.alloc(0);
-/** etcd allows 128 operations by default, and each level of nesting uses one. */
+/**
+ * The nesting limit for transactions. etcd allows 128 operations by default, and each level of nesting counts as one.
+ */
 const deepest = 256;
 const permissionFields = new Set([1100, 1101, 1103, 1104, 1105, 1200, 1201, 1203, 1204]);
 
@@ -101,7 +106,7 @@ function actionIn({ number, bytes }: Field): Action | undefined {
   return { kind: 'alarm', isRaised: first === 1n, member: second, alarm: Number(message.integer(3)) };
 }
 
-/** @param number the field of a RequestOp. */
+/** @param number the field number within a RequestOp. */
 function operationIn(number: number, message: Message, depth: number): Operation {
   if (number === 1) return { kind: 'read', revision: Number(message.integer(4)) };
   if (number === 3) return { kind: 'delete', key: message.text(1), end: message.text(2) };

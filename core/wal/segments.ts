@@ -19,7 +19,7 @@ export function segmentsAmong(files: readonly string[]): SegmentName[] {
     .sort((one, other) => one.sequence - other.sequence);
 }
 
-/** The segments from the one that contains `index`. etcd skips earlier ones too (wal.searchIndex). */
+/** The segment that contains `index`, and all later segments. etcd skips the earlier ones too (wal.searchIndex). */
 export function segmentsFrom(segments: readonly SegmentName[], index: number): readonly SegmentName[] {
   const first = segments.findLastIndex(({ firstIndex }) => firstIndex <= index);
   return segments.slice(Math.max(first, 0));

@@ -37,8 +37,9 @@ interface Framed extends RecordHead {
 }
 
 /**
- * Checksums are chained, so each record is verified against the checksum stored in its predecessor. The first record
- * after a destroyed header can't be verified, and counts as damaged.
+ * Yields the sound records and damaged parts of a segment. Checksums are chained, so each record is verified against
+ * the checksum stored in its predecessor. The first record after a destroyed header can't be verified, and counts as
+ * damaged.
  */
 export async function* soundRecords(source: RandomAccess): AsyncGenerator<SoundRecord | DamagedBytes, void, undefined> {
   const window = new Window(source);

@@ -1,4 +1,4 @@
-/** Turns the definition of a flag into options of commander. No value on the command line is dropped silently. */
+/** Turns a flag's definition into commander options. No value on the command line is dropped silently. */
 import { Option, type Command } from 'commander';
 import { detailsOf, type Details, type Text } from './flags.ts';
 
@@ -41,7 +41,8 @@ function collectItems(command: Command, flag: Flag, split: (value: string) => st
   // `before` is false after the flag's negation: `--no-notify --notify URL` starts a new list.
   flag.argParser((value, before: readonly string[] | false | undefined) => {
     const items = split(value);
-    // Often an unset shell variable. Skipping it would act on a shorter list than the user meant.
+    // An empty item often comes from an unset shell variable. Skipping it would act on a shorter list than the user
+    // meant.
     if (items.includes('')) command.error(`--${flag.name()} has an empty item`);
     return [...new Set([...(before === false ? [] : (before ?? [])), ...items])];
   });

@@ -1,4 +1,7 @@
-/** How every command is defined. Its own file holds its text, its flags, and the call that does the work. */
+/**
+ * The common shape of a command definition. Each command's file holds its help text, its flags, and the call that does
+ * the work.
+ */
 import { Argument } from 'commander';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { Reach } from '../connect/agent/reach.ts';
@@ -12,7 +15,7 @@ import type { KubectlCommand } from './kubectl-command.ts';
 
 interface CommonText {
   readonly name: string;
-  /** A short imperative sentence without its full stop. The command's own help begins with it, too. */
+  /** A short imperative sentence without a full stop. It is also the first line of the command's help. */
   readonly summary: string;
   /** What else a user must know, in paragraphs. */
   readonly details?: string;
@@ -45,7 +48,7 @@ interface CommandText<Flags extends object, Arguments extends readonly unknown[]
 
 /** What `run` receives, in addition to the command's arguments. */
 export type Given<Flags extends object = object> = CommandInput<ReachFlags & Flags> & {
-  /** Whether a flag has its value only because that is the default. */
+  /** Whether a flag's value comes from its default rather than from the user. */
   readonly isDefault: (field: keyof Flags & string) => boolean;
 };
 
@@ -57,7 +60,7 @@ export interface CommandDefinition extends Pick<CommonText, 'name' | 'summary'> 
   readonly hidden?: boolean;
 }
 
-/** A command that has one of these names also answers to the others. */
+/** Groups of interchangeable names. A command with one name in a group can also be called by the rest. */
 const synonyms: readonly (readonly string[])[] = [
   ['delete', 'remove', 'rm', 'del'],
   ['list', 'ls'],
@@ -107,7 +110,7 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
           if (context.open !== undefined) return await context.open();
           const machines = text.overSsh === true ? (command.opts<{ ssh?: string[] }>().ssh ?? []) : [];
           if (machines.length === 0) return withEtcd(await connectBy(connect, flags, context), flags);
-          // `doctor` hands this connection to remedies that stop the API server.
+          // Default to a direct connection, because `doctor` hands it to remedies that stop the API server.
           const usual = () => connectBy(connect ?? 'direct', flags, context);
           const { reachBySsh } = await import('../connect/reach-by-ssh.ts');
           return withEtcd(await reachBySsh(machines, context, usual), flags);

@@ -64,7 +64,7 @@ export const reachFlags: Texts = {
   '--access <file>': { text: 'Bypass the API server with this access file', variable: 'KUBECTL_ETCD_ACCESS' },
 };
 
-/** For commands that don't change members or files. The others always use the API server's etcd. */
+/** Only for commands that don't change members or files. All other commands always use the API server's etcd. */
 export const etcdFlag: Texts = {
   '--etcd <which>': 'Use another etcd on the nodes, such as one for events: its address, unit or manifest',
 };
@@ -101,7 +101,7 @@ export const overwriteFlag: Texts = {
 
 export const dryRunFlag: Texts = { '--dry-run': 'Show the plan and exit' };
 
-/** @param formats `json or yaml` */
+/** @param formats as shown in the help, such as `json or yaml`. */
 export function outputFlag(formats: string): Texts {
   return { '-o, --output <format>': `Output format: ${formats}` };
 }

@@ -1,4 +1,7 @@
-/** Commands that people type from habit (etcdctl, etcdutl, Velero), and what to run instead. Only a hint: the arguments differ. */
+/**
+ * Commands that people type from habit (etcdctl, etcdutl, Velero), and what to run instead. These are hints rather than
+ * aliases, because the arguments differ.
+ */
 const habits: Readonly<Record<string, string>> = {
   backup: 'kubectl etcd snapshot save for one backup now; kubectl etcd schedule set --help for regular ones',
   save: 'kubectl etcd snapshot save',

@@ -54,7 +54,7 @@ export class KubectlHelp extends Help {
     return this.helpWidth ?? 80;
   }
 
-  /** Grouped by task. */
+  /** The help lines that list a group's subcommands, grouped by task. */
   #commandsBelow(group: Command): string[] {
     const commands = this.visibleCommands(group);
     if (commands.length === 0) return [];
@@ -90,7 +90,7 @@ function longest(terms: readonly string[]): number {
   return Math.max(...terms.map((term) => term.length));
 }
 
-/** `kubectl etcd snapshot save` */
+/** The full command name, such as `kubectl etcd snapshot save`. */
 export function pathOf(command: Command): string {
   return command.parent === null ? command.name() : `${pathOf(command.parent)} ${command.name()}`;
 }
@@ -120,7 +120,7 @@ function argumentText({ description, defaultValue, argChoices = [] }: Argument):
   return withDefault([description, argChoices.join(', ')].filter(Boolean).join(': '), defaultValue);
 }
 
-/** Some defaults are only known at run time. They end the description: `; default: the only one`. */
+/** Some defaults are only known at run time. Those appear at the end of the description: `; default: the only one`. */
 function withDefault(description: string, value: unknown): string {
   if (typeof value === 'string' && value !== '') return `${description} (default: ${value})`;
   return description.replace(/; default: (.*)$/, ' (default: $1)');
@@ -136,5 +136,5 @@ function exampleLines(examples: Examples, width: number): string[] {
   return lines.flatMap((example, index) => (index === 0 ? example : ['', ...example]));
 }
 
-/** Keeps together: quoted text, a flag with its value, and everything after a pipe. */
+/** Splits a command line for wrapping. Never splits quoted text, a flag from its value, or anything after a pipe. */
 const shellWords = /\|.*|(?:--?[\w-]+ (?!-\w|--))?(?:"[^"]*"|'[^']*'|[^\s"'])+/g;

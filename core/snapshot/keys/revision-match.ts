@@ -10,7 +10,7 @@ export interface KeyRecord {
   readonly key: string;
   readonly createRevision: number;
   readonly modRevision: number;
-  /** Counts the key's changes since it was created; 0 where it was deleted. */
+  /** The number of changes to the key since it was created; 0 if this revision deletes it. */
   readonly version: number;
   /** Hexadecimal, as etcdctl prints it. */
   readonly lease?: string | undefined;
@@ -53,7 +53,7 @@ export class RevisionMatch {
     const parser = this.#parser;
     if (!parser.parse(bytes, start, end)) throw page.damageAt(index, 'its value is not a KeyValue');
     const { keyStart, keyEnd } = parser;
-    // etcd rejects empty keys, so this is the marker left by a revision bump.
+    // Skip an empty key: etcd rejects those from clients, so it can only be the marker left by a revision bump.
     if (
       keyStart === keyEnd ||
       !this.#begins(bytes, keyStart, keyEnd) ||
@@ -73,7 +73,10 @@ export class RevisionMatch {
     };
   }
 
-  /** Whether the value at `start` surely belongs to a key with none of the prefixes. Its first bytes are enough to exclude most keys. */
+  /**
+   * True if the value at `start` certainly belongs to a key that has none of the prefixes. Reads only the value's first
+   * bytes, which is enough to exclude most keys.
+   */
   surelyAnother(bytes: Buffer, start: number): boolean {
     const length = bytes[start + 1] ?? 0;
     if (bytes[start] !== 0x0a || length >= 0x80) return false;

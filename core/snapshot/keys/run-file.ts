@@ -18,7 +18,10 @@ export type StoredRun = readonly StoredBlock[];
 
 export type ReadAt = (offset: number, lengthBytes: number) => Promise<Buffer>;
 
-/** A block failed its checksum. Callers drop a damaged index, so users see this only for the temporary file. */
+/**
+ * The failure for a block with a wrong checksum. Callers discard a damaged index, so users see this only if the
+ * temporary file is damaged.
+ */
 function damaged(offset: number): Failure {
   return new Failure({
     reason: 'sorted-keys-damaged',
@@ -53,7 +56,10 @@ export async function writeRun(handle: FileHandle, run: KeyRun): Promise<StoredR
 
 const writeBytes = 512 * 1024;
 
-/** The states of a run whose keys begin with `prefix`, ascending. @throws {Failure} `sorted-keys-damaged`; what `read` throws. */
+/**
+ * Yields the records of a run whose keys begin with `prefix`, in ascending order.
+ * @throws {Failure} `sorted-keys-damaged`; any error from `read`.
+ */
 export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): AsyncGenerator<KeyRecord, void, undefined> {
   // The last block that starts before the prefix may contain matching keys.
   const first = run.findLastIndex(({ firstKey }) => firstKey < prefix);

@@ -6,7 +6,7 @@ import { openDatabase } from '../file/open-database.ts';
 import { eachNewestFirst, type MetRevision, type ObjectScanOptions } from './newest-first.ts';
 
 export interface StoredEncryption {
-  /** The plural as in the key: `secrets`, `deployments`, `widgets.example.com`. */
+  /** The plural resource name, as it appears in the etcd key: `secrets`, `deployments`, `widgets.example.com`. */
   readonly resource: string;
   /** `identity` if unencrypted. */
   readonly provider: string;
@@ -14,7 +14,7 @@ export interface StoredEncryption {
   readonly version: string | undefined;
   /** The key's name in the configuration, or the plugin's name for kms. Undefined for `identity` or if unknown. */
   readonly keyName: string | undefined;
-  /** Objects that exist at the snapshot's last revision. */
+  /** The number of objects that exist at the snapshot's last revision. */
   readonly keys: number;
 }
 
@@ -23,7 +23,10 @@ type Counted = { -readonly [Field in keyof StoredEncryption]: StoredEncryption[F
 /** Bounds memory for a malformed file. No real cluster has this many. */
 const mostEntries = 10_000;
 
-/** Scans the newest state of every object in 16 bytes per key. @throws {Failure} `not-a-database`, `snapshot-damaged`, `snapshot-changed`. */
+/**
+ * Scans the newest state of every object, using 16 bytes of memory per key.
+ * @throws {Failure} `not-a-database`, `snapshot-damaged`, `snapshot-changed`.
+ */
 export async function readStoredEncryption(
   source: RandomAccess,
   options: ObjectScanOptions = {},

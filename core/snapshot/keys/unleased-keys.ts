@@ -1,7 +1,7 @@
 import type { Unleased } from '../../protocol/messages.ts';
 import type { KeyValueParser } from './key-value.ts';
 
-/** A few MiB as a Map of small integers. */
+/** The most keys to track. A Map with this many small integers takes a few MiB. */
 const mostTracked = 65_536;
 
 /**

@@ -24,7 +24,7 @@ export interface UsageObject extends Omit<UsageEntry, 'liveKeys'> {
 }
 
 export interface Usage {
-  /** The largest first. Bytes are those of keys and values as stored, revision included. */
+  /** Sorted largest first. Sizes count keys and values as stored, including the revision. */
   readonly entries: readonly UsageEntry[];
   /** The thousand largest keys, history included, largest first. */
   readonly objects: readonly UsageObject[];
@@ -32,7 +32,7 @@ export interface Usage {
   readonly pageBytes: number;
   /** Free pages, which defragmentation reclaims. */
   readonly freeBytes: number;
-  /** Pages in use, less what the entries account for: partly filled pages, branches, the other buckets. */
+  /** Bytes in used pages that the entries don't account for: unfilled space, branch pages and other buckets. */
   readonly overheadBytes: number;
 }
 
@@ -72,7 +72,7 @@ export async function readUsage(source: RandomAccess, options: ObjectScanOptions
 
   function count({ page, index, record, isLive, number }: MetRevision): void {
     const key = page.bytes.toString('utf8', record.keyStart, record.keyEnd);
-    // etcd rejects empty keys, so this is the marker left by a revision bump.
+    // Skip an empty key: etcd rejects those from clients, so it can only be the marker left by a revision bump.
     if (key === '') return;
     const entry = entryOf(entries, key, options.etcdPrefix);
     const sizeBytes = page.valueEnd(index) - page.keyStart(index);

@@ -99,7 +99,7 @@ export class AzureBlobs implements ObjectService {
     const session = this.#session;
     const status = this.statusOf(thrown);
     if (status !== undefined) {
-      // Later lines hold only request ids.
+      // Keep only the first line of the message. The rest holds only request ids.
       const refusal = { status, code: codeOf(thrown) ?? '', message: messageOf(thrown).split('\n')[0] ?? '' };
       return refused(session, doing, refusal, {
         needs: 'the role Storage Blob Data Contributor, or a SAS for rwdlc',
@@ -130,7 +130,10 @@ export class AzureBlobs implements ObjectService {
   }
 }
 
-/** Blocks are invisible until one request commits them. Azure discards uncommitted blocks after a week. */
+/**
+ * Uploads a blob in blocks, which are invisible until one request commits them. Azure discards uncommitted blocks after
+ * a week.
+ */
 class BlobInBlocks implements ObjectUpload {
   readonly partBytes: number;
   readonly buffers = 3;

@@ -61,7 +61,10 @@ async function endpointInFile(
   return await parsedOnNode({ path, url }, async () => azureEndpoint(await azureInText(text), account));
 }
 
-/** If the account has no host name of its own, as with Azurite, it is the first path segment. */
+/**
+ * The URL of a storage account. If the account has no host name of its own, as with Azurite, its name is the first path
+ * segment.
+ */
 function accountUrl(account: string, endpoint: string | undefined): string {
   if (endpoint === undefined) return `https://${account}.blob.core.windows.net`;
   const { origin, hostname } = new URL(endpoint);

@@ -65,7 +65,10 @@ function endpointOfCloud(settings: readonly Setting[], account: string): string 
   return `${isPlain ? 'http' : 'https'}://${account}.blob.${suffix}`;
 }
 
-/** AKS's azure.json calls it `cloud`, which in Velero's Secret is the name of the whole file. */
+/**
+ * The setting that names the Azure cloud in AKS's azure.json. Checks the value too, because Velero's Secret uses the
+ * same name, `cloud`, for a whole file.
+ */
 function aksCloud(settings: readonly Setting[]): Setting | undefined {
   return settings.find(({ key, value }) => key === 'cloud' && /^Azure\w+$/.test(value));
 }

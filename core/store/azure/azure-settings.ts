@@ -41,13 +41,13 @@ export async function azureInText(text: string): Promise<AzureFound> {
 export async function azureSections(text: string): Promise<Section[]> {
   // Microsoft's documentation breaks connection strings after each semicolon.
   const content = contentLines(text).join('\n').replace(/;\n/g, ';');
-  // A key may begin with //, like a comment.
+  // Fall back to the raw text, because a key that begins with // looks like a comment.
   const alone = (content || text.trim()).replace(/^(["'])(.*)\1$/, '$2');
   const name = alone.includes('\n') ? undefined : nameOfValue(alone);
   return name === undefined ? await parseSettings(text) : [{ settings: settingsOf({ [name]: alone }) }];
 }
 
-/** @throws {Failure} `bad-credentials` unless exactly one of them has credentials. */
+/** @throws {Failure} `bad-credentials` unless exactly one section has credentials. */
 export function azureInSections(sections: readonly Section[]): AzureFound {
   const usable = sections.filter(({ settings }) => azureAmong(settings) !== undefined);
   const chosen =
@@ -98,7 +98,10 @@ function azureAmong(given: readonly Setting[]): AzureFound | undefined {
   return applicationAmong(settings);
 }
 
-/** All three values must have the same prefix, or one of Azure's. `az ad sp create-for-rbac` calls them tenant, appId and password. */
+/**
+ * Finds an application's tenant, client ID and secret. Their names must share a prefix, or use one of Azure's prefixes.
+ * `az ad sp create-for-rbac` calls them tenant, appId and password.
+ */
 function applicationAmong(settings: readonly Setting[]): AzureFound | undefined {
   const prefixes = matching(settings, /tenantid$/).map(({ key }) => key.slice(0, -'tenantid'.length));
   const namings = [azureName, ...prefixes.map((prefix) => (names: string) => new RegExp(`^${prefix}(${names})$`))];

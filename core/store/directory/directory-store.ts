@@ -104,7 +104,7 @@ export class DirectoryStore implements Store {
   }
 
   async close(): Promise<void> {
-    // Nothing is held between calls.
+    // Nothing to close: no files stay open between calls.
   }
 
   async *#list(signal: AbortSignal): AsyncGenerator<StoredFile, void, undefined> {

@@ -2,7 +2,7 @@ import { Failure } from '../../failure.ts';
 import { shell } from '../../shell.ts';
 import { aWhileAfter, raced } from '../until-aborted.ts';
 
-/** On a healthy disk, an aborted call has finished and cleaned up by then. */
+/** How long to wait for an aborted call. On a healthy disk, that is enough for it to finish and clean up. */
 const endsWithinMs = 3_000;
 
 /** Aborted calls that still haven't returned, and their directories. */
@@ -10,15 +10,17 @@ const hanging = new Map<Promise<unknown>, string>();
 
 /**
  * Guards the file system calls for one directory. On a network file system whose server is gone, a call may never
- * return and can't be cancelled. Each one blocks a thread of the small pool that does all file I/O, DNS lookups and
- * compression. So callers stop waiting when aborted, and a directory with a hung call gets no further calls: a
- * restore's journal needs a thread too.
+ * return and can't be cancelled. Each hung call blocks a thread of the small pool that does all file I/O, DNS lookups
+ * and compression. So callers stop waiting when aborted, and a directory with a hung call gets no further calls. That
+ * leaves threads free for other work, such as writing a restore's journal.
  */
 export class FileCalls {
   readonly #url: string;
   readonly #directory: string;
 
-  /** @param directory identifies hung calls, so that all stores on this directory share them. */
+  /**
+   * @param directory the key under which hung calls are recorded, so that all stores on this directory know about them.
+   */
   constructor(url: string, directory: string) {
     this.#url = url;
     this.#directory = directory;

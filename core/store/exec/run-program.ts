@@ -11,7 +11,7 @@ const mostErrorBytes = 4_096;
 export interface RunningProgram {
   readonly input: Writable;
   readonly output: Readable;
-  /** Resolves to the end of stderr on failure, or undefined on exit code 0. Never rejects. */
+  /** Resolves to the last lines of stderr on failure, or to undefined on exit code 0. Never rejects. */
   readonly ended: Promise<string | undefined>;
   /** Kills the process group and waits for it to exit. */
   stop(): Promise<void>;
@@ -79,7 +79,7 @@ export async function sendTo(input: Writable, bytes: Buffer): Promise<boolean> {
   });
 }
 
-/** Gives etcd priority for CPU and memory. A killed backup can be repeated. */
+/** Lowers the program's priority so that etcd gets CPU and memory first. A killed backup can be repeated. */
 function giveWay(pid: number): void {
   try {
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);

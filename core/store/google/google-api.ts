@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Asked } from './google-session.ts';
 
-/** In an object's metadata. */
+/** The metadata key that holds an object's write id. */
 export const writeIdName = 'kubectl-etcd-write';
 
 /** An error response from Google. */
@@ -18,7 +18,7 @@ export class Refused extends Error {
 export interface GoogleApi {
   readonly url: string;
   readonly bucketPath: string;
-  /** Retries while Google is unavailable. @throws {Refused} for every status from 400 on. */
+  /** Retries while Google is unavailable. @throws {Refused} for status 400 and above. */
   readonly ask: (asked: Asked, signal: AbortSignal) => Promise<IncomingMessage>;
   readonly askOnce: (asked: Asked, signal: AbortSignal) => Promise<IncomingMessage>;
   readonly persistently: <Result>(request: () => Promise<Result>, signal: AbortSignal) => Promise<Result>;

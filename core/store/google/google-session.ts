@@ -93,7 +93,7 @@ const vouchedForKey = v.looseObject({
   credential_source: v.looseObject({ file: v.string() }),
 });
 
-/** A federated identity, whose token is in a file on the node. */
+/** A client for a federated identity, whose token is in a file on the node. */
 async function vouchedFor(text: string, hostRoot: string): Promise<AuthClient> {
   const key = v.parse(vouchedForKey, JSON.parse(text));
   const file = join(hostRoot, await pathOnHost(hostRoot, key.credential_source.file));

@@ -8,7 +8,8 @@ import type { OpeningKey } from './google-key.ts';
 
 /**
  * Exchanges a signed JWT for an access token at the key's `token_uri`, as Google's C++ and Java clients do for Storage.
- * The JWT itself is the token only where there is no token server: outside the public cloud, or if the key names none.
+ * The JWT is used directly as the token only if there is no token server: outside the public cloud, or if the key names
+ * none.
  */
 export function serviceAccountClient(key: Extract<OpeningKey, { type: 'service_account' }>, scope: string): JWT {
   const { client_email: email, private_key: secret, private_key_id: keyId, token_uri: tokenUrl } = key;
@@ -28,7 +29,10 @@ export function serviceAccountClient(key: Extract<OpeningKey, { type: 'service_a
 
 const tokenRequestError = v.object({ config: v.object({ url: v.unknown() }), status: v.optional(v.number()) });
 
-/** Explains why there is no access token. It has no cause, because the library's error contains the signed request. */
+/**
+ * The failure for a missing access token. It omits the library's error as a cause, because that error contains the
+ * signed request.
+ */
 export function noToken(place: { readonly url: string; readonly bucket: string }, thrown: unknown): Failure {
   const { url } = place;
   const why = messageOf(thrown).split('\n')[0] ?? '';

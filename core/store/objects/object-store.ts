@@ -8,8 +8,8 @@ import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../sto
 import { WatchedSource } from '../watched-source.ts';
 
 /**
- * The operations that an object storage service provides, by store file name. `statusOf` and `explain` interpret its
- * errors.
+ * The operations of an object storage service. Objects are addressed by their file name in the store. `statusOf` and
+ * `explain` interpret the service's errors.
  */
 export interface ObjectService {
   readonly url: string;
@@ -33,7 +33,7 @@ export interface FoundObject extends StoredFile {
 }
 
 export interface BeginOptions extends WriteOptions {
-  /** Distinguishes this write from any other, in the object's metadata. */
+  /** A unique id for this write, saved in the object's metadata. */
   readonly writeId: string;
   readonly signal: AbortSignal;
 }
@@ -44,7 +44,7 @@ export interface ObjectUpload {
   readonly buffers: number;
   send(part: Part, signal: AbortSignal): Promise<unknown>;
   /**
-   * Commits the parts, or uploads `only` if there was just one. Fails with 409 or 412 if the name is taken.
+   * Commits the parts, or uploads `only` if the data fits in one part. Fails with 409 or 412 if the name is taken.
    * @returns whether the service confirmed the data by checksum.
    */
   finish(all: SentInParts): Promise<boolean>;
@@ -102,7 +102,7 @@ export class ObjectStore implements Store {
     try {
       yield* readOn(file, range, signal);
     } catch (thrown) {
-      // `stat` tells a missing file from a missing bucket.
+      // Use `stat` to distinguish a missing file from a missing bucket.
       if (this.#service.statusOf(thrown) === 404) await this.stat(name, signal);
       throw this.#told('read from', thrown, signal);
     }
@@ -169,7 +169,7 @@ export class ObjectStore implements Store {
     }
   }
 
-  /** Prefers the abort reason over the client library's error. */
+  /** Converts an error for the caller, preferring the abort reason over the client library's error. */
   #told(doing: string, thrown: unknown, signal: AbortSignal): unknown {
     return signal.aborted ? signal.reason : this.#service.explain(doing, thrown);
   }

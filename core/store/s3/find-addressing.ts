@@ -3,7 +3,7 @@ import { isIP } from 'node:net';
 import { hostOf } from '../../url.ts';
 import { ForeignAnswer, refuseForeignAnswers } from './foreign-answer.ts';
 
-/** Also covers DNS servers that don't respond for unknown names. */
+/** This timeout also covers DNS servers that never respond for unknown names. */
 const answersWithinMs = 5_000;
 
 /**

@@ -35,8 +35,8 @@ function noEndpoint(given: string): Failure {
 
 /**
  * The credentials that Amazon's tools would use here: the environment, ~/.aws with AWS_PROFILE, a login, or the
- * machine's or pod's role. They may expire within an hour, so code that stays on this machine should let the client
- * find and renew them.
+ * machine's or pod's role. They may expire within an hour, so for use on this machine, let the S3 client find and renew
+ * them instead.
  * @returns undefined if there are none.
  */
 export async function ownCredentials(): Promise<S3Keys | undefined> {

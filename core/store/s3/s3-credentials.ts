@@ -8,7 +8,7 @@ import { keysAmong, keysOf, s3Section, type KeysNow, type S3Keys } from './s3-ke
 import { besideKeys, endpointBeside, regionBeside } from './s3-server.ts';
 import { webIdentityIn } from './web-identity.ts';
 
-/** The SDK refreshes keys 5 minutes before they expire. */
+/** The SDK refreshes keys 5 minutes before they expire, so this expiry makes it reread them after one minute. */
 const rereadAfterMs = 6 * 60_000;
 
 /**
@@ -27,11 +27,14 @@ export function ownKeysNow(config: S3ClientConfig): KeysNow {
 }
 
 export interface S3Access extends Pick<StoreOptions, 'endpoint' | 'region'> {
-  /** Absent if the store has none. Amazon's default chain is then used. */
+  /** Absent if the store has no keys. Amazon's default chain is then used. */
   readonly keys?: S3Keys | KeysNow;
 }
 
-/** The store's keys, plus the server named in their file on the node if the store has no endpoint of its own. */
+/**
+ * The store's keys. If they come from a file on the node and the store has no endpoint, also returns the server that
+ * the file names.
+ */
 export async function readS3Credentials(
   { url, credentials, options }: OpenableStore,
   { hostRoot = '/' }: { readonly hostRoot?: string | undefined },

@@ -23,8 +23,8 @@ const keyName = new RegExp(`^(.*?)(${secretNames}|${idNames})$`);
 const indirectLogin = /^(aws)?(rolearn|credentialprocess|ssosession|ssostarturl|loginsession)$/;
 
 /**
- * The profile or remote to use: the one asked for, else `default`, else the only one with credentials.
- * @throws {Failure} `bad-credentials` if that leaves several.
+ * The profile or remote to use: the requested one, else `default`, else the only one with credentials.
+ * @throws {Failure} `bad-credentials` if there is still more than one candidate.
  */
 export function s3Section(sections: readonly Section[], profile?: string): Section {
   const asked = sections.find(({ name, settings }) => profile !== undefined && name === profile && settings.length > 0);

@@ -2,7 +2,8 @@ import type { WriteOptions } from '../store.ts';
 
 const mebibyte = 1024 * 1024;
 /**
- * Amazon allows 10,000 parts, and Swift 1,000 by default. A tenth is spare in case the file is larger than expected.
+ * Amazon allows 10,000 parts, and Swift 1,000 by default. Leave a tenth of Swift's limit spare, in case the file is
+ * larger than expected.
  */
 const plannedParts = 900;
 /** Above Amazon's minimum, which applies to all parts but the last. */

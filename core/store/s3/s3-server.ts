@@ -34,8 +34,9 @@ export function endpointSetting(beside: Beside): Setting | undefined {
 }
 
 /**
- * @returns undefined if none is named, or Amazon's global one, which is the default.
- * @throws {Failure} `bad-credentials` for an endpoint that a store cannot have.
+ * The endpoint configured alongside the keys.
+ * @returns undefined if there is none, or if it is Amazon's global endpoint, which is the default.
+ * @throws {Failure} `bad-credentials` if the endpoint isn't valid for a store.
  */
 export function endpointBeside(beside: Beside): string | undefined {
   const setting = endpointSetting(beside);
@@ -56,7 +57,7 @@ export function endpointBeside(beside: Beside): string | undefined {
 /** @throws {Failure} `bad-credentials` for an invalid region. */
 export function regionBeside(beside: Beside, endpoint: string | undefined): string | undefined {
   const setting = beside('region|regionname') ?? beside('defaultregion') ?? beside('bucketlocation');
-  // s3cmd's default, which means "find out".
+  // "US" is s3cmd's default, and means that the region should be detected.
   if (setting === undefined || (setting.key === 'bucketlocation' && setting.value === 'US')) return regionIn(endpoint);
   if (setting.key === 'bucketlocation' && setting.value === 'EU') return 'eu-west-1';
   if (/^[a-zA-Z0-9-]+$/.test(setting.value)) return setting.value;

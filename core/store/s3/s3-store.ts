@@ -84,8 +84,8 @@ export class S3Store implements Store {
       let checkedByStore = await this.#requireWhole(gathered, { name, writeId, signal });
       const exclusive = this.#conditional && this.#refuses ? 'by-store' : 'by-looking';
       if (checkedByStore && exclusive === 'by-looking') {
-        // A writer that checked just before our commit may still overwrite us. The file is already committed, so an
-        // abort is left to the caller's next step.
+        // Wait and check again, because a writer that checked just before our commit may still overwrite our file. The
+        // file is already committed, so don't throw on an abort: the caller's next step will.
         await sleep(settledMs, undefined, { signal }).catch(() => undefined);
         checkedByStore = !signal.aborted && (await this.#requireWhole(gathered, { name, writeId, signal }));
       }
@@ -195,8 +195,8 @@ export class S3Store implements Store {
   }
 
   /**
-   * Probes If-None-Match by committing the same parts again. A server that enforces it returns 412, and any other no
-   * longer knows the upload. Neither changes anything.
+   * Tests whether the server enforces If-None-Match by committing the same parts again. If it does, it returns 412.
+   * Otherwise it reports that the upload no longer exists. Either way, nothing changes.
    */
   async #learnWhetherItRefuses(gathered: Gathered): Promise<void> {
     if (!this.#conditional || this.#refuses) return;
@@ -213,7 +213,7 @@ export class S3Store implements Store {
   ): Promise<boolean> {
     const there = await headObject(this.#session, name, signal);
     if (there?.sizeBytes === sizeBytes) return isCompared && there.writeId === writeId;
-    // Another writer has replaced the object, and verifies its own.
+    // Another writer has replaced the object, and that writer verifies what it wrote.
     if (there !== undefined && there.writeId !== undefined && there.writeId !== writeId) return false;
     const has = there === undefined ? 'nothing' : `${there.sizeBytes} bytes`;
     throw storeFailed(

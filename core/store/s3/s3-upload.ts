@@ -24,7 +24,7 @@ const nameWithinMs = 5_000;
 export interface S3Upload {
   readonly session: S3Session;
   readonly key: string;
-  /** Distinguishes this write from any other, in the object's metadata. */
+  /** A unique id for this write, saved in the object's metadata. */
   readonly writeId: string;
   readonly partBytes: number;
   readonly signal: AbortSignal;
@@ -162,8 +162,8 @@ class UploadInParts {
   }
 
   /**
-   * Probes whether the server verifies checksums, since some accept anything. If it accepts the probe, the real first
-   * part replaces it.
+   * Sends a part with a wrong checksum to test whether the server verifies checksums, since some accept anything. If
+   * the server accepts that part, the real first part replaces it.
    */
   async #refusesWrongSum(UploadId: string): Promise<boolean> {
     const { session, key, signal } = this.#upload;
@@ -218,12 +218,15 @@ async function sendChecked<Answer>(
   return await send({ ContentMD5: createHash('md5').update(body).digest().toString('base64') });
 }
 
-/** XAmzContentSHA256Mismatch, or BadDigest. */
+/** Whether the server reported a checksum mismatch: XAmzContentSHA256Mismatch or BadDigest. */
 function saysWrongSum(thrown: unknown): boolean {
   return /sha256|digest/i.test(s3Error(thrown)?.code ?? '');
 }
 
-/** Amazon returns InvalidRequest and names the header in the message. Other servers name it in the code. */
+/**
+ * Whether the server demands Content-MD5. Amazon returns InvalidRequest and names the header in the message; other
+ * servers name it in the error code.
+ */
 function asksForMd5(thrown: unknown): boolean {
   const error = s3Error(thrown);
   return error?.status === 400 && !saysWrongSum(thrown) && /content-?md5/i.test(`${error.code} ${messageOf(thrown)}`);

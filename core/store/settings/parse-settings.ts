@@ -44,7 +44,7 @@ export function contentLines(text: string): string[] {
     .filter((line) => line !== '' && !/^(#|;|\/\/)/.test(line));
 }
 
-/** NAME=VALUE lines, read by Node. */
+/** Parses NAME=VALUE lines with Node's parseEnv. */
 export function parseVariables(text: string): Values {
   // Keep a quoted PEM block in one piece: its last base64 line may end in `=` and look like a variable assignment.
   const statements = text.replace(/\r\n/g, '\n').match(/^.*=\s*(["'])-----BEGIN [^"']*\1.*|[^\n]+/gm) ?? [];
@@ -55,7 +55,7 @@ export function parseVariables(text: string): Values {
       .replace(/^set\s+"(.*)"$/i, '$1')
       .replace(setter, '')
       .replace(/^([\w.-]+)\s*:(?!\/\/)/, '$1=')
-      // parseEnv ends a bare value at any #. Shells, Docker and systemd do not, and passwords contain it.
+      // parseEnv cuts an unquoted value at any #. Shells, Docker and systemd don't, and passwords may contain a #.
       .replace(/^([\w.-]+)\s*=(?!\s*["'`])(.*)$/, (_all, name: string, rest: string) => {
         const value = rest.replace(/\s[#;].*$/, '').trim();
         const quote = ["'", '`', '"'].find((each) => !value.includes(each)) ?? '';

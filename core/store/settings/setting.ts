@@ -1,4 +1,7 @@
-/** Named values from a credentials file, a Secret or the environment. Names may be shown to the user; values never. */
+/**
+ * Named values from a credentials file, a Secret or the environment. Names may be shown to the user, but values must
+ * never be.
+ */
 import { wrongUsage, type Failure } from '../../failure.ts';
 
 export interface Setting {
@@ -40,8 +43,8 @@ export function single(settings: readonly Setting[], key: RegExp): Setting | und
 }
 
 /**
- * The one section that has credentials: `default`, or else the only one.
- * @throws {Failure} `bad-credentials` if there are several.
+ * The section with credentials to use: `default`, or else the only one.
+ * @throws {Failure} `bad-credentials` if there are several to choose from.
  */
 export function onlySection(sections: readonly Section[], next: string): Section | undefined {
   const chosen = sections.find(({ name }) => name?.toLowerCase() === 'default');
@@ -76,7 +79,10 @@ export function refusePlaceholders(settings: readonly (Setting | undefined)[]): 
   }
 }
 
-/** The caller knows where the settings came from, and puts that into `what`. */
+/**
+ * The `bad-credentials` failure. Its `what` is generic: the caller, which knows where the settings came from, adds
+ * that.
+ */
 export function badCredentials(why: string, next = 'kubectl etcd store add --help'): Failure {
   return wrongUsage({ reason: 'bad-credentials', what: 'cannot use the credentials', why, next });
 }

@@ -113,7 +113,7 @@ async function connectOnce(
           );
       });
     })
-    // Keep this listener for good: an unhandled 'error' event would crash the process.
+    // Never remove this listener: an unhandled 'error' event would crash the process.
     .on('error', (error: Error & { level?: string }) => {
       // A dead or empty ssh-agent isn't fatal: ssh2 tries the next method.
       if (error.level === 'agent') withoutAgent = `the ssh-agent at SSH_AUTH_SOCK: ${messageOf(error)}`;

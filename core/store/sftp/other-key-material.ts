@@ -6,7 +6,10 @@ const kinds: readonly (readonly [RegExp, string])[] = [
   [/^(AGE-SECRET-KEY-1[A-Z0-9]{58}|age1[a-z0-9]{58})$/m, 'an age key'],
 ];
 
-/** Recognises key material that can't be used to log in. Mistaken for a password, it would be sent to the server. */
+/**
+ * Recognises key material that can't be used to log in. Otherwise it would be mistaken for a password and sent to the
+ * server.
+ */
 export function otherKeyMaterial(text: string): string | undefined {
   return kinds.find(([pattern]) => pattern.test(text))?.[1];
 }

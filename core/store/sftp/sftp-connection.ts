@@ -189,8 +189,8 @@ function seen(stats: Pick<Stats, 'mode' | 'size' | 'mtime'>, longName?: string):
 const typeBits = 0o170000;
 
 /**
- * Whether an entry is a regular file. Some servers omit the type or the whole mode; then it is a file unless its long
- * name says otherwise.
+ * Whether an entry is a regular file. Some servers omit the type or the whole mode; such an entry counts as a file
+ * unless its long (`ls -l`) name says otherwise.
  */
 export function isFileThere({ mode }: { readonly mode: number | undefined }, longName = ''): boolean {
   const type = (mode ?? 0) & typeBits;

@@ -5,7 +5,8 @@ import type { SftpConnection } from './sftp-connection.ts';
 const readBytes = 64 * 1024;
 const readsAtOnce = 48;
 /**
- * Four SSH packets, including the request header. OpenSSH accepts 255 KiB, and ssh2 splits requests for other servers.
+ * The size of one write: with its request header, it fits in four SSH packets. OpenSSH accepts 255 KiB, and ssh2 splits
+ * requests for other servers.
  */
 const writeBytes = 4 * 32 * 1024 - 512;
 /** 3 MiB in flight: enough for 250 Mbit/s at 100 ms latency. */
@@ -43,7 +44,7 @@ export async function writeAll(
   return writes.sentBytes;
 }
 
-/** Each write has its own buffer, which ssh2 needs until the server acknowledges it. */
+/** The writes in flight. Each has its own buffer, which ssh2 needs until the server acknowledges the write. */
 class WritesUnderWay {
   sentBytes = 0;
   readonly #connection: SftpConnection;

@@ -87,7 +87,7 @@ async function openPart({ connection, url, directory }: SftpPlace, part: string)
   return await connection.openFile(part, 'wx');
 }
 
-/** The free space is unknown if the server lacks OpenSSH's statvfs extension. */
+/** The server's free space. Unknown if the server lacks OpenSSH's statvfs extension. */
 async function roomOnServer({ connection, directory }: SftpPlace): Promise<Room> {
   return { freeBytes: await connection.freeBytes(directory)?.catch(() => undefined) };
 }
@@ -119,8 +119,8 @@ async function replaceBy(connection: SftpConnection, part: string, path: string)
 }
 
 /**
- * A hard link never overwrites. The fallback checks first: the standard says that rename doesn't overwrite either, but
- * some servers do.
+ * Gives the part file its final name without overwriting, preferably with a hard link. The fallback, a rename, checks
+ * for an existing file first, because some servers overwrite even though the standard forbids it.
  */
 async function nameOnce(
   { connection, url, name }: SftpPlace,

@@ -23,8 +23,8 @@ export interface EnrolledAndSaved {
 
 /**
  * The last step of `install`: enrols the nodes and makes sure the user has a valid access file. A file past two thirds
- * of its lifetime is replaced, and a younger one gets the agents' current addresses. Another cluster's file with the
- * same name is left alone.
+ * of its lifetime is replaced; a newer file is updated with the agents' current addresses. Another cluster's file with
+ * the same name is left alone.
  * @throws {Failure} `two-authorities`; failures of issueAccess and writeAccessFile.
  */
 export async function enrolAndSave(options: {

@@ -40,7 +40,7 @@ export async function enrol(options: {
   readonly reach: Reach;
   readonly clusterName: string;
   readonly apiServer: ApiServer | undefined;
-  /** False if `reach` covers only some control-plane nodes. The others then stay enrolled. */
+  /** False if `reach` covers only some control-plane nodes. The nodes that it doesn't cover then stay enrolled. */
   readonly isWhole?: boolean;
   /** Called before unknown nodes receive the CA key. Throw `not-confirmed` to exclude them. */
   readonly confirmNew?: ((nodes: readonly string[]) => Promise<void>) | undefined;
@@ -84,7 +84,7 @@ export async function enrol(options: {
     // Lift fences before the new agents get the register, because they would enforce them at once.
     register = withoutFencesOfNewMachines(register, { added, members, at: new Date() });
   }
-  // Sequential, so that a refusal by the first node leaves nothing to undo on the others.
+  // Go one node at a time, so that if the first node refuses, there is nothing to undo on the other nodes.
   for (const node of added) {
     const state = await deliver(reach, node, { authority, register }, signal).catch((thrown: unknown) => {
       signal.throwIfAborted();
@@ -132,8 +132,8 @@ function withThisCluster(
 }
 
 /**
- * Marks nodes that Kubernetes no longer lists as removed, so that nothing waits for them. The machines of an external
- * etcd stay as long as they have a member.
+ * Marks nodes as removed if Kubernetes no longer lists them, so that nothing waits for them. The machines of an
+ * external etcd are kept as long as they have a member.
  */
 async function withoutLeft(register: Register, reach: Reach, signal: AbortSignal): Promise<Register> {
   const unlisted = presentNodes(register).filter(({ name }) => !reach.nodes.some((node) => node.name === name));

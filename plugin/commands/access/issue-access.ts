@@ -15,7 +15,7 @@ import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 
 export interface IssuedAccess {
   readonly access: NetworkAccess;
-  /** Agents that haven't learned of the certificate yet. They will when they return. */
+  /** Unreachable agents, which will learn of the certificate once they are back. */
   readonly unreached: readonly UnreachedNode[];
 }
 
@@ -64,7 +64,10 @@ export async function issueAccess(options: {
   return { access, unreached: reply.unreached };
 }
 
-/** Older agents ignore the role and issue an admin certificate. We discard it with its key. */
+/**
+ * The failure for an older agent, which ignores the role and issues an admin certificate. We discard that certificate
+ * and its key.
+ */
 function withoutRoles(holder: string): Failure {
   return refusal({
     reason: 'protocol-mismatch',

@@ -15,9 +15,9 @@ export function hasFenced(register: Register, added: readonly string[]): boolean
 }
 
 /**
- * Lifts fences from replacement machines. Fences apply by node name, but a reinstalled machine with that name may run a
- * member that the quorum depends on. The fence is lifted only if a node that is neither new nor fenced lists that
- * member in the same cluster, which is never true of a member that was left out. Pure.
+ * Lifts the fences of replacement machines. Fences apply by node name, but a reinstalled machine with the same name may
+ * run a member that the quorum depends on. A fence is lifted only if another node, neither new nor fenced, lists the
+ * machine's member in the same cluster. A member that was left out of the cluster is never listed there. Pure.
  */
 export function withoutFencesOfNewMachines(register: Register, { added, members, at }: Newcomers): Register {
   const standing = standingFences(register);

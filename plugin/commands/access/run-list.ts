@@ -21,7 +21,7 @@ interface Listed {
   readonly revokedBy: string | null;
 }
 
-/** Lists all access files ever issued. Every agent has the same register, so any one is asked. */
+/** Lists all access files ever issued. Every agent has the same register, so asking one agent is enough. */
 export async function runAccessList(options: CommandInput<{ readonly output?: string }>): Promise<ExitCode> {
   const { flags, context, open } = options;
   const { terminal, signal } = context;

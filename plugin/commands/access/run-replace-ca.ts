@@ -16,8 +16,9 @@ import { enrolAndSave } from './enrol-and-save.ts';
 import { lifeFlag, usualLife } from './life-flag.ts';
 
 /**
- * Replaces a possibly compromised CA on all agents. Stores, schedules and fences stay; all earlier certificates become
- * invalid. Each node switches atomically. If interrupted, running it again gives all nodes yet another CA.
+ * Replaces a possibly compromised CA on all agents. Stores, schedules and fences are kept; all earlier certificates
+ * become invalid. Each node switches atomically. If the command is interrupted, running it again gives all nodes
+ * another new CA.
  */
 export async function runReplaceCa(
   options: CommandInput<ConsentFlags & { readonly ssh?: readonly string[] }>,
@@ -35,7 +36,7 @@ export async function runReplaceCa(
     if (answer instanceof Failure) missed.set(node, answer);
     else present.set(node, answer);
   const overNetwork = [...missed.values()].find(({ reason }) => reason === 'socket-only');
-  // Run from a node, only the local agent would get the new CA, which would cut it off from the others.
+  // When this runs on a node, only the local agent would get the new CA, and would be cut off from the other agents.
   if (overNetwork !== undefined && (present.size === 0 || reach.fromNode !== undefined))
     throw onlyThroughApiServer(overNetwork);
   const outside = reach.nodes.filter(
@@ -95,7 +96,8 @@ export async function runReplaceCa(
 }
 
 /**
- * Merges the registers and revokes every certificate, so that listings show it and their signatures no longer count.
+ * Merges the registers and revokes every certificate, so that listings show them as revoked and their signatures are no
+ * longer trusted.
  */
 function withAllRevoked(registers: readonly Register[]): Register {
   const register = registers.reduce(mergeRegisters, emptyRegister);
@@ -104,7 +106,7 @@ function withAllRevoked(registers: readonly Register[]): Register {
   return mergeRegisters(register, { ...emptyRegister, revocations });
 }
 
-/** Older agents ignore the `replaces` field. */
+/** The failure for an older agent, which ignores the `replaces` field. */
 function tooOld(node: string, cause: Failure): Failure {
   return new Failure({
     reason: 'protocol-mismatch',
@@ -116,7 +118,10 @@ function tooOld(node: string, cause: Failure): Failure {
   });
 }
 
-/** The etcd machines must get the new CA too, or the installation would be split in two. */
+/**
+ * The failure for etcd machines that need an SSH login. They must get the new CA too, or the installation would be
+ * split in two.
+ */
 function needLogin(machines: readonly NodeView[], named: readonly string[]): Failure {
   return refusal({
     reason: 'socket-only',

@@ -6,7 +6,7 @@ import type { Inspection } from '../../inspect/inspection.ts';
 import { formatSize } from '../../report/units.ts';
 import { hashesDiffer } from '../doctor/rules/same-data.ts';
 
-/** A contract with scripts: fields are only added. */
+/** Scripts rely on this format, so fields may be added but never changed or removed. */
 export interface JudgedAlarm extends RaisedAlarm {
   /** Null if the member is on no known node, or has left. */
   readonly node: string | null;
@@ -44,7 +44,10 @@ function judge(
   }
 }
 
-/** Near its quota a member raises the alarm again with the next write. */
+/**
+ * Judges a NOSPACE alarm. It still applies while the member is near its quota, because the next write would raise it
+ * again.
+ */
 function noSpace(member: SeenMember, { answering }: Facts): Judgement {
   const on = answering.find(({ details }) => details.member?.memberId === member.id);
   const next = 'kubectl etcd defrag';
@@ -56,7 +59,7 @@ function noSpace(member: SeenMember, { answering }: Facts): Judgement {
     : { why: `the database has reached its quota: ${sizes}`, isOver: false, next };
 }
 
-/** Only equal hashes of all members, at one revision, prove that the data is the same. */
+/** Judges a CORRUPT alarm. The data is proven identical only if all members have the same hash at the same revision. */
 function corrupt(
   member: SeenMember | undefined,
   { facts, inspection }: { readonly facts: Facts; readonly inspection: Inspection },

@@ -18,8 +18,9 @@ import { judge, trustOf } from '../../snapshot-source/trust.ts';
 const mostBytes = 256 * 1024 ** 2;
 
 /**
- * Returns the still encrypted recovery bundle from a local file or a store. Anyone with write access could encrypt a
- * bundle with their own CA to the same key, so it is first checked against its snapshot's signed manifest.
+ * Returns a recovery bundle, still encrypted, from a local file or a store. The bundle is first checked against its
+ * snapshot's signed manifest, because anyone with write access could forge a bundle that holds their own CA and encrypt
+ * it to the same key.
  * @throws {Failure} `bundle-missing`, `snapshot-altered`; failures of `judge` if this installation didn't sign it;
  * store failures.
  */

@@ -13,7 +13,7 @@ import {
   type Trouble,
 } from '../../inspect/judge-certificates.ts';
 
-/** A contract with scripts: fields are only added, and unknown values are null. */
+/** Scripts rely on this format, so fields may be added but never changed or removed. Unknown values are null. */
 export interface CertificateRow {
   readonly node: string;
   /** Such as `etcd-server`. `agent` and `agent-ca` belong to our own agents. */

@@ -18,7 +18,10 @@ export interface WorkersFlags {
   readonly output?: string;
 }
 
-/** `certs workers`: lists the silent workers, renews some over SSH, or prints the script for one. */
+/**
+ * `certs workers`: lists the workers that have stopped reporting, renews workers' certificates over SSH, or prints the
+ * renewal script for one worker.
+ */
 export async function runWorkers({ flags, context, open }: CommandInput<WorkersFlags>): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);

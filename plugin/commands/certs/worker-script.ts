@@ -5,13 +5,14 @@ import { shell } from '../../../core/shell.ts';
 import { printClientCertificates, workerFiles } from '../../inspect/inspect-workers.ts';
 
 /**
- * Needs only a POSIX shell and coreutils, and contains a private key. It changes nothing on a machine of another
- * cluster or with another name, keeps the old files, and can be run again. The braces keep a truncated copy from
- * running at all.
+ * The script needs only a POSIX shell and coreutils, and contains a private key. It changes nothing on a machine that
+ * belongs to another cluster or has another name. It keeps the old files and can be run again. The enclosing braces
+ * keep a truncated copy from running at all.
  */
 export function workerScript(node: string, { authority, certificate, key }: ClientReply): string {
   const user = Buffer.from(`system:node:${node}`);
-  // A certificate stores the name after its length. Matching both distinguishes worker-1 from worker-10.
+  // In a certificate, the name is preceded by its length. Matching the length too distinguishes worker-1 from
+  // worker-10.
   const userHex = Buffer.concat([Buffer.from([user.length]), user]).toString('hex');
   const keysHex = parseCertificates(authority).map(({ publicKey }) =>
     publicKey.export({ type: 'spki', format: 'der' }).toString('hex'),

@@ -10,7 +10,7 @@ import { inspectWorker } from '../../inspect/inspect-workers.ts';
 import { askFirstAble, issueClient } from './issue-client.ts';
 import { workerScript } from './worker-script.ts';
 
-/** A contract with scripts: fields are only added. */
+/** Scripts rely on this format, so fields may be added but never changed or removed. */
 export interface Worker {
   readonly node: string;
   readonly silentSeconds: number;
@@ -18,7 +18,7 @@ export interface Worker {
   readonly command: string | null;
 }
 
-/** A kubelet renews its lease every ten seconds, and counts as gone after 40 or 50. */
+/** A kubelet renews its lease every ten seconds, and Kubernetes considers it gone after 40 or 50 seconds. */
 const silentAfterSeconds = 60;
 /** A kubelet retries every seven seconds while the API server is down. */
 const backWithinMs = 20_000;

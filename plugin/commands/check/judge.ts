@@ -7,7 +7,7 @@ import type { Inspection } from '../../inspect/inspection.ts';
 import { formatMs } from '../../report/units.ts';
 import { hashesDiffer } from '../doctor/rules/same-data.ts';
 
-/** A contract with scripts: fields are only added. */
+/** Scripts rely on this format, so fields may be added but never changed or removed. */
 export interface Check {
   readonly check: 'same-data' | 'log-fsync' | 'database-commit' | 'network' | 'writes';
   /** `unknown`: it could not be measured everywhere. */

@@ -43,7 +43,7 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   signal.throwIfAborted();
   const after = await loads();
   progress.end();
-  // Without test writes there are too few new samples, so use all since etcd started.
+  // Without test writes there are too few new samples, so use all samples since etcd started.
   const checks = judge({
     inspection,
     before: writes === undefined || writes instanceof Failure ? new Map() : before,

@@ -22,7 +22,10 @@ export interface SetFlags extends PlanFlags {
   readonly output?: string;
 }
 
-/** Failures that mean the member didn't restart. After any other failure, a rollback could stop a second member. */
+/**
+ * Failures that mean the member didn't restart. Only these trigger a rollback: after any other failure, it could stop a
+ * second member.
+ */
 const notBack = new Set(['settings-rejected', 'not-started']);
 
 /** `config set`: inspects the members, shows the plan, asks for confirmation and runs it. */
@@ -61,7 +64,7 @@ export async function runSet({
   }
 }
 
-/** Unlike other operations, this one changes no data, so it is safe to undo it without asking. */
+/** Rolls back without asking. That is safe because, unlike other operations, this one changes no data. */
 async function rollBack(run: OperationRun, cause: Failure): Promise<Failure> {
   const { reach, plan, context } = run;
   const { terminal, signal } = context;
@@ -69,7 +72,8 @@ async function rollBack(run: OperationRun, cause: Failure): Promise<Failure> {
   await startRollback(reach, plan, { nodes: plan.nodes, by: plan.by, force: false, signal });
   const { kept, unreached } = await operationOnNodes(reach, plan.id, signal);
   const { reason, what, node, why } = cause;
-  // An unreachable node's steps would look as if they had never started, so that node would keep the new settings.
+  // Stop if a node is unreachable. Its steps would look as if they had never started, so it would keep the new
+  // settings.
   if (unreached.size > 0) {
     const next = `once ${[...unreached.keys()].join(', ')} answers: kubectl etcd operation rollback ${plan.id}`;
     return new Failure({ reason, what, node, why, next, exit: exitCode.resumable, cause });

@@ -1,4 +1,4 @@
-/** What `compact` and `defrag` say about free space, so that they agree. Pure. */
+/** Advice about free space, shared by `compact` and `defrag` to keep them consistent. Pure. */
 import { isWorthDefragmenting, worthwhileBytes } from '../../../core/operation/defrag.ts';
 import type { History } from '../../../core/protocol/maintenance.ts';
 import { shell } from '../../../core/shell.ts';

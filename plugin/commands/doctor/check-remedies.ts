@@ -96,8 +96,8 @@ function remedyIn(advice: string): Remedy[] {
 const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
 /**
- * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused one is
- * replaced by the reason and its own advice.
+ * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused command is
+ * replaced by the reason for the refusal and the advice that came with it.
  */
 export async function checkRemedies(findings: readonly Finding[], caller: Caller): Promise<Finding[]> {
   const advised = findings.flatMap(({ severity, commands }) => (severity === 'info' ? [] : commands.flatMap(remedyIn)));

@@ -127,8 +127,8 @@ function afterQuorum({ commands, ...finding }: Finding): Finding {
 }
 
 /**
- * If more than etcd's certificates need renewal, replaces the rules' suggestions with a single renewal that covers
- * everything.
+ * If certificates other than etcd's also need renewal, replaces the rules' suggestions with a single renewal that
+ * covers everything.
  */
 function withRenewal(finding: Finding, wider: readonly string[] | undefined): Finding {
   if (wider === undefined) return finding;

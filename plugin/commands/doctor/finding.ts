@@ -1,4 +1,7 @@
-/** A finding as `kubectl etcd doctor -o json` prints it. A contract with scripts: fields are only added. */
+/**
+ * A finding as `kubectl etcd doctor -o json` prints it. Scripts rely on this format, so fields may be added but never
+ * changed or removed.
+ */
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import type { Remedy } from './remedy.ts';

@@ -1,4 +1,7 @@
-/** `doctor --fix`: inspects, runs the remedy that loses least, and inspects again, until nothing is left to try. */
+/**
+ * `doctor --fix`: inspects, runs the remedy that loses the least data, and inspects again, until nothing is left to
+ * try.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, orFailure, refusal } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
@@ -95,7 +98,10 @@ async function nextRemedy(findings: readonly Finding[], ran: readonly Ran[], cal
   return undefined;
 }
 
-/** A failure is only a warning, because operations keep the old data on the nodes anyway. */
+/**
+ * Saves a snapshot from the first member that can provide one. A failure is only a warning, because operations keep the
+ * old data on the nodes anyway.
+ */
 async function saveWhatAnswers(inspection: Inspection, fixing: Fixing): Promise<void> {
   const file = `${inspection.cluster.name.replaceAll('/', '-')}-before-fix-${formatStamp(new Date())}.db`;
   for (const node of saveable(factsOf(inspection))) {

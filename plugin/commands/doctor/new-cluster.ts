@@ -34,7 +34,7 @@ export function newCluster(inspection: Inspection, dead: readonly string[]): Rem
   return remedies;
 }
 
-/** A member that cannot start may still have, in its log, the writes that the survivor lacks. */
+/** Considers the log of a member that cannot start, since it may hold writes that the survivor lacks. */
 function byNewerLog(
   survivor: Candidate,
   best: NodeState | undefined,
@@ -57,7 +57,10 @@ interface Source {
   readonly end: string;
 }
 
-/** A write is acknowledged once a quorum has it, so nothing is lost if too few members can be ahead to form one. */
+/**
+ * Describes the writes that may be lost. A write is acknowledged once a quorum has it, so nothing is lost if the
+ * members that may be ahead of the source are too few to form a quorum.
+ */
 function lostBy(
   { raft, nodeState }: Candidate,
   { node, last: own, end }: Source,
@@ -66,7 +69,8 @@ function lostBy(
   const voters = (nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const mayBeAhead = voters.filter(({ id, name }) => {
     const { state } = nodes.find((each) => each.state?.etcd?.name === name) ?? {};
-    // The survivor ranks first among those that can start. A wiped member may run its own cluster under its old ID.
+    // A member that can start is not ahead, because the survivor is the best of those. The exception is a wiped member,
+    // which may run a separate cluster under its old ID.
     if (state?.raft !== undefined)
       return state.raft.memberId !== id || state.raft.clusterId !== raft.clusterId || isAlone(state.members, voters);
     const log = state?.remains?.log;

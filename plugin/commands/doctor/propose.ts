@@ -21,7 +21,10 @@ const disarm: Remedy = { args: ['alarm', 'disarm'], unconfirmed: true };
 const rejoinAsAdvised: Proposer = ({ where, commands }) =>
   where.filter((node) => commands.includes(`kubectl etcd member rejoin ${node}`)).map(rejoin);
 
-/** The majority need not have the newer data: two members may have been restored from an old snapshot. */
+/**
+ * Proposes a rejoin for members that differ from the majority. That may lose data, because the majority isn't always
+ * newer: two members may have been restored from an old snapshot.
+ */
 const rejoinOutvoted: Proposer = (finding, inspection, dead) => {
   const revisionOf = ({ details }: ReachedNode) => details.member?.status.revision ?? 0;
   return rejoinAsAdvised(finding, inspection, dead).map((remedy) => {
@@ -32,7 +35,10 @@ const rejoinOutvoted: Proposer = (finding, inspection, dead) => {
   });
 };
 
-/** A dead member still counts towards quorum, and blocks every repair that pauses another. */
+/**
+ * Proposes removing dead members. They still count towards quorum, and so block every repair that pauses another
+ * member.
+ */
 const removeDead: Proposer = ({ where }, { nodes }, dead) =>
   nodes
     .filter(({ name, details }) => where.includes(name) && dead.includes(name) && details instanceof Failure)
@@ -66,7 +72,8 @@ const proposers: Readonly<Record<string, Proposer>> = {
     factsOf(inspection)
       .members.filter(({ started }) => !started)
       .map(({ id }) => ({ args: ['member', 'remove', id] })),
-  // `member remove` moves the data aside, so a node that someone removed on purpose stays out.
+  // Rejoin only nodes that still have member data. `member remove` moves the data aside, so a node that was removed on
+  // purpose stays out.
   'node-without-member': ({ where }, inspection) =>
     nodesAt(where, inspection)
       .filter(({ details }) => details.disk?.hasMember === true)
@@ -123,11 +130,12 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   if (open.some(({ served }) => served === true)) return [resume];
   // The restore may have been started by someone else, who may no longer want it.
   if (isIdOf('restore', first.id)) return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
-  // Without a quorum, `readdress` has to recover the cluster, so either no member is serving yet or only its survivor
-  // is.
+  // Without a quorum, `readdress` recovers the cluster from one survivor. In that case either no member is serving yet,
+  // or only the survivor is.
   const { quorum, voters } = factsOf(inspection);
   const isFromSurvivor = inspection.nodes.length > 1 && (quorum !== 'kept' || voters === 1);
-  // The recovery may have begun from a member that is behind. After a rollback, doctor works out what it would lose.
+  // The recovery may have begun from a member that is behind, so prefer a rollback. Doctor can then work out what a
+  // recovery would lose.
   if (isIdOf('recover', first.id) || (isIdOf('readdress', first.id) && isFromSurvivor))
     return [rollback, { ...resume, loses: `any writes that its survivor lacks: ${first.title}` }];
   return [resume, rollback];

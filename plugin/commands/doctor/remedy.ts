@@ -22,7 +22,7 @@ export function commandLine({ args }: Pick<Remedy, 'args'>): string {
   return shell`kubectl etcd ${args}`;
 }
 
-/** Lossless remedies first, in their given order; then the others, by how much they keep. */
+/** Sorts lossless remedies first, in their given order, then lossy ones by how much data they keep. */
 export function byLoss(remedies: readonly Remedy[]): Remedy[] {
   const lossy = remedies.filter(({ loses }) => loses !== undefined);
   return [

@@ -71,7 +71,10 @@ async function inspectAndDiagnose(input: Input): Promise<Diagnosed> {
   return { inspection, findings: findings.map((each) => withRemedies(each, inspection, input.flags.dead ?? [])) };
 }
 
-/** The files of an etcd that has just started are read once they have been idle for three seconds. */
+/**
+ * How long to wait for a member's files to be read. If etcd has just started, they are read only once they have been
+ * idle for three seconds.
+ */
 const readWithinMs = 5_000;
 
 async function inspect({ flags, context: { terminal, signal }, open }: Input): Promise<Inspection> {

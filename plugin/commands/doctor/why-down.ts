@@ -55,7 +55,7 @@ export function whyDown({ name, details, state }: ReachedNode): Down | undefined
     const found = { ailment: 'not-a-member', text: `${text}; its data is that of member ${listed.name}` } as const;
     return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
   }
-  // Modes alone prove nothing, because etcd may run as root.
+  // Require an error from etcd: file modes alone prove nothing, because etcd may run as root.
   if (isOpenToDoubt && /permission denied|operation not permitted/i.test(text))
     return notAllowed(name, text, details.etcd?.dataDir ?? '', state);
   const mayStart = isOpenToDoubt && state?.raft !== undefined;

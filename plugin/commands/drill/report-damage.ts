@@ -5,12 +5,13 @@ import { Failure } from '../../../core/failure.ts';
 import { askEach } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 
-/** An agent reads the file twice. */
+/** Generous, because an agent reads the file twice. */
 const readsWithinMs = 10 * 60_000;
 
 /**
- * If a drill fails while this machine is fetching the backup, no node finds out. So ask the agents to recheck the file,
- * or they would keep extending its chain. Their errors are ignored, since the drill's own failure is the result.
+ * Asks the agents to recheck a backup that failed a drill while this machine was fetching it. Otherwise no node would
+ * find out, and they would keep extending its chain. The agents' errors are ignored, since the drill's failure is what
+ * gets reported.
  */
 export async function reportDamage(
   thrown: unknown,

@@ -75,7 +75,10 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
   return exitCode.done;
 }
 
-/** The agents read only the formats that we write. Those of other tools are unpacked on this machine. */
+/**
+ * Whether the file is in another tool's format. The agents read only our formats, so such files are unpacked on this
+ * machine.
+ */
 function isForeign(name: string): boolean {
   return /\.(xz|bz2|zip|tar|tgz|txz|tbz2)(\.|$)/i.test(name);
 }

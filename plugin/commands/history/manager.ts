@@ -1,8 +1,8 @@
 import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
 
 /**
- * The field manager that made a change, or `A or B` if `managedFields` can't tell. Its times are whole seconds, and a
- * controller often writes in the same second as the user.
+ * The field manager that made a change, or `A or B` if `managedFields` is ambiguous. That happens because its
+ * timestamps are whole seconds, and a controller often writes in the same second as the user.
  * @param changes as `differences` lists them.
  */
 export function managerOf(object: unknown, old: unknown, changes: readonly string[]): string | undefined {
@@ -12,7 +12,7 @@ export function managerOf(object: unknown, old: unknown, changes: readonly strin
     .map((entry) => textAt(entry, 'time') ?? '')
     .sort()
     .at(-1);
-  // An entry's fields don't count, because they also change when another manager takes one over.
+  // Compare entries without their fields, which also change when another manager takes over a field.
   const stampOf = (entry: unknown) => ['manager', 'subresource', 'time'].map((name) => textAt(entry, name)).join();
   const before = new Set(entriesOf(old).map(stampOf));
   const sections = changes.map((change) => `f:${/^\w*/.exec(change)?.[0] ?? ''}`);

@@ -22,7 +22,10 @@ export function isBuiltIn(typed: string): boolean {
   );
 }
 
-/** The user may have typed a custom resource's short name, which only its CRD can resolve. */
+/**
+ * The key patterns to search for. Includes the CRDs, because the user may have typed a custom resource's short name,
+ * which only its CRD can resolve.
+ */
 export function patternsFor({ typed, name, prefix }: NamedObject): Pattern[] {
   return [{ name: keyBytes(name) }, ...(isBuiltIn(typed) ? [] : [{ prefix: definitionsPrefix(prefix) }])];
 }

@@ -36,7 +36,7 @@ export async function backupOpener(
         store,
         store.openReader?.(signal).then((reader) => undo.use(reader)),
       );
-    // Cache the matching keys, because finding them costs as much as decrypting a small increment.
+    // Cache the matching decryption keys, because finding them costs as much as decrypting a small increment.
     const identities: Identities = async (header) => {
       if (typeof keys !== 'function') return keys;
       const recipients = manifest.stored?.encryptTo.join() ?? name;

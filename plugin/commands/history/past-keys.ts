@@ -7,8 +7,8 @@ import { createdText, type KeyReader, type KeyWithValue, type ListedKey } from '
 import type { State, Version } from './timeline.ts';
 
 /**
- * A version's value. Backups hold Secrets still encrypted, so the agent decrypts them if it has the key and the user is
- * allowed to.
+ * A version's plain value. Secrets in backups are still encrypted at rest, so the agent decrypts them if it has the key
+ * and the user has permission.
  */
 export async function plainValue(version: Version, session: AgentSession, signal: AbortSignal): Promise<Buffer> {
   const value = version.value?.() ?? Buffer.alloc(0);

@@ -48,7 +48,7 @@ async function showVersions({ resource, name }: { resource: string; name: string
   const need = (timeline: Timeline) => {
     const versions = timeline.versionsOf(keyOfNamed(timeline, named) ?? '');
     const [oldest] = versions;
-    // Compaction keeps an object's last version, so etcd can tell how long it has been unchanged.
+    // Compaction keeps an object's last version, so etcd shows how long the object has been unchanged.
     const kept = versions.find(({ sources }) => sources[0]?.kind === 'etcd');
     const knownAfter =
       kept?.value && kept.revision <= (timeline.sources[0]?.span.from ?? 0) ? kept.revision : undefined;

@@ -123,7 +123,7 @@ function patternsOf(named: NamedObject): Pattern[] {
   return [...patternsFor(named), ...definitions, inside, ...dependents, ...around];
 }
 
-/** `kubectl delete -f` and `helm uninstall` delete objects before their namespace. */
+/** Warns about objects deleted shortly before their namespace, as `kubectl delete -f` and `helm uninstall` do. */
 function warnOfEarlierDeletions(timeline: Timeline, revision: number, { name, flags, context }: Options): void {
   const sinceMs = timeline.timeOf(revision + 1).afterMs - shortlyBeforeMs;
   const earlier = timeline.keys().flatMap((key) => {

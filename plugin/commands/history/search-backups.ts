@@ -53,7 +53,7 @@ export async function searchBackups(search: BackupSearch): Promise<void> {
   const awaited = new Set(timeline.keys().filter((key) => timeline.versionsOf(key)[0]?.value === undefined));
   for (const { manifest } of untried)
     timeline.ticks.push({ revision: manifest.revision, timeMs: Date.parse(manifest.time) });
-  // Working out what is still needed is costly, so do it less and less often.
+  // Working out what is still needed is costly, so double the batch size each time.
   for (let most = 16; ; most *= 2) {
     const batch = nextBatch(untried, search, most);
     if (batch.length === 0) return;
@@ -70,14 +70,14 @@ export async function searchBackups(search: BackupSearch): Promise<void> {
         await search.add(increment ? 'increment' : 'backup', name, selectChanges(changes, query, awaited));
       } catch (thrown) {
         search.skip(name, thrown);
-        // The other backups are almost surely encrypted to the same key.
+        // The other backups are almost certainly encrypted to the same key.
         if (thrown instanceof Failure && thrown.reason === 'seal-identity-needed') return;
       }
     }
   }
 }
 
-/** Several increments, or one full backup. */
+/** The next backups to read: several increments, or one full backup. */
 function nextBatch(
   untried: ReadonlySet<StoredLink>,
   { timeline, sinceMs, ...search }: BackupSearch,

@@ -63,7 +63,7 @@ export class Search implements AsyncDisposable {
       if (!(thrown instanceof Failure)) throw thrown;
       search.skipped.push(`${what}: ${[thrown.what, thrown.why].filter(Boolean).join(': ')}`);
       const next = isForbidden(thrown) || thrown.next === undefined ? '' : `\n  ${thrown.next}`;
-      // One wrong key would otherwise print a warning for each increment of a day.
+      // Limit repeated warnings. Otherwise one wrong key would print a warning for every increment of the day.
       const count = (warned.get(thrown.reason) ?? 0) + 1;
       warned.set(thrown.reason, count);
       if (count <= 3) terminal.note(`warning: skipping ${search.skipped.at(-1) ?? ''}${next}`);
@@ -103,7 +103,7 @@ export class Search implements AsyncDisposable {
     await this.#undo.disposeAsync();
   }
 
-  /** Adds a source to the timeline, but only once all of it has arrived. */
+  /** Adds a source to the timeline, but only after it has been read completely. */
   async #add(kind: Source['kind'], name: string, findings: AsyncIterable<Finding>): Promise<void> {
     const changes: Omit<Version, 'sources'>[] = [];
     const ticks: Tick[] = [];

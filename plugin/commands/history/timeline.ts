@@ -4,7 +4,7 @@ import { isInRange } from '../../../core/wal/request.ts';
 
 export interface Source {
   readonly kind: 'etcd' | 'log' | 'increment' | 'backup';
-  /** The node or the file. */
+  /** The name of the node or file. */
   readonly name: string;
   readonly span: Span;
 }
@@ -12,7 +12,7 @@ export interface Source {
 export interface Version extends Change {
   /** Absent for a deletion. */
   readonly value?: (() => Buffer) | undefined;
-  /** In the order in which they were searched. */
+  /** The sources that have this version, in the order in which they were searched. */
   readonly sources: readonly Source[];
 }
 
@@ -21,7 +21,7 @@ export interface State {
   readonly key: string;
   /** Undefined if the key existed, but no source has its value. */
   readonly version: Version | undefined;
-  /** False if it may have been changed after this version. */
+  /** False if the key may have changed after this version. */
   readonly isExact: boolean;
 }
 
@@ -76,7 +76,10 @@ export class Timeline {
     return versions;
   }
 
-  /** The members' logs begin at different entries, so they may estimate different revisions for the same change. */
+  /**
+   * Whether a log that starts earlier also covers this revision. The members' logs begin at different entries, so they
+   * may estimate different revisions for the same change.
+   */
   #isInLongerLog({ revision, sources }: Version): boolean {
     const from = Math.min(...sources.map(({ span }) => span.from));
     return this.sources.some(({ kind, span }) => kind === 'log' && span.from < from && revision <= span.to);
@@ -123,7 +126,7 @@ export class Timeline {
 
   /** The times between which a revision was written. */
   timeOf(revision: number): { readonly afterMs: number; readonly beforeMs: number } {
-    // Ticks are only ever appended.
+    // Ticks are only ever appended, so an unchanged length means that they are still sorted.
     if (this.#sortedTicks !== this.ticks.length) this.ticks.sort((one, other) => one.revision - other.revision);
     this.#sortedTicks = this.ticks.length;
     let [low, high] = [0, this.ticks.length];
@@ -139,7 +142,7 @@ export class Timeline {
 
 type Run = Pick<Span, 'from' | 'to'>;
 
-/** Adds a span to a list of runs, and merges it with those that it touches. */
+/** Adds a span to a list of revision ranges, merging it with any range that it touches. */
 function joined(runs: readonly Run[], span: Run): Run[] {
   const touching = [span, ...runs.filter(({ from, to }) => from <= span.to && span.from <= to)];
   const run = { from: Math.min(...touching.map(({ from }) => from)), to: Math.max(...touching.map(({ to }) => to)) };

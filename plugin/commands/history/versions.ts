@@ -8,7 +8,7 @@ import { managerOf } from './manager.ts';
 import { sourceOf, timeOrNull, whenText } from './sources.ts';
 import type { Timeline, Version } from './timeline.ts';
 
-/** A contract with scripts: fields are only added, and unknown values are null. */
+/** Scripts rely on this format, so fields may be added but never changed or removed. Unknown values are null. */
 interface Dated {
   readonly revision: number;
   /** The revision was inferred from a log, and may be slightly too low. */
@@ -32,14 +32,14 @@ export interface ShownDeletion extends Dated {
   readonly object: string;
   /** The topmost owner, as `Deployment cart`. */
   readonly owner: string | null;
-  /** Whether a source has its last value. */
+  /** Whether any source has the object's last value. */
   readonly hasValue: boolean;
 }
 
 type Read = (version: Version) => Promise<Buffer>;
 const bookkeeping = ['managedFields', 'resourceVersion', 'generation'].map((name) => ['metadata', name]);
 
-/** The versions since a time, and the one before them, oldest first. */
+/** The versions written since `sinceMs`, plus the last version before that, oldest first. */
 export async function describeVersions(timeline: Timeline, key: string, sinceMs: number, read: Read) {
   const versions = timeline.versionsOf(key);
   const first = versions.findLastIndex(({ revision }) => timeline.timeOf(revision).beforeMs < sinceMs);

@@ -181,7 +181,7 @@ export function checkBrought({ refused, access }: BroughtAgents, nodes: readonly
   if (failure !== undefined) throw failure;
 }
 
-/** The settings that the flags change. An agent that is already installed keeps its others. */
+/** The agent settings that the flags change. An agent that is already installed keeps all its other settings. */
 function agentVariables(flags: InstallFlags): string[] {
   const port = flags.port === undefined ? [] : [`KUBECTL_ETCD_PORT=${portFlag(flags.port)}`];
   const metrics = flags.metrics === undefined ? [] : [`KUBECTL_ETCD_METRICS=${metricsFlag(flags.metrics)}`];
@@ -204,7 +204,10 @@ function apiServerIn(text: string): ApiServer | undefined {
   }
 }
 
-/** The API server for the access file: that of the kubeconfig, but only if it has the same CA as the node's own. */
+/**
+ * The API server to record in the access file. Uses the one in the user's kubeconfig only if it has the same CA as the
+ * API server that the node uses.
+ */
 function apiServerFrom(onNode: ApiServer | undefined, flags: InstallFlags, context: CommandContext) {
   try {
     const config = loadKubeConfig(flags, context);

@@ -1,4 +1,7 @@
-/** In a cloud, a firewall usually keeps the user's machine from the agents' port. `install` finds that out in advance. */
+/**
+ * In a cloud, a firewall usually blocks the user's machine from reaching the agents' port. `install` checks for this in
+ * advance.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { NetworkAccess } from '../../../core/access/access-file.ts';
 import { Failure } from '../../../core/failure.ts';
@@ -25,7 +28,8 @@ export async function closedPorts(access: NetworkAccess, signal: AbortSignal): P
 }
 
 /**
- * Records in the access file how to log in to the machines whose port is closed, and forgets that for the others.
+ * Records SSH logins in the access file for machines whose port is closed, and removes the logins of machines whose
+ * port is open.
  * @param logins the SSH destination of each node that was just reached.
  */
 export async function rememberLogins(
@@ -43,7 +47,7 @@ export async function rememberLogins(
   return { path, access: updated };
 }
 
-/** What the access file can do while the API server is down, and how to make up for closed ports. */
+/** Notes on what the access file can do while the API server is down, and how to work around closed ports. */
 export function accessNotes({ path, access }: FoundAccess, written: boolean, closed: readonly string[]): string[] {
   const open = access.nodes.filter(({ name }) => !closed.includes(name));
   const bySsh = access.nodes.filter(({ name }) => closed.includes(name) && access.ssh?.[name] !== undefined);

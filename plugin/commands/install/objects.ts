@@ -114,8 +114,8 @@ function useProgramOnNodes(set: v.InferOutput<typeof daemonSet>, { program, mach
 }
 
 /**
- * Whether to mount /lib64. The node's shell needs it if it exists. It must not be created, because Debian's base-files
- * then refuses to upgrade.
+ * Whether to mount /lib64. Where it exists, the node's shell needs it. Elsewhere, mounting must not create it, because
+ * Debian's base-files package would then refuse to upgrade.
  */
 function hasLib64({ machine, system }: ProgramOnNodes['machines'][number]): boolean {
   if (/alpine/i.test(system)) return false;
@@ -137,7 +137,10 @@ function documents(text: string): v.InferOutput<typeof anObject>[] {
   return parseAllDocuments(text).map((document) => v.parse(anObject, document.toJS()));
 }
 
-/** The name is used in file names and typed for confirmation. @throws {Failure} `bad-cluster-name`. */
+/**
+ * Validates a cluster name, which is used in file names and which users type to confirm.
+ * @throws {Failure} `bad-cluster-name`.
+ */
 export function checkedClusterName(name: string): string {
   if (/^[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?$/i.test(name)) return name;
   throw wrongUsage({

@@ -11,11 +11,11 @@ import { reach as reachCluster } from '../../connect/reach.ts';
 import { sshDestinations } from './ssh-machines.ts';
 
 /**
- * Finds the installation that these etcd machines must join. It is that of the kubeconfig's cluster, but only if that
- * cluster's API servers use their etcd, since the kubeconfig could point anywhere.
+ * Finds the installation that these etcd machines must join. That is the installation in the kubeconfig's cluster, but
+ * only if that cluster's API servers use the etcd on these machines, since the kubeconfig could point anywhere.
  * @param machines the new agents, which are not enrolled yet.
- * @throws {Failure} `other-agents` if that cluster's agents don't answer, or if its API server is down: their CA is only
- * reachable through it or SSH.
+ * @throws {Failure} `other-agents` if that cluster's agents don't answer, or if its API server is down: the agents' CA
+ * can be fetched only through the API server or SSH.
  */
 export async function owningInstallation(
   machines: Reach,

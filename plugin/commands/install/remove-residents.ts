@@ -5,7 +5,7 @@ import { askEach } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 
 export interface Removal {
-  /** For each node, the names of operations' old data still in its state directory. */
+  /** For each node, the names of the old data that operations have left in its state directory. */
   readonly kept: ReadonlyMap<string, readonly string[]>;
   /** Nodes whose agent was unreachable, and why. */
   readonly failed: ReadonlyMap<string, Failure>;

@@ -125,7 +125,7 @@ export async function runInstall(options: {
       ? exitCode.done
       : await setUpBackups({ url: flags.backupTo, flags, clusterName, reach: known, context });
   if (flags.backupTo !== undefined) terminal.print('\n');
-  // Ignore the exit code of status: ours describes the installation, not etcd's health.
+  // Ignore the exit code of `status`, because the exit code of `install` describes the installation, not etcd's health.
   await showStatus({ flags: {}, context, open: () => Promise.resolve(known) });
   if (newestVerifiedOf((await backupStates(known, signal)).states) === undefined)
     terminal.note(

@@ -50,8 +50,8 @@ export async function runUninstall(options: {
   for (const object of objects) {
     if (!(await cluster.remove(object))) continue;
     deleted.push(object);
-    // Wait for the pods first. Kubernetes rechecks a namespace deleted with pods in it only after half their grace
-    // period.
+    // Wait for the pods to go first. If a namespace is deleted while it has pods, Kubernetes rechecks it only after
+    // half their grace period.
     if (object.kind === 'DaemonSet')
       await untilGone('the agents are', async () => (await cluster.agentPods()).length > 0);
   }

@@ -17,10 +17,10 @@ export function sharedImage(
   const fromStaticPods = new Set(nodes.flatMap(({ ofStaticPods }) => ofStaticPods));
   const rank = (image: string) => {
     const name = /([^/]+?)(?:@.*|:[^:/]*)?$/.exec(image)?.[1] ?? '';
-    // Static pods can't use pull secrets, so their images need none. Since Kubernetes 1.35, an image pulled with a
-    // secret is denied to pods without it.
+    // Prefer the images of static pods, which never need a pull secret. Since Kubernetes 1.35, an image that was pulled
+    // with a secret is denied to pods without that secret.
     const kind = /(?:^|-)pause$/.test(name) ? 0 : fromStaticPods.has(image) ? (/apiserver/.test(name) ? 1 : 2) : 3;
-    // Digest references are lost when an image is loaded from a file.
+    // Prefer tags, because digest references are lost when an image is loaded from a file.
     return [-(counts.get(image) ?? 0), image === present ? 0 : 1, kind, image.includes('@') ? 1 : 0];
   };
   const [best] = [...counts.keys()].sort((one, other) => compare(rank(one), rank(other)) || newestFirst(one, other));

@@ -3,9 +3,10 @@ import type { NodeView, Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 
 /**
- * Reaches these machines through SSH, and adds those that `reach` lacks. Removing an agent and replacing its CA are
- * allowed only over its socket, and the machines of an external etcd have no pod that leads there.
- * @throws {Failure} `two-clusters`, or why a login failed.
+ * Returns `reach` with these machines reached through SSH, adding any that it lacks. Removing an agent and replacing
+ * its CA are allowed only over the agent's socket, and the machines of an external etcd have no pod through which to
+ * reach that socket.
+ * @throws {Failure} `two-clusters`, or the reason that a login failed.
  */
 export async function withSshMachines(
   reach: Reach,
@@ -40,7 +41,7 @@ export async function withSshMachines(
   };
 }
 
-/** A guess at the value of --ssh for these nodes, for advice. */
+/** A guess at the value of --ssh for these nodes, to show in suggested commands. */
 export function sshDestinations(nodes: readonly Pick<NodeView, 'name' | 'addresses'>[]): string {
   return nodes
     .map(({ name, addresses: [address = name] }) => `root@${address.includes(':') ? `[${address}]` : address}`)

@@ -18,7 +18,7 @@ import { renderTable } from '../../report/table.ts';
 import { asText } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 
-/** The agent scans all past operations. */
+/** Generous, because the agent scans all past operations. */
 const withinMs = 60_000;
 
 type Kept = KeptReply['kept'][number] & { readonly node: string };
@@ -82,7 +82,10 @@ export async function runKeptDelete(
   return needed === undefined ? exitCode.done : exitCode.degraded;
 }
 
-/** What a quorum serves right now. Read after confirmation, because disks may fail while the user decides. */
+/**
+ * The cluster and revision that a quorum is serving right now. Read after confirmation, because disks may fail while
+ * the user decides.
+ */
 async function servedNow(reach: Reach, signal: AbortSignal): Promise<Served> {
   const [answers, { nodeStates }] = await Promise.all([
     askEach(reach, { target: path.members, schema: membersReply }, signal),

@@ -1,4 +1,4 @@
-/** Machines whose addresses have changed. */
+/** Rules for machines whose addresses have changed. */
 import { shell } from '../../../../core/shell.ts';
 import { factsOf, reachedNodes, type ReachedNode } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
@@ -31,7 +31,10 @@ export const addressLost: Rule = (inspection) => {
   };
 };
 
-/** Members look for each other at the addresses in their data, so changing the flags is not enough. */
+/**
+ * The stored member list has outdated addresses. Members use that list to find each other, so changing the flags is not
+ * enough.
+ */
 export const memberListOutdated: Rule = (inspection) => {
   // With a quorum, `peer-urls-differ` reads the list from the members.
   if (factsOf(inspection).quorum === 'kept') return [];
@@ -57,7 +60,10 @@ export const memberListOutdated: Rule = (inspection) => {
   };
 };
 
-/** Every acknowledged write is on a majority of the members, so nothing is lost if a majority has readable data. */
+/**
+ * The `readdress` remedy. It loses nothing if a majority of the members has readable data, because every acknowledged
+ * write is on a majority.
+ */
 export function readdress(inspection: Inspection, words: readonly string[]): Remedy {
   const isDamaged = (node: string) =>
     inspection.nodes.some(({ name, state }) => name === node && state?.noRaft !== undefined);
@@ -77,8 +83,8 @@ export function readdress(inspection: Inspection, words: readonly string[]): Rem
 const consequences = ['quorum-lost', 'quorum-unseen', 'quorum-unknown', 'member-down'];
 
 /**
- * Changed addresses stop members and break quorum. Replaces the usual advice for that, such as `recover`, which would
- * not help.
+ * Replaces the usual advice for stopped members and lost quorum when changed addresses are the cause. That advice, such
+ * as `recover`, would not help.
  */
 export function withAddressAdvice(findings: readonly Finding[]): Finding[] {
   const causes = findings.filter(

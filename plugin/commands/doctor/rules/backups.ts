@@ -42,7 +42,7 @@ export const snapshots: Rule = (inspection) => {
   };
 };
 
-/** A command that saves a snapshot where the agents see it. A local file wouldn't clear the finding. */
+/** A command that saves a snapshot where the agents can see it. A local file wouldn't clear the finding. */
 function oneThatAgentsKnow(inspection: Inspection): string {
   const schedule = newestRecords(backupsOf(inspection)).find(({ paused }) => paused !== true);
   if (schedule !== undefined) return `kubectl etcd schedule run ${schedule.name}`;
@@ -55,7 +55,8 @@ function oneThatAgentsKnow(inspection: Inspection): string {
 /** Reports overdue, failing or shrunken backups, broken chains and failed drills. */
 export const backups: Rule = (inspection) => {
   const { main } = factsOf(inspection);
-  // Ignore the failure if the member has since rejoined. Its record would stay until that node's next backup.
+  // Ignore a `member-outside` failure if the member has since rejoined. The failure stays on record until that node's
+  // next backup.
   const isMended = ({ node, failure }: RunRecord) =>
     failure?.reason === 'member-outside' && main?.nodes.includes(node) === true;
   return judgeSchedules(backupsOf(inspection), inspection.nowMs).flatMap((schedule) => {

@@ -32,7 +32,10 @@ const called: readonly (readonly [Trouble, Severity, (count: string) => string])
   ['soon', 'warning', (count) => `${count} about to expire`],
 ];
 
-/** One finding per kind of problem across all nodes: a year after kubeadm init, they all have the same one. */
+/**
+ * One finding per kind of problem across all nodes, because a year after `kubeadm init` every node has the same
+ * problem.
+ */
 export const certificateTroubles: Rule = (inspection) => {
   const all = judgeAll(inspection);
   return [false, true].flatMap((ofAuthorities) =>
@@ -137,7 +140,10 @@ export const apiServerTrusts: Rule = (inspection) =>
     };
   });
 
-/** Includes the CA's identity, because a CA that was extended on only some nodes is still the same CA. */
+/**
+ * The fingerprints used to compare CAs. Includes the CA's identity, because a CA that was extended on only some nodes
+ * is still the same CA.
+ */
 function printsOf({ fingerprints, identity }: NonNullable<CertificateReport['facts']>): string[] {
   return [...fingerprints, ...(identity === undefined ? [] : [identity])];
 }

@@ -10,7 +10,7 @@ import { commandLine } from '../remedy.ts';
 import { backBefore, safety } from './quorum.ts';
 import { raiseQuota } from './raise-quota.ts';
 
-/** Warn from this share of the quota. At the quota, etcd refuses all writes. */
+/** Warn once the database reaches this fraction of the quota. At the quota, etcd refuses all writes. */
 const fullShare = 0.8;
 /** The kubelet starts evicting pods at 10 % free, and etcd exits when the disk is full. */
 const diskWarningShare = 0.1;
@@ -53,7 +53,10 @@ function noSpace(raised: Raised, facts: Facts): Findings {
   };
 }
 
-/** etcd doesn't defragment learners, and a full learner would raise the alarm again. */
+/**
+ * Commands that promote the learners first. etcd doesn't defragment learners, and a full learner would raise the alarm
+ * again.
+ */
 function promoteFirst({ members }: Facts): string[] {
   const learners = members.filter(({ learner, status }) => learner && status !== undefined);
   return learners.map((member) => shell`kubectl etcd member promote ${nameOf(member)}`);
@@ -68,7 +71,8 @@ function versionsOf({ members }: Facts) {
 function corrupt(raised: Raised, facts: Facts): Findings {
   if (raised.length === 0) return [];
   const where = nodesOfAlarm(raised, facts);
-  // Save the healthy members first, then the corrupt one, which may hold data that only it has.
+  // Save snapshots of the healthy members first, then of the corrupt member, which may hold data that no other member
+  // has.
   const all = saveable(facts);
   const first = [...all.filter((node) => !where.includes(node)), ...all.filter((node) => where.includes(node))];
   return {
@@ -105,7 +109,8 @@ export const quotaNearlyFull: Rule = (inspection) => {
   if (full.length === 0) return [];
   // etcd reuses free pages before it grows the file.
   const inUse = full.some(({ dbInUseBytes, quotaBytes }) => dbInUseBytes >= fullShare * quotaBytes);
-  // Under the alarm, `defrag` comes first. This finding says what to do if that frees too little.
+  // While the alarm is raised, its finding already advises `defrag`. Add this finding only if `defrag` would free too
+  // little.
   if (alarmed && !inUse) return [];
   const raised = raiseQuota(factsOf(inspection));
   return {

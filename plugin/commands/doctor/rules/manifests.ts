@@ -8,7 +8,10 @@ import { whyStopped } from '../why-stopped.ts';
 
 const setExisting: Remedy = { args: ['config', 'set', 'initial-cluster-state=existing'], prevents: true };
 
-/** The kubelet runs a backup copy left in its manifest folder, whatever the extension (k8s#129364). */
+/**
+ * A backup copy of a manifest was left in the kubelet's manifest folder. The kubelet runs it, whatever its extension
+ * (k8s#129364).
+ */
 export const copyLeft: Rule = (inspection) =>
   reachedNodes(inspection).flatMap(({ name: node, details: { manifests, noEtcd, etcd } }): Findings => {
     // The manifest of a separate etcd instance isn't a copy.
@@ -59,8 +62,9 @@ export const unreadableManifest: Rule = (inspection) =>
   );
 
 /**
- * kubeadm writes --initial-cluster with only this node, and no cluster state. etcd ignores this while it has data, but
- * a wiped node would start its own empty cluster, and its API server would serve that.
+ * A manifest whose --initial-cluster lists only its own node and that sets no cluster state, as kubeadm writes it. etcd
+ * ignores this while it has data, but a wiped node would start a separate, empty cluster, which its API server would
+ * then serve.
  */
 export const wouldBeAlone: Rule = (inspection) => {
   const facts = factsOf(inspection);
@@ -71,7 +75,7 @@ export const wouldBeAlone: Rule = (inspection) => {
     return cluster !== undefined && state !== 'existing' && cluster.split(',').length === 1;
   });
   if (alone.length === 0) return [];
-  // If the data is already gone, this happens at the next start.
+  // If the data is already gone, the node will form a separate cluster at its next start.
   const imminent = alone.filter(({ details }) => {
     const stopped = whyStopped(details);
     return details.disk?.hasMember === false || stopped?.ailment === 'data-missing';
@@ -97,7 +101,10 @@ export const wouldBeAlone: Rule = (inspection) => {
   };
 };
 
-/** A leftover of manual recovery. At its next start the member would leave the others and split the cluster. */
+/**
+ * --force-new-cluster was left in place after a manual recovery. At its next start, the member would leave the other
+ * members and split the cluster.
+ */
 export const forceLeft: Rule = (inspection) => {
   const forcing = reachedNodes(inspection).filter(
     ({ details: { etcd, openOperation } }) => etcd?.initial?.forcesNewCluster === true && openOperation === undefined,

@@ -174,7 +174,7 @@ export const evenNumber: Rule = (inspection) => {
   };
 };
 
-/** Members that respond to their own agent, but not to other nodes. */
+/** Members that respond to the agent on their node, but not to other nodes. */
 export const cutOff: Rule = (inspection) => {
   const facts = factsOf(inspection);
   return facts.members.flatMap((member): Findings => {

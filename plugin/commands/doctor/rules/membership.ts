@@ -35,8 +35,8 @@ export const clusterOfItsOwn: Rule = (inspection) => {
 };
 
 /**
- * There are several clusters, or a lone member beside nodes that we can't read. Only a person can tell which is right,
- * so no repair is suggested.
+ * There are several clusters, or a lone member alongside nodes that we can't read. Only a person can tell which is the
+ * real cluster, so no repair is suggested.
  */
 export const clusterUnclear: Rule = (inspection) => {
   const { view } = factsOf(inspection);
@@ -209,7 +209,10 @@ export const initialClusterStale: Rule = (inspection) => {
   };
 };
 
-/** API servers configured with removed members waste time on them, and have no etcd once the rest are gone. */
+/**
+ * API servers that still list removed members. They waste time trying those endpoints, and lose etcd entirely once the
+ * remaining endpoints are gone.
+ */
 export const serversGone: Rule = (inspection) => {
   const facts = factsOf(inspection);
   if (facts.main === undefined) return [];

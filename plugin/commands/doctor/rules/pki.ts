@@ -10,7 +10,7 @@ import type { Rule, Findings } from '../finding.ts';
 const lostForGood =
   'if all control-plane machines were lost, the scheduled backups alone could not rebuild this cluster';
 
-/** Only a note, because users may save the PKI by other means. */
+/** No schedule saves the PKI. This is only a note, because users may save it by other means. */
 export const pkiNotSaved: Rule = (inspection) => {
   const states = inspection.nodes.flatMap(({ backups }) => backups ?? []);
   // A schedule that this version can't read may save the PKI.
@@ -68,7 +68,10 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
   };
 }
 
-/** Whether a schedule encrypts, by its own recipients or else its store's. Undefined if no node reports the store. */
+/**
+ * Whether a schedule encrypts its backups, to either its own recipients or its store's. Undefined if no node reports
+ * the store.
+ */
 function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Inspection): boolean | undefined {
   if (encryptTo !== undefined) return encryptTo.length > 0;
   const known = nodes.flatMap(({ stores = [] }) => stores.filter(({ name }) => name === store));

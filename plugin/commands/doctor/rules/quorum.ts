@@ -103,8 +103,8 @@ export const noLeader: Rule = (inspection) => {
 };
 
 /**
- * The members we reach have no quorum, but the others may: from here, a machine that is off looks like one behind a
- * network partition.
+ * The members we can reach have no quorum, but the unreachable members might: from here, a machine that is off looks
+ * the same as one behind a network partition.
  */
 export const quorumUnseen: Rule = (inspection) => {
   const facts = factsOf(inspection);
@@ -129,7 +129,7 @@ export const quorumUnseen: Rule = (inspection) => {
 /** Quorum is unknown: too few agents respond, or they can't read how etcd is run. */
 export const quorumUnknown: Rule = (inspection) => {
   const facts = factsOf(inspection);
-  // `clusterUnclear` covers responding members that may not be the cluster.
+  // `clusterUnclear` covers the case where the responding members may not be the real cluster.
   if (facts.quorum !== 'unknown' || (facts.main === undefined && facts.view.others.length > 0)) return [];
   const unknown = lostNodes(inspection, facts);
   const elsewhere = facts.voters === 0;
@@ -261,7 +261,8 @@ function comeBack(dead: readonly string[]): string {
 }
 
 /**
- * Doesn't name a survivor: `recover` also reads stopped members' disks to find the best, and would refuse a worse one.
+ * Advises `recover` without naming a survivor. The command also reads stopped members' disks to find the best survivor,
+ * and would refuse a worse one.
  */
 function recover(dead: readonly string[]): string[] {
   return [`${off(dead)}${['kubectl etcd recover', ...dead.map((node) => `--dead ${node}`)].join(' ')}`];

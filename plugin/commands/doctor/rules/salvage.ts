@@ -7,7 +7,7 @@ import { whyDown } from '../why-down.ts';
 
 export const salvageable: Rule = (inspection) => {
   const nodes = reachedNodes(inspection).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
-  // A node that doesn't answer may have a sound member.
+  // Don't advise a salvage while a node is unreachable, because its member may be intact.
   if (reachedNodes(inspection).length < inspection.nodes.length || inspection.etcd !== undefined) return [];
   const damaged = nodes.filter((node) => node.details.disk?.hasMember && whyDown(node)?.ailment === 'data-damaged');
   const emptied = nodes.filter((node) => whyDown(node)?.ailment === 'data-missing');

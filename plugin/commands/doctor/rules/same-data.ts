@@ -58,7 +58,7 @@ function differ(facts: Facts, { rule, held, evidence }: Held): Findings {
   if (alike.length < 2) return [];
   const [most = [], ...others] = alike;
   const odd = others.flat().map(({ name }) => name);
-  // The larger group counts as right only if it is strictly larger.
+  // Trust the largest group only if it outnumbers all other members combined.
   const sure = most.length > odd.length;
   return {
     severity: 'critical',

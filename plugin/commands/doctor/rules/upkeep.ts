@@ -16,7 +16,8 @@ export const agentSilent: Rule = (inspection) => {
     // If etcd is down too, the member or quorum finding covers the node.
     if (!(details instanceof Failure) || isDown(name) || facts.main === undefined) return [];
     const old = details.reason === 'unknown-request';
-    // For example, a node left out of a recovery. We can't tell whether anything runs there.
+    // An unreachable node without a member, such as one left out of a recovery. We can't tell whether anything runs
+    // there.
     if (!old && details.reason !== 'no-agent' && !facts.members.some(({ node }) => node === name))
       return [withoutMember(name, details)];
     return {

@@ -1,4 +1,6 @@
-/** Rules for the workers named in --ssh. Workers have no agent, so the others can't be inspected. */
+/**
+ * Rules for the workers named in --ssh. Workers have no agent, so a worker can be inspected only if it is named there.
+ */
 import { describeWorkerMoves, movesOfWorker } from '../../../plans/readdress/worker-moves.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { commandLine } from '../remedy.ts';
