@@ -1,8 +1,9 @@
 import type { Command } from 'commander';
 
 /**
- * Puts the arguments in the order that commander expects: `help snapshot save` becomes `snapshot save --help`, and flags before the command, which kubectl
- * allows, move behind it. If no command knows one of these flags, nothing moves, so that commander reports it.
+ * Puts the arguments in the order that commander expects. `help snapshot save` becomes `snapshot save --help`. Flags
+ * before the command, which kubectl allows, are moved after it. If any of those flags is unknown, nothing is moved, so
+ * that commander reports the flag.
  */
 export function inOrder(program: Command, words: readonly string[]): string[] {
   const [first, topic, ...more] = words;

@@ -39,7 +39,7 @@ export interface CommandContext {
 
 export type ReachFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };
 
-/** What the code of a command receives, in addition to its arguments. */
+/** What a command's implementation receives, in addition to its arguments. */
 export interface CommandInput<Flags extends object = { readonly output?: string }> {
   readonly flags: Flags;
   readonly context: CommandContext;

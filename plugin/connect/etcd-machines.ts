@@ -17,7 +17,7 @@ export async function withEtcdMachines(reach: Reach, signal: AbortSignal): Promi
   const report = await askAny(preferDirect(reach), { target: path.agent, schema: agentReport }, signal).catch(
     () => undefined,
   );
-  // With stacked etcd, the extra entry is just a deleted node that the access file still lists.
+  // If etcd runs on the control-plane nodes, the extra entry is just a deleted node that the access file still lists.
   if (report?.noEtcd?.reason !== 'etcd-external') return reach;
   const direct = await reachDirectly({ ...found, signal });
   return {

@@ -4,7 +4,11 @@ import { readAccessFile } from './agent/access-file.ts';
 import type { ConnectionFlags } from './context.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 
-/** The named access file, else the one for the kubeconfig's API server, else the only one. @throws {Failure} `no-access-file`. */
+/**
+ * Finds the access file to use: the one that the user named, else the one for the kubeconfig's API server, else the
+ * only one there is.
+ * @throws {Failure} `no-access-file`.
+ */
 export async function findAccess(
   path: string | undefined,
   flags: ConnectionFlags,

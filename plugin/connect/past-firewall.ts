@@ -8,8 +8,8 @@ import type { NodeView, Reach } from './agent/reach.ts';
 import type { CommandContext } from './context.ts';
 
 /**
- * Reaches through SSH the agents whose port `install --ssh` found closed, unless it answers now. Logs in before it
- * returns, because a password prompt would outlast the timeout of a request.
+ * Uses SSH for each agent whose port was closed during `install --ssh` and still doesn't answer. Logs in before
+ * returning, because a password prompt would outlast a request's timeout.
  */
 export async function pastFirewall(reach: Reach, context: CommandContext): Promise<Reach> {
   const access = await accessOf(reach);
@@ -25,7 +25,7 @@ export async function pastFirewall(reach: Reach, context: CommandContext): Promi
     context.signal.throwIfAborted();
     const fail = (why: string) => () => Promise.reject(unreachable(node.name, destination, why));
     if (agent instanceof Failure) ways.set(node.name, fail([agent.what, agent.why].filter(Boolean).join(': ')));
-    // The destination may lead to another machine by now.
+    // The SSH destination may now point to a different machine.
     else if (
       agent.state.node !== node.name ||
       agent.state.authority?.fingerprint !== readCertificate(authority).fingerprint

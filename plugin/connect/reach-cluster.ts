@@ -128,7 +128,10 @@ async function throughOwn(own: OwnNode, because: string, { terminal, signal }: C
   return reach;
 }
 
-/** @param otherwise starts the fallback. Called once the API server has been silent for a while; must be idempotent. */
+/**
+ * Discovers the cluster through the API server.
+ * @param otherwise starts the fallback. Called once the API server has been silent for a while; must be idempotent.
+ */
 async function discoverSoon(cluster: Cluster, otherwise: (() => Promise<unknown>) | undefined): Promise<Discovered> {
   const settled = new AbortController();
   const { signal } = settled;

@@ -24,8 +24,8 @@ const review = v.object({ status: v.object({ allowed: v.boolean() }) });
 
 /**
  * Fast path for short reads: connects directly with an administrator's access file, while asking the API server whether
- * we may exec into the agents' pods. That takes one request to each, compared with five requests and an exec in
- * `reachCluster`. On any failure it falls back to `reachCluster`, which reports the reason.
+ * we may exec into the agents' pods. That takes one request to an agent and one to the API server, compared with five
+ * requests and an exec in `reachCluster`. On any failure it falls back to `reachCluster`, which reports the reason.
  */
 export async function reachQuickly(
   flags: ReachFlags & { readonly from?: string },
@@ -59,7 +59,8 @@ async function reachPast(
   const isLetIn = mayReachAgents(config, answerSoon).catch(() => false);
   // Preload the session module while the agents answer; both take about as long.
   setImmediate(() => void import('./agent/agent-session.ts'));
-  // The agents run next to the API server. If they take much longer than it did, assume that the network blocks them.
+  // The agents run next to the API server. If they take much longer to answer than it did, assume that the network
+  // blocks them.
   const late = isLetIn.then(() => sleep(performance.now() - askedMs, undefined, { signal: dialSoon }));
   late.catch(() => undefined);
   let isTaken = false;

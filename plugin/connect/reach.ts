@@ -17,7 +17,7 @@ export async function reach(flags: ReachFlags, context: CommandContext, isQuick 
   return await withSshFallback(await reachWithoutSsh(flags, context, isQuick), context);
 }
 
-/** Uses SSH for the agents that would be reached on a port that is closed to this machine. */
+/** Falls back to SSH for agents whose port this machine can't reach. */
 export async function withSshFallback(found: Reach, context: CommandContext): Promise<Reach> {
   const usesPorts = found.access !== undefined || found.nodes.some(({ isOutside }) => isOutside === true);
   if (!usesPorts || found.ahead !== undefined) return found;

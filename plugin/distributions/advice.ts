@@ -13,7 +13,7 @@ const rulesAboutFiles = new Set([
   'force-new-cluster-left',
   'peer-urls-differ',
 ]);
-/** Commands that detect an installer and print its own procedure. */
+/** Our commands that detect an installer and print the installer's procedure instead. */
 const handsOver = /kubectl etcd (?=recover|restore|certs renew|member (?:add|rejoin|remove|replace))/;
 const flags = /--(?:quota|initial|etcd|force)-/;
 const files = /manifest|kubeadm/i;

@@ -40,7 +40,9 @@ export interface HandedSnapshot {
   readonly name: string;
   /** The path on the first server; for kOps, a local folder. */
   readonly path: string;
-  /** Hashes of the tokens under which k3s and RKE2 keep their bootstrap data in the snapshot; see DistributionNode. */
+  /**
+   * Hashes of the tokens that k3s and RKE2 used to store their bootstrap data in the snapshot; see DistributionNode.
+   */
   readonly tokenHashes: readonly string[];
   readonly takenAt?: string;
 }

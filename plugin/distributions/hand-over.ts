@@ -1,6 +1,6 @@
 /**
  * Called by commands that edit etcd's files, after they have inspected the nodes. If an installer manages etcd, prints
- * its own procedure instead; otherwise returns immediately.
+ * the installer's procedure instead; otherwise returns immediately.
  */
 import { defined } from '../../core/defined.ts';
 import { minorOf } from '../../core/etcd-versions.ts';
@@ -197,7 +197,7 @@ async function deliverSnapshot(
   return { snapshot, document: { name, sizeBytes, node, path, delivered } };
 }
 
-/** No installer restores across minor versions of etcd. */
+/** Reports a snapshot from another minor version of etcd, which no installer can restore. */
 function versionsDiffer(wanted: Wanted, nodeStates: readonly NodeState[]): string[] {
   const written = wanted.does === 'restore' ? wanted.snapshot.etcdVersion : undefined;
   const running = nodeStates.flatMap(({ etcdVersion }) => etcdVersion ?? [])[0];
@@ -205,7 +205,7 @@ function versionsDiffer(wanted: Wanted, nodeStates: readonly NodeState[]): strin
   return [`etcd ${minorOf(written)}, which wrote the snapshot: ${running} runs here. Install that version first`];
 }
 
-/** Warns about silent nodes, whose etcd may keep running with the old data. */
+/** Warns about nodes that don't answer, whose etcd may keep running with the old data. */
 function silent({ does }: Wanted, servers: readonly Server[], { name: installer }: Guide): string[] {
   const names = servers.filter(({ details }) => details === undefined).map(({ name }) => name);
   if (names.length === 0 || (does !== 'restore' && does !== 'recover')) return [];

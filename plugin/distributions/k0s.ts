@@ -37,7 +37,10 @@ const token = '/root/k0s-token';
 const dataOf = ({ details }: Server) => details?.dataDir ?? '/var/lib/k0s';
 const dataFlag = (server: Server) => (dataOf(server) === '/var/lib/k0s' ? '' : shell` --data-dir=${dataOf(server)}`);
 
-/** k0s restores only its own archives. Everything else such an archive needs is on each controller's disk. */
+/**
+ * Notes on what a restore lacks. k0s restores only its own archive format; apart from the snapshot, everything that
+ * goes into such an archive is on each controller's disk.
+ */
 function missingFor({ takenAt }: HandedSnapshot, situation: Situation): string[] {
   const own = allOf(situation).flatMap(({ name, details }) =>
     (details?.backups ?? []).map((each) => ({ name, ...each })),
@@ -91,7 +94,10 @@ function restored({ path }: HandedSnapshot, situation: Situation): Instruction[]
   ];
 }
 
-/** A controller with no data and no valid token would start its own empty cluster. */
+/**
+ * The steps that join these controllers to the cluster. A controller with no data and no valid token would start its
+ * own empty cluster.
+ */
 function joining(nodes: readonly Server[], through: Server, { stamp }: Situation, isNew = false): Instruction[] {
   const commandsOf = (node: Server) => {
     if (isNew) return [installCommand(through, rolesOf(through)), 'k0s start'];

@@ -60,7 +60,9 @@ function missingFor(situation: Situation): string[] {
   ];
 }
 
-/** etcd-manager restores only from its own store, where each backup is a folder named after its time. */
+/**
+ * The restore steps. etcd-manager restores only from its own store, where each backup is a folder named after its time.
+ */
 function restored(folder: string, situation: Situation): Instruction[] {
   const store = storeOf(situation);
   const { stamp } = situation;
@@ -105,7 +107,10 @@ function copies(folder: string, to: string): string[] {
   return [`# copy both files of ${folder} to ${to}/`];
 }
 
-/** etcd-manager adds a member for an empty volume, and removes the member whose volume is gone. */
+/**
+ * The steps that rebuild a member. etcd-manager adds a member for an empty volume, and removes the member whose volume
+ * is gone.
+ */
 function rebuildMember({ name }: Server): Instruction[] {
   return [
     {

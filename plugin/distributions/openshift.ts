@@ -26,7 +26,10 @@ const guardOff = guard(
 );
 const guardOn = guard('Turn the quorum guard on again', 'null');
 
-/** Written for 4.18 and later; earlier releases have no script for the other nodes. */
+/**
+ * Written for OpenShift 4.18 and later. Earlier releases have no script for the nodes other than the one being
+ * restored.
+ */
 export const openshift: Guide = {
   name: 'OpenShift',
   manual:
@@ -104,7 +107,10 @@ export const openshift: Guide = {
     ),
 };
 
-/** cluster-restore.sh unpacks the backup's static pod resources before it starts etcd, so it needs that archive too. */
+/**
+ * Notes on what a restore lacks. Besides the snapshot, cluster-restore.sh needs the backup's archive of static pod
+ * resources, which it unpacks before it starts etcd.
+ */
 function missingFor({ takenAt }: HandedSnapshot, situation: Situation): string[] {
   const own = allOf(situation).flatMap(({ name, details }) =>
     (details?.backups ?? []).map((each) => ({ name, ...each })),

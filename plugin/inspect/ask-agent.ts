@@ -15,8 +15,9 @@ export const membersWithinMs = 4_500;
 const reportWithinMs = 3_000;
 
 /**
- * @throws {Failure} also `etcd-wants-user` if etcd lists its members but refuses their status, which would make them
- * look silent.
+ * Gets the member list from an agent.
+ * @throws {Failure} the request's failures; `etcd-wants-user` if etcd lists its members but refuses to report their
+ * status, which would make them look unresponsive.
  */
 export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
   const reply = await session.get(anyMembersPath, membersReply, { timeoutMs: membersWithinMs, signal });

@@ -12,10 +12,12 @@ export interface BackupStates {
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
-/** Makes the agent check its stores first. If they are slow, it answers with its previous check. */
+/**
+ * A request that makes the agent check its stores first. If they are slow, it returns the result of its previous check.
+ */
 export const checkedState = `${backupPath.state}?${checkQuery}=2000`;
 
-/** Asks every agent, because each knows only its own backups. A silent agent doesn't fail the call. */
+/** Asks every agent, because each knows only its own backups. An agent that doesn't answer doesn't fail the call. */
 export async function backupStates(reach: Reach, signal: AbortSignal): Promise<BackupStates> {
   const states: BackupState[] = [];
   const unreached = new Map<string, Failure>();

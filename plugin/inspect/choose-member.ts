@@ -34,7 +34,7 @@ export async function memberFrom(
   return client ?? chooseMember(memberList, reach.nodes, without);
 }
 
-/** A node without a member that reaches the external etcd, if there is one. */
+/** Finds a node that runs no member itself but is connected to the external etcd, if there is one. */
 async function apiServerNode(reach: Reach, list: MembersReply, without: ReadonlySet<string>, signal: AbortSignal) {
   const placed = new Set(joinMembersToNodes(list, reach.nodes, new Map()).values());
   for (const node of reach.nodes.filter(({ name }) => !placed.has(name) && !without.has(name))) {
@@ -79,7 +79,10 @@ export async function findOutside(reach: Reach, node: NodeView, signal: AbortSig
   }
 }
 
-/** Only the user can decide. Saving an empty cluster by mistake would make retention delete the good backups. */
+/**
+ * The refusal for when it is unclear which members form the cluster. The user must decide, because saving an empty
+ * cluster by mistake would make retention delete the good backups.
+ */
 function unclear(view: ClusterView): Failure {
   const nodes = view.others.flatMap((side) => side.nodes);
   return refusal({

@@ -19,7 +19,7 @@ export interface SeenMember extends ListedMember {
   readonly started: boolean;
   /** Undefined if no agent got an answer from the member. */
   readonly status: MemberStatus | undefined;
-  /** Undefined for a learner. */
+  /** Whether the member is voting, as far as we know; undefined for a learner. */
   readonly standing: Standing | undefined;
 }
 
@@ -81,7 +81,8 @@ export function factsOf(inspection: Inspection): Facts {
 }
 
 /**
- * Includes what the other members told this node's agent, because an etcd may be healthy while its own agent is silent.
+ * Summarizes a node. Includes what the other members told this node's agent, because a member may be healthy even
+ * though the agent on its node doesn't answer.
  */
 function accountOf({ name, addresses, details, seen }: InspectedNode): NodeAccount {
   const account = { ...fromDetails(name, details), addresses };

@@ -7,8 +7,8 @@ import { askable, openSession, type NodeView, type Reach } from '../connect/agen
 const patienceMs = 700;
 
 /**
- * The first answer of any agent. The next is asked after a failure, or after `patienceMs`. @throws {Failure} one agent's, if none answers;
- * `no-agents`.
+ * Returns the first answer from any agent. The next agent is asked after a failure, or after `patienceMs`.
+ * @throws {Failure} one of the agents' failures, if none answers; `no-agents`.
  */
 export async function firstAnswer<Answer>(
   reach: Reach,

@@ -77,7 +77,7 @@ export function ownMember(told: Told | undefined): MemberAnswer | undefined {
 
 /** Whether this reply is conclusive, so that no answers from the remaining nodes could outweigh it. */
 export function isSettled(reply: MembersReply, { nodes }: Reach): boolean {
-  // Another node may run a member itself, which is the better source.
+  // This reply is from a node without a member. Another node may run one, and would be a better source.
   if (reply.isRemote === true && nodes.length > 1) return false;
   const { cluster } = clusterView([fromMembers(reply.node, reply)]);
   if (cluster === undefined || !hasMajority(cluster)) return false;

@@ -29,7 +29,7 @@ const usuallyReachedMs = 3_000;
 export const patientMs = 15_000;
 /** etcd hashes about 200 MB per second and can't be interrupted, so routine checks skip larger databases. */
 const hashSmall: Hashing = { upToBytes: 256 * 1024 * 1024, withinMs: 2_500 };
-/** A member that is catching up will have made progress by then. */
+/** The delay before checking a lagging member again. One that is catching up will have made progress by then. */
 const askAgainAfterMs = 3_000;
 
 /** For a full comparison of the members' data, however long it takes. */
@@ -144,7 +144,7 @@ function thoseWith(etcd: string | undefined, nodes: readonly InspectedNode[]): r
   return nodes.filter(({ name }) => !missing.some(({ node }) => node === name));
 }
 
-/** An older agent ignores --etcd and would answer for the API server's etcd. */
+/** The failure for an older agent, which ignores --etcd and would answer for the API server's etcd. */
 function knowsOneEtcd(node: string): Failure {
   const what = 'this agent is too old for --etcd';
   return new Failure({ reason: 'unknown-request', what, node, next: 'kubectl etcd install' });

@@ -80,7 +80,7 @@ function judgeTime(fromMs: number, untilMs: number, nowMs: number, role: Certifi
   };
 }
 
-/** A kubeconfig has its own copy of the CA, which expires even if the CA's file was extended. */
+/** Checks a kubeconfig's embedded copy of the CA, which still expires even if the CA's file was extended. */
 function judgeTrust({ kubeconfig, facts }: CertificateReport, nowMs: number): Judgement | false {
   const until = kubeconfig?.trusts
     .map(({ notAfter }) => notAfter)
@@ -118,7 +118,7 @@ function judgeUsage(
   usages: NonNullable<CertificateReport['facts']>['usages'],
 ): Judgement | false {
   if (usages === undefined || isAuthority(role)) return false;
-  // Members are clients of each other.
+  // A peer certificate needs both usages, because members are also clients of each other.
   const wanted = ({ apiserver: ['server'], 'etcd-server': ['server'], 'etcd-peer': ['server', 'client'] } as const)[
     role as string
   ] ?? ['client'];

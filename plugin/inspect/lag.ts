@@ -3,9 +3,9 @@ import { Failure } from '../../core/failure.ts';
 import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
 import type { Inspection } from './inspection.ts';
 
-/** In log entries. A healthy follower in a busy cluster is a few dozen behind. */
+/** The lag, in log entries, that counts as far behind. A healthy follower in a busy cluster is a few dozen behind. */
 const farBehind = 1_000;
-/** A member is stuck if this share of its lag remains; catching up takes only seconds. */
+/** A member counts as stuck if this share of its lag remains at the second check. Catching up takes only seconds. */
 const shareThatStays = 0.9;
 
 export interface Lag {

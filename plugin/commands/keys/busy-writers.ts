@@ -22,7 +22,7 @@ interface Sum {
   readonly objects: Map<string, number>;
 }
 
-/** Objects tracked per writer. The busiest is usually among the first seen. */
+/** The most objects tracked per writer. Later ones are ignored, since the busiest is usually among the first seen. */
 const mostObjects = 2_000;
 
 /** Adds up writes by resource and writer. */
@@ -51,7 +51,7 @@ export class BusyWriters {
     if (count !== undefined || sum.objects.size < mostObjects) sum.objects.set(object, (count ?? 0) + 1);
   }
 
-  /** The busiest first. */
+  /** Returns each writer's rates over this period, busiest first. */
   over(seconds: number): BusyWriter[] {
     return [...this.#sums.values()]
       .sort((one, other) => other.writes - one.writes || other.bytes - one.bytes)

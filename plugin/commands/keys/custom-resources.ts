@@ -18,7 +18,10 @@ export async function findObject(
   return typed === undefined ? undefined : await reader.find(keysOf({ ...named, typed }));
 }
 
-/** Resolves a typed resource so that `keyPrefixesOf` finds its keys; undefined if it is not built in, not defined, and has no keys. */
+/**
+ * Resolves a resource name as the user typed it to one that `keyPrefixesOf` accepts. Undefined if the resource isn't
+ * built in and has neither a CRD nor any keys.
+ */
 export async function knownResource(reader: KeyReader, typed: string, prefix: string): Promise<string | undefined> {
   const isBuiltIn = (resource: string) => !resource.includes('.') && groupResourceOf(resource).group !== undefined;
   if (resourcesMeant(typed).some(isBuiltIn)) return typed;

@@ -1,4 +1,4 @@
-/** Finds out whether a change by hand could break the cluster or destroy data, whatever the new value's encoding. */
+/** Checks whether a manual change could break the cluster or destroy data, even if the new value is validly encoded. */
 import { textAt } from '../../../core/kubernetes/fields.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
@@ -23,14 +23,16 @@ const vital: readonly (readonly [path: RegExp, why: string])[] = [
 ];
 
 export interface ChangeOfKey {
-  /** As text. */
+  /** The key, decoded as text. */
   readonly key: string;
-  /** Decrypted if possible; undefined if the key is deleted. */
+  /** The new value, decrypted if possible; undefined for a deletion. */
   readonly value: Buffer | undefined;
   readonly etcdPrefix: string;
 }
 
-/** Returns the reasons against the change, if any. `reader` is asked for the objects that depend on the key. */
+/**
+ * Returns the reasons why the change is dangerous, if any. Uses `reader` to find the objects that depend on the key.
+ */
 export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'keys' | 'find'>): Promise<string[]> {
   const { key, value, etcdPrefix } = change;
   if (key === 'compact_rev_key') return ['the API servers use it to coordinate compaction'];

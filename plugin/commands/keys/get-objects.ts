@@ -14,7 +14,7 @@ interface Options {
   readonly context: CommandContext;
 }
 
-/** A list is a table unless the user has chosen a format. @throws {Failure} `unknown-output-format`. */
+/** The output format for a list: a table, unless the user chose another. @throws {Failure} `unknown-output-format`. */
 export function listFormatOf({
   flags,
   hasFormat,
@@ -25,7 +25,7 @@ export function listFormatOf({
   return flags.keysOnly === true ? 'name' : parseOutputFormat(hasFormat ? flags.output : undefined);
 }
 
-/** @throws {Failure} `wrong-usage`, as kubectl does for a name with -A. */
+/** Rejects an object name combined with -A, as kubectl does. @throws {Failure} `wrong-usage`. */
 export function assertOneNamespace({ allNamespaces }: Scope): void {
   if (allNamespaces !== true) return;
   throw wrongUsage({

@@ -16,9 +16,9 @@ import { whyUnreadable, type NewValue, type Surroundings } from './unreadable-va
 export interface WantedChange {
   /** The key as latin1, one character per byte. */
   readonly key: string;
-  /** The current value, decrypted if the node has the key. */
+  /** The current value, decrypted if the node has the encryption key. */
   readonly before: KeyWithValue | undefined;
-  /** Undefined deletes the key. */
+  /** The new value, or undefined to delete the key. */
   readonly value: Buffer | undefined;
   readonly flags: {
     readonly file?: string;
@@ -56,7 +56,8 @@ export async function inspectChange(
   const name = parseKeyName(text, etcdPrefix);
   const saved = savedAs(flags.file, text);
   const isPlain = given !== undefined && encryptionOf(given) === undefined;
-  // Our saved files hold the bytes as stored, except that the first release saved them decrypted.
+  // `put` and `del` now save old values exactly as stored, but the first release saved them decrypted. Such a file must
+  // be encrypted again.
   const encryptAs = isPlain && (flags.encrypt === true || saved === 'value') ? name?.resource : undefined;
   const { facts, isOldAgent } = await askAgent({ key, value: given?.toString('base64'), encryptAs });
   if (!isOldAgent && facts.stored?.modRevision !== before?.modRevision)

@@ -19,7 +19,7 @@ export async function listKeys(options: {
   return exitCode.done;
 }
 
-/** @throws {Failure} `wrong-usage`: -n would be ignored. */
+/** Rejects -n for raw keys, where it would be ignored. @throws {Failure} `wrong-usage`. */
 export function assertNoNamespace(prefix: string, namespace: string | undefined): void {
   if (namespace === undefined) return;
   throw wrongUsage({

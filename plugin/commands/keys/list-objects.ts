@@ -10,7 +10,7 @@ import { keyBytes, keyText, type KeyReader, type ListedKey } from './reader.ts';
 
 interface Row extends KeyName {
   readonly revision: number;
-  /** RFC 3339, or the reason why it is unknown. Absent if values aren't read. */
+  /** The creation time in RFC 3339, or the reason why it is unknown. Absent if values aren't read. */
   readonly created?: string;
 }
 
@@ -19,14 +19,14 @@ export interface Scope {
   readonly allNamespaces?: boolean;
 }
 
-/** As in kubectl, -A wins over -n. Undefined means all. */
+/** The selected namespace, or undefined for all namespaces. As in kubectl, -A overrides -n. */
 export function namespaceOf({ namespace, allNamespaces }: Scope): string | undefined {
   return allNamespaces === true ? undefined : namespace;
 }
 
 export interface ObjectsToList {
   readonly reader: KeyReader;
-  /** If undefined, counts the objects of each resource. */
+  /** The resource to list. If undefined, the number of objects of each resource is listed instead. */
   readonly resource: string | undefined;
   readonly flags: Scope & { readonly etcdPrefix: string };
   readonly format: OutputFormat;

@@ -15,7 +15,7 @@ import { createdText, type KeyReader, type KeyWithValue, type ListedKey } from '
 /** Keeps each request a reasonable size. */
 const keysAtOnce = 40;
 
-/** The request that was sent while opening the session. */
+/** An open session, and the first request that was sent on it. */
 interface Begun {
   readonly session: AgentSession;
   readonly target: string;

@@ -1,4 +1,6 @@
-/** Selects the keys that one `del` deletes, measures them, and cuts them into batches. Holds one batch at most. */
+/**
+ * Selects the keys for a bulk `del`, measures them, and splits them into batches. Keeps at most one batch in memory.
+ */
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import type { RangeDeletion } from '../../../core/protocol/key-changes.ts';
 import { dangersOf } from './dangers.ts';
@@ -17,13 +19,13 @@ export interface Selection {
 
 export interface Measured {
   readonly keys: number;
-  /** Estimated from a sample, if there are many. */
+  /** The total size, estimated from a sample if there are many keys. */
   readonly sizeBytes: number;
   /**
    * The highest revision among the selected keys. Keys written later were neither shown nor saved, so they are kept.
    */
   readonly revision: number;
-  /** Keys that stay because their age is unknown. */
+  /** The number of keys that are kept because their age is unknown. */
   readonly ageless: number;
   /** The first few resources affected, since a prefix may cover more than the user expects. */
   readonly resources: readonly string[];
@@ -32,11 +34,14 @@ export interface Measured {
 
 const mostNamed = 5;
 const mostSamples = 400;
-/** etcd serves no other write during a batch, and reads its values into memory. */
+/** Limits the batch size, because etcd blocks other writes during a batch and reads the batch's values into memory. */
 const batchKeys = 5_000;
 const batchBytes = 16 * 1024 ** 2;
 
-/** NaN if it is unknown. Only a real timestamp counts, since `Date.parse` finds dates in all sorts of text. */
+/**
+ * The creation time, or NaN if unknown. Accepts only a real timestamp, since `Date.parse` finds dates in all sorts of
+ * text.
+ */
 function createdMs({ created = '' }: Found): number {
   return /^\d{4}-\d\d-\d\dT/.test(created) ? Date.parse(created) : NaN;
 }

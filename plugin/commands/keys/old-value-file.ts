@@ -15,7 +15,10 @@ export function oldValueFile(key: string, modRevision: number, isPlain: boolean)
   return `${stemOf(key).slice(0, longestStem) || 'key'}.${modRevision}${isPlain ? '.plain' : ''}.value`;
 }
 
-/** Tells from a file's name whether it was saved from this key. The first release saved values decrypted, and never marked them `plain`. */
+/**
+ * Tells from a file's name whether it holds an old value of this key; undefined if not. `plain` means that etcd stored
+ * the value unencrypted. The first release decrypted values before saving them, and never used the `plain` mark.
+ */
 export function savedAs(file: string | undefined, key: string): 'value' | 'plain' | undefined {
   const [, stem, plain] = /^(.*)\.\d+(?:-\d+)?(\.plain)?\.value$/.exec(basename(file ?? '')) ?? [];
   if (stem?.slice(0, longestStem) !== stemOf(key).slice(0, longestStem)) return undefined;
@@ -23,8 +26,10 @@ export function savedAs(file: string | undefined, key: string): 'value' | 'plain
 }
 
 /**
- * Saves the value with mode 0600, since it may be a Secret. Never overwrites: another key or cluster can lead to the same name.
- * @returns the name that the file got. @throws {Failure} `old-value-not-kept`.
+ * Saves the value with mode 0600, since it may be a Secret. Never overwrites a file, because another key or cluster can
+ * produce the same file name.
+ * @returns the file name that was used.
+ * @throws {Failure} `old-value-not-kept`.
  */
 export async function saveOldValue(wanted: string, value: Buffer): Promise<string> {
   for (let attempt = 1; ; attempt += 1) {

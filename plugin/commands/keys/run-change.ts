@@ -167,7 +167,10 @@ async function namesObject(what: string, reader: LiveKeys, etcdPrefix: string): 
   return object !== undefined && (await knownResource(reader, object.typed, etcdPrefix)) !== undefined;
 }
 
-/** Arguments that name exactly this key, even after they were copied from a terminal. */
+/**
+ * Returns command-line arguments that name exactly this key. Uses --hex if the text is ambiguous or wouldn't survive
+ * being copied from a terminal.
+ */
 async function wordsFor(key: string, reader: LiveKeys, etcdPrefix: string): Promise<readonly string[]> {
   const text = keyText({ key });
   const isPlain = !/^-|[\p{C}\p{Zl}\p{Zp}\ufffd]/u.test(text) && !(await namesObject(text, reader, etcdPrefix));

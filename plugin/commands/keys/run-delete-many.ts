@@ -95,7 +95,7 @@ async function prefixesOf({ what, flags }: Options, reader: LiveKeys): Promise<r
   return keyPrefixesOf({ typed, namespace, prefix: flags.etcdPrefix });
 }
 
-/** Finds the group of a resource whose definition is gone, from its keys. */
+/** Works out a custom resource's group from its keys, for when its CRD has been deleted. */
 async function groupless(plural: string, { etcdPrefix }: DeleteFlags, reader: LiveKeys): Promise<string> {
   const groups = new Set<string>();
   for await (const { key } of reader.keys([keyBytes(`${etcdPrefix}/`)])) {
@@ -120,7 +120,7 @@ function describe({ what, flags: { prefix, allNamespaces, namespace = 'default',
 
 function assertDeletable({ keys, ageless, dangers, resources }: Measured, options: Options): void {
   const { what, flags } = options;
-  // A typed name may stand for several resources, and we must not guess which one to delete.
+  // The name that the user typed may match several resources, and we must not guess which one to delete.
   if (flags.prefix !== true && resources.length > 1)
     throw wrongUsage({
       reason: 'wrong-usage',
@@ -153,7 +153,7 @@ async function save(reach: Reach, file: string, { revision }: Measured, context:
     throw refusal({ reason: 'snapshot-behind', what: `${file} lacks some of the keys`, next: 'kubectl etcd doctor' });
 }
 
-/** Ctrl-C doesn't abort a batch, so that the count is right. */
+/** Sends one batch. Ctrl-C doesn't abort the request, so that the count of deleted keys stays accurate. */
 async function send({ session }: LiveKeys, json: object) {
   const request = { timeoutMs: 120_000, signal: new AbortController().signal, send: { method: 'POST', json } } as const;
   return await session.get(rangesPath, rangesDeleted, request);
@@ -185,7 +185,10 @@ async function deleteAll(
   }
 }
 
-/** Deleted keys keep their space until they are compacted, and the file keeps its size until it is defragmented. */
+/**
+ * Offers to compact and defragment. Deleted keys take up space until compaction, and the file keeps its size until
+ * defragmentation.
+ */
 async function offerToReclaim({ flags, context }: Options, reach: Reach): Promise<void> {
   const question = 'Compact, defragment and clear a NOSPACE alarm now? Each member pauses briefly. [y/N] ';
   const asked = flags.reclaim === true || flags.yes === true ? undefined : await askLine(question, context);

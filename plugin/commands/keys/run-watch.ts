@@ -70,7 +70,10 @@ export async function runWatch(
   return exitCode.done;
 }
 
-/** @throws {Failure} `nothing-found` for a misspelled resource, which would otherwise look like one that nobody writes. */
+/**
+ * The key prefixes to watch.
+ * @throws {Failure} `nothing-found` for a misspelled resource, which would otherwise just appear to have no writes.
+ */
 async function prefixesToWatch(
   what: string | undefined,
   flags: WatchFlags,

@@ -30,7 +30,7 @@ export async function showUsage(
   terminal.print(format === 'table' ? text(usage, terminal) : formatValue(usage, format));
 }
 
-/** Mode 0600, like snapshots, because the page lists object names. */
+/** Writes the page with mode 0600, like a snapshot, because it lists object names. */
 async function writePage(file: string, html: string): Promise<void> {
   try {
     await using handle = await open(file, 'w', 0o600);
@@ -69,7 +69,7 @@ interface Sum extends Pick<UsageEntry, 'liveKeys' | 'liveBytes' | 'oldRevisions'
   readonly name: string;
 }
 
-/** The largest first. */
+/** Sums the entries by name, largest first. */
 function summed(entries: readonly UsageEntry[], nameOf: (entry: UsageEntry) => string): Sum[] {
   const sums = new Map<string, Sum>();
   for (const entry of entries) {

@@ -15,13 +15,13 @@ import {
 export interface NewValue {
   /** The bytes to store. */
   readonly stored: Buffer;
-  /** Their plain form, if they are encrypted and the node has the key. */
+  /** The decrypted form of `stored`, if it is encrypted and the node has the encryption key. */
   readonly decrypted: Buffer | undefined;
   /** Set if `put` or `del` saved the value from this key. Such a value is trusted if it can't be checked. */
   readonly isOldValue: boolean;
 }
 
-/** The cluster's context for a key's resource. */
+/** What is known about the key's resource in this cluster. */
 export interface Surroundings {
   readonly name: KeyName;
   /** Null if the API server encrypts nothing; undefined if unknown. */
@@ -99,8 +99,8 @@ function whyWrongFields({ form, apiVersion, kind, object }: Decoded, plain: Buff
 }
 
 /**
- * The API server accepts any JSON for a custom resource. To check other kinds, we must know their fields, and that this
- * server knows the version.
+ * Whether we can tell if the API server would read this object. It accepts any JSON for a custom resource. For other
+ * kinds, we need to know their fields, and that the server supports the API version.
  */
 function isCheckable({ form, apiVersion, kind }: Decoded, { name, samples }: Surroundings): boolean {
   if (name.resource.includes('.') && !isBuiltIn(name.resource)) return true;
@@ -110,7 +110,7 @@ function isCheckable({ form, apiVersion, kind }: Decoded, { name, samples }: Sur
   return isInUse && form === 'protobuf';
 }
 
-/** These two are stored under their group, like custom resources. */
+/** Recognizes the two built-in API groups whose keys include the group name, as those of custom resources do. */
 function isBuiltIn(resource: string): boolean {
   return /\.(apiextensions|apiregistration)\.k8s\.io$/.test(resource);
 }

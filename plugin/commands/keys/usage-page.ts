@@ -16,7 +16,7 @@ export interface UsageSubject {
 const mostRows = 5_000;
 /** Smaller shares are invisible in the bar. */
 const smallestPart = 0.005;
-/** From this share of history or free space, the page advises action. */
+/** The page recommends action once history or free space reaches this share of the database. */
 const largeShare = 0.4;
 
 /** A self-contained HTML page that maps the database by type, namespace and object. */

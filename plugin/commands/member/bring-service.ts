@@ -1,4 +1,7 @@
-/** `member add --ssh` and `member replace --ssh`: an empty machine gets the programs, the unit and the configuration of a healthy node's etcd, and an agent. */
+/**
+ * `member add --ssh` and `member replace --ssh`: installs an agent on an empty machine, and copies etcd's programs,
+ * unit and configuration to it from a healthy node.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { accessState, type AccessState } from '../../../core/access/messages.ts';
 import { accessPath } from '../../../core/access/paths.ts';
@@ -54,7 +57,7 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
   if (name !== target) throw otherName({ ssh, name, target });
   if (hasEtcd) throw alreadyRuns(ssh, target);
 
-  // A static pod's manifest and certificates come with the plan.
+  // For a static pod, the plan delivers the manifest and certificates later.
   const isPod = inspection.nodeStates.find((each) => each.node === through.node)?.etcd?.host === 'static-pod';
   const copied = isPod ? '' : `etcd's programs, unit, configuration and certificates from ${through.node}, and `;
   if (flags.dryRun === true)
@@ -91,7 +94,10 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
   return undefined;
 }
 
-/** The machines of an external etcd learn of a new node from the other agents, which takes a few seconds. */
+/**
+ * Waits until every responding agent knows the new node. The machines of an external etcd learn of it from the other
+ * agents, which takes a few seconds.
+ */
 async function untilKnown(node: string, reach: Reach, signal: AbortSignal): Promise<void> {
   const endMs = performance.now() + 20_000;
   while (performance.now() < endMs) {
@@ -110,7 +116,9 @@ async function whoIs({ root }: LoggedIn) {
   return { name, hasEtcd: etcd === 'etcd', addresses };
 }
 
-/** Any etcd counts, even another cluster's: the user may have named the wrong machine. */
+/**
+ * The refusal for a machine that already runs etcd, even another cluster's: the user may have named the wrong machine.
+ */
 function alreadyRuns(ssh: string, target: string): Failure {
   return refusal({
     reason: 'machine-not-ready',

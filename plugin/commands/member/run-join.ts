@@ -25,7 +25,7 @@ export interface MemberFlags extends PlanFlags {
   readonly output?: string;
   /** Nodes that lost their data and started their own cluster. Their member lists are ignored. */
   readonly wiped?: readonly string[];
-  /** Ids of etcd clusters to give up, so that their nodes may join one with fewer members. */
+  /** IDs of etcd clusters to abandon, so that their nodes may join a cluster with fewer members. */
   readonly dropCluster?: readonly string[];
 }
 
@@ -163,8 +163,8 @@ function titleOf({ kind, leaving }: Join, node: string, cluster: string): string
 }
 
 /**
- * Warns of writes that a node accepted on its own before a recovery's fence reached it. They are set aside with its old
- * data.
+ * Warns about writes that a node accepted while cut off from the cluster, before a recovery fenced it. Those writes are
+ * set aside with the node's old data.
  */
 async function writtenWithoutOthers(
   reach: Reach,

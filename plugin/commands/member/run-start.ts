@@ -38,7 +38,10 @@ export async function runStart(input: CommandInput<MemberFlags> & { readonly nod
 /** Without a quorum the member can't respond, so it counts as started if it is still running after this long. */
 const staysUpMs = 4_000;
 
-/** Not a step of the operation, which would otherwise stay open and block the next repair. */
+/**
+ * Checks that etcd keeps running. This isn't a step of the operation, because a failure would leave the operation open
+ * and block the next repair.
+ */
 async function assertStaysUp(reach: Reach, node: string, signal: AbortSignal): Promise<void> {
   for (const endMs = performance.now() + staysUpMs; performance.now() < endMs;) {
     const request = { target: detailsPath, schema: nodeDetails };

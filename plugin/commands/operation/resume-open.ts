@@ -27,7 +27,7 @@ export async function resumeOpen(
     await runResume(asked);
     return true;
   }
-  // Discard the preparation: it may have been for other input.
+  // Discard the prepared operation, which may have been planned with different arguments.
   await runRollback(asked);
   return false;
 }

@@ -70,8 +70,8 @@ export async function runResume(
 }
 
 /**
- * The user accepted losing the writes made before etcd stops, expecting that to take seconds. After this long, ask
- * again.
+ * How long a confirmation stays valid. The user agreed to lose the writes made until etcd stops, expecting that to be
+ * seconds away.
  */
 const consentValidMs = 10 * 60_000;
 
@@ -91,7 +91,7 @@ function writesWarning({ journals, state }: Gathered, plan: Plan): string | unde
   ].join('\n');
 }
 
-/** The cluster has changed since planning, and planning again loses nothing. */
+/** The refusal to resume an outdated plan that has stopped nothing yet. Planning again loses nothing. */
 function nothingStopped({ id, title }: Plan, dead: readonly string[]): Failure {
   const without = dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;
   return refusal({
@@ -110,7 +110,7 @@ function writtenMeanwhile(): Failure {
   });
 }
 
-/** The operation was abandoned on these nodes, so resuming on the others would split the cluster. */
+/** The refusal for an operation that was abandoned on some nodes: resuming it on the rest would split the cluster. */
 function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   return refusal({
     reason: 'operation-closed',
@@ -119,7 +119,7 @@ function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   });
 }
 
-/** Only a restore can resume without a node. */
+/** The hint for resuming without these nodes, which only a restore can do. */
 function resumeWithout({ id, kind }: Plan, nodes: readonly string[]): string {
   if (kind === 'restore') return `the same command with --dead ${nodes.join(',')}`;
   return nextWithoutNodes(id, nodes).join('\n');

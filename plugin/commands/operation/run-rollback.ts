@@ -31,7 +31,7 @@ export async function runRollback(
   // Undoing mere preparation loses nothing, so it needs no confirmation.
   if (hasBegun(before.found)) await consent(flags, { terminal, cluster: plan.cluster.name, signal });
   if (dead.length > 0) await assertSilent(reach, plan, dead, signal);
-  // Open the operation on nodes that never received it, so that no other can start there meanwhile.
+  // Open the operation on nodes that never received it, so that no other operation can start there meanwhile.
   await takeUp(reach, plan, { nodes: before.found.unknown, by: usualHolder(), signal });
   const closed = before.found.state.closed;
   const going = plan.nodes.filter((node) => !dead.includes(node) && !silent.includes(node) && !closed.has(node));
@@ -94,7 +94,10 @@ function hasEverTouched({ plan, journals }: Gathered): boolean {
   return [...journals.values()].flat().some((record) => record.event === 'begun' && touching.has(record.step));
 }
 
-/** Once the member is removed, its old data is useless: an etcd started on it exits at once. */
+/**
+ * Whether the operation has already removed the member. Its old data is then useless: etcd exits at once if started on
+ * it.
+ */
 function memberHasLeft({ plan, state }: Gathered): boolean {
   const isOfOne = ['rejoin', 'replace', 'member-remove'].includes(plan.kind);
   return (
@@ -126,7 +129,7 @@ function alreadyServed({ id, kind }: Plan, dead: readonly string[]): Failure {
   });
 }
 
-/** Only a restore can resume without a node. */
+/** The hint for finishing the operation. Only a restore can resume without one of its nodes. */
 function howToFinish({ id, kind }: Pick<Plan, 'id' | 'kind'>, dead: readonly string[]): string {
   if (dead.length === 0 || kind === 'restore') return `resume it: kubectl etcd operation resume ${id}${deadFlag(dead)}`;
   return `close it as it is: kubectl etcd operation abandon ${id}; then kubectl etcd status`;

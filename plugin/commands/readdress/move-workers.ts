@@ -1,4 +1,6 @@
-/** The part of `readdress` for the workers that --ssh names. They have no agent, so a script changes them. */
+/**
+ * The part of `readdress` that updates the workers named in --ssh. Workers have no agent, so it runs a script on them.
+ */
 import { Readable } from 'node:stream';
 import { Failure, orFailure, refusal } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
@@ -23,7 +25,7 @@ export interface WorkerChange {
 }
 
 /**
- * The workers that need a change, after the earlier moves and `plan`.
+ * The workers that need updating, given the address changes in `plan` and any earlier ones.
  * @throws {Failure} `two-clusters`, `address-unclear`; exit code 5.
  */
 export async function workerChanges(
@@ -79,7 +81,7 @@ export function nameOf({ node, machine }: InspectedWorker): string {
   return node ?? machine;
 }
 
-/** @throws {Failure} `workers-not-moved`, after trying all of them. */
+/** @throws {Failure} `workers-not-moved`, but only after trying every worker. */
 export async function moveWorkers(
   changes: readonly WorkerChange[],
   logins: readonly SshWorker[],

@@ -97,7 +97,8 @@ export async function runReaddress(
     format,
     flags,
     lines: [planLines(plan, moving), ...workerLines(changes)].join('\n'),
-    // Announce before the first step, so that the agents can find each other and `operation resume` can find them.
+    // Announce the new addresses before the first step, so that the agents can reach each other and `operation resume`
+    // can reach them.
     inspectAgain: () =>
       announce(
         { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) },

@@ -30,8 +30,8 @@ export function filesFor(machine: Place, target: Target) {
     const folder = controlPlane.includes(name) ? parkedFolder : manifestFolder;
     return [file(posix.join(folder, posix.basename(path)), manifestFor(name, bytes.toString('utf8'), machine, target))];
   });
-  // A unit can't be parked like a manifest, so a drop-in keeps it from starting. An empty file stands in for the parked
-  // manifest.
+  // A unit can't be parked (moved aside) like a manifest, so a drop-in keeps it from starting. An empty file takes the
+  // place of the parked manifest.
   const holds = old.units
     .filter(({ component }) => controlPlane.includes(component))
     .flatMap(({ component, name }) => [
@@ -42,7 +42,8 @@ export function filesFor(machine: Place, target: Target) {
   const modes = new Map(contentsOf(files).files.map(({ path, mode }) => [path, Number.parseInt(mode, 8) & 0o755]));
   const copied = [...files]
     .filter(([path]) => isCopied(path, target))
-    // Copy the agents' CA only with its register. An agent would treat a CA alone as damage.
+    // Copy the agents' CA only if their register (the node list) is written too. An agent treats a CA without a
+    // register as damage.
     .filter(([path]) => posix.dirname(path) !== accessFolder || (registered.length > 0 && path.includes('/ca.')))
     .map(([path, bytes]) => ({
       path,
@@ -65,14 +66,14 @@ export function filesFor(machine: Place, target: Target) {
   return { files: [...made, ...registered], digest: hash.digest('hex') };
 }
 
-/** Written by kubeadm or installed by its packages. An etcd unit would be a leftover. */
+/** Files that kubeadm writes or its packages install. On a kubeadm node, an etcd unit can only be a leftover. */
 const ofKubeadm =
   /^\/(?:etc\/kubernetes\/(?:admin|super-admin|controller-manager|scheduler)\.conf$|var\/lib\/kubelet\/|usr\/lib\/systemd\/)|\/(?:10-kubeadm\.conf|etcd\.service)$/;
 
 function isCopied(path: string, { old }: Target): boolean {
   const ofOldKubelet = /^\/var\/lib\/kubelet\/pki\/|^\/etc\/kubernetes\/bootstrap-kubelet\.conf$/;
   if (path === contentsPath || path === old.kubeletConf || ofOldKubelet.test(path)) return false;
-  // Manifests are handled separately, and what earlier operations set aside stays behind.
+  // Skip manifests, which are handled separately, and files that earlier operations set aside.
   if (path.startsWith(`${manifestFolder}/`) || /^\/etc\/.*\/kubectl-etcd\//.test(path)) return false;
   return old.units.length > 0 || !(ofKubeadm.test(path) || issuedByKubeadm(old.pki).includes(path));
 }
@@ -84,7 +85,10 @@ function textFor(path: string, text: string, machine: Place, target: Target): st
   return unit === undefined ? kubeletTextFor(text, machine, target) : unitTextFor(text, unit, machine, target);
 }
 
-/** Lists for set-up.sh: the accounts that units run as, and `MODE OWNER PATH` for folders and for files not of root. */
+/**
+ * Two lists for set-up.sh: the accounts that units run as, and `MODE OWNER PATH` lines for folders and for files that
+ * root doesn't own.
+ */
 function ownership(copied: ReadonlySet<string>, { files, old }: Target): BundleFile[] {
   const contents = contentsOf(files);
   const owned = contents.files.filter(({ path, owner }) => owner !== undefined && copied.has(path));

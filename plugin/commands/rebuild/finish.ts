@@ -19,7 +19,7 @@ export async function finish(done: {
   readonly reach: Reach;
   readonly context: CommandContext;
   readonly recorded: RecordedCluster;
-  /** The API servers' address. `before` is the old one, if it changed. */
+  /** The API servers' address. `before` is the old address, if it changed. */
   readonly endpoint: string;
   readonly before: string | undefined;
   /** Whether the snapshot contains the agents' DaemonSet. */
@@ -40,7 +40,7 @@ export async function finish(done: {
   return isSaved ? exitCode.done : exitCode.degraded;
 }
 
-/** Runs one of the old cluster's schedules, which then continues by itself. */
+/** Runs one of the old cluster's backup schedules now. Later runs happen automatically. */
 async function backUp({ reach, context }: Parameters<typeof finish>[0]): Promise<boolean> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a first backup');

@@ -1,6 +1,6 @@
 /**
- * Issues the files that kubeadm would, for machines without it. They copy the old node's, with the same CAs but a new
- * name and address.
+ * Issues the certificates and kubeconfigs that kubeadm would create, for machines without kubeadm. They are modeled on
+ * the old node's, with the same CAs but a new name and address.
  */
 import { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
@@ -17,7 +17,7 @@ import type { OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 import type { Place, Target } from './target.ts';
 
-/** A kubeadm of another minor version doesn't count, because it would write different files. */
+/** Whether the machine has kubeadm of the right minor version. Any other would write different files. */
 export function hasKubeadm({ kubeadm }: Pick<Machine, 'kubeadm'>, cluster: RecordedCluster): boolean {
   const version = cluster.kubeadm?.kubernetesVersion ?? '';
   return kubeadm !== undefined && minorOf(kubeadm) === minorOf(version);
@@ -85,8 +85,8 @@ export function issueFiles({ name, address }: Place, target: Target): BundleFile
 }
 
 /**
- * Issues the API server's client certificate for kubelets, with the old one's subject. Newer kubeadm patch releases
- * omit the group, and the restored cluster lacks the role binding that replaces it.
+ * Issues the API server's client certificate for kubelets, keeping the old certificate's subject. Newer kubeadm patch
+ * releases drop the group from the subject and rely on a role binding, which the restored cluster lacks.
  */
 export function issueKubeletClient({ files, old: { pki } }: Pick<Target, 'files' | 'old'>): BundleFile[] {
   const path = `${pki}/apiserver-kubelet-client`;

@@ -29,10 +29,13 @@ export function kubeletTextFor(text: string, machine: Place, target: Target): st
   return movedText(text, machine, target).replace(/(--hostname-override=)[^\s"$]+/, `$1${machine.name}`);
 }
 
-/** kubeadm works these out for each machine and version. */
+/** Kubelet flags that kubeadm generates for each machine and version. */
 const generatedFlags = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
 
-/** The other flags in kubeadm-flags.env, which kubeadm writes anew, in the form that its API version takes. */
+/**
+ * The old kubelet's flags from kubeadm-flags.env, except the generated ones, in the format of this kubeadm API version.
+ * They must be passed to kubeadm because it rewrites that file.
+ */
 function kubeletExtraArgs(machine: Place, target: Target, apiVersion: string): string {
   const text = kubeletTextFor(
     target.files.get('/var/lib/kubelet/kubeadm-flags.env')?.toString('utf8') ?? '',

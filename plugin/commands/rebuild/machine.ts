@@ -32,7 +32,7 @@ export interface Machine {
   readonly absent?: readonly string[];
   /** Leftover files of another control plane. */
   readonly left: readonly string[];
-  /** Set if an earlier run began setup: `half`, or the digest of the completed setup. */
+  /** Set if an earlier run began setting up the machine: `half` if it didn't finish, otherwise the setup's digest. */
   readonly begun: string | undefined;
   /** The id of a rebuild that was interrupted in its restore phase. */
   readonly operation: string | undefined;
@@ -49,8 +49,8 @@ export function inspectCommand(endpoint: string, { dataDir, units }: OldNode): s
 }
 
 /**
- * Parses the output of look.sh. Of several addresses, prefers `host` (the SSH target), then one that an old node in
- * `nodes` had.
+ * Parses the output of look.sh. If the machine has several addresses, prefers `host` (the SSH target), then an address
+ * of an old node in `nodes`.
  */
 export function machineFrom(
   text: string,

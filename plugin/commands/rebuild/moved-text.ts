@@ -22,7 +22,10 @@ export function movedText(text: string, machine: Place, target: Target): string 
     .join(`https://${endpoint}`);
 }
 
-/** Pairs the old nodes with the machines: by address, then by name, then in order. Surplus nodes keep their address. */
+/**
+ * Pairs the old nodes with the new machines: by address, then by name, then in order. An old node without a match keeps
+ * its address.
+ */
 function movesOf({ cluster, old, machines }: Target): AddressMoves {
   const others = cluster.nodes
     .filter(({ isControlPlane, addresses }) => isControlPlane && !addresses.includes(old.address))
@@ -38,7 +41,7 @@ function movesOf({ cluster, old, machines }: Target): AddressMoves {
   return before.map(({ address }) => ({ from: address, to: pairs.get(address) ?? address }));
 }
 
-/** The API server's `--etcd-servers`: all new members, unless it used only the local one. */
+/** The API server's `--etcd-servers`: all new members, unless the old value named only the local member. */
 export function etcdServersFor(before: string, machines: readonly Place[]): string {
   if (before.split(',').every((url) => /^https?:\/\/(?:127\.|localhost|\[::1\])/.test(url))) return before;
   const [, scheme = 'https', port = '2379'] = /^(\w+):\/\/[^,]*:(\d+)/.exec(before) ?? [];

@@ -86,7 +86,9 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
   ];
 }
 
-/** A static pod whose manifest set-up.sh has parked, or a unit that it holds. */
+/**
+ * A component that set-up.sh keeps from starting, by parking its static pod manifest or adding a drop-in to its unit.
+ */
 function parked(component: string, node: string, { units }: OldNode): Workload {
   const unit = units.find((each) => each.component === component)?.name;
   if (unit !== undefined) return { by: 'systemd', component, unit, mark: `${parkedFolder}/${component}.service` };

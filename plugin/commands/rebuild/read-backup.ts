@@ -22,7 +22,7 @@ import { readRecordedCluster, type RecordedCluster } from './recorded-cluster.ts
 export interface Backup extends AsyncDisposable {
   readonly local: LocalSnapshot;
   readonly snapshot: SnapshotFacts;
-  /** Empty where there is no bundle. */
+  /** The bundle's files; empty if there is no bundle. */
   readonly files: BundleFiles;
   readonly cluster: RecordedCluster;
   /** What is missing for a rebuild, as sentences. */

@@ -59,7 +59,8 @@ export async function readRecordedCluster(
   const found: RecordedNode[] = [];
   let kubelet: string | undefined;
   for await (const record of readKeys({ database, prefixes: [nodes, `${configMaps}kubelet-config`], signal })) {
-    // Up to Kubernetes 1.23 the name includes the version, and each upgrade adds one. The last is the newest.
+    // Up to Kubernetes 1.23 the ConfigMap's name includes the version, and each upgrade adds another ConfigMap. The
+    // last is the newest.
     if (record.key.startsWith(configMaps)) kubelet = dataIn(await valueOf(record.key))?.['kubelet'] ?? kubelet;
     else found.push(...nodeIn(await valueOf(record.key)));
   }

@@ -27,7 +27,7 @@ export function registerFor(known: Register, machines: Target['machines']): Regi
   const left = before
     .filter(({ name }) => !names.has(name))
     .reduce((all, { name, addresses, port }) => withNode(all, { name, addresses, port, removed: true }), whole);
-  // Record the addresses: without a default route, an agent finds its own only through those of the others.
+  // Record every address. Without a default route, an agent needs the other nodes' addresses to work out its own.
   const port = before[0]?.port ?? defaultAgentPort;
   return machines.reduce((all, { name, address }) => withNode(all, { name, addresses: [address], port }), left);
 }

@@ -68,7 +68,7 @@ function clientAuthority({ files }: Target) {
   return issuerOf(certificateIn(files.get(path)), files);
 }
 
-/** The names that a certificate has for the old node, but lacks for this machine. */
+/** The host names and addresses that a certificate must gain to cover this machine as it covered the old node. */
 function missingNames(
   path: string,
   certificate: X509Certificate | undefined,

@@ -101,7 +101,7 @@ function nothingNamed(): Failure {
   });
 }
 
-/** Never use the kubeconfig: its cluster is gone, or is a different one. */
+/** Refuses to connect through the kubeconfig, whose cluster is either gone or not the one being rebuilt. */
 function noCluster(): Promise<never> {
   return Promise.reject(
     refusal({

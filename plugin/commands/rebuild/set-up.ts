@@ -21,7 +21,7 @@ export async function setUp(
     old,
   }: {
     readonly files: readonly BundleFile[];
-    /** Digest of `files`. A machine that already has them keeps them. */
+    /** Digest of `files`. If the machine already has the same files, they aren't replaced. */
     readonly digest: string;
     readonly issued: readonly BundleFile[];
     /** Whether kubeadm issues the remaining certificates and the kubeconfigs. */

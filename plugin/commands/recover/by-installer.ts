@@ -10,8 +10,8 @@ import { unreadYet } from '../../plans/recover/unread.ts';
 import { choosePart } from '../../plans/restore/left-out.ts';
 
 /**
- * If an installer manages etcd, shows its own recovery commands, but only if quorum is lost: they are as destructive as
- * ours.
+ * If an installer manages etcd, shows the installer's recovery commands. Does so only if quorum is lost, because they
+ * are as destructive as ours.
  * @throws {Failure} exit code 5 if an installer manages etcd.
  */
 export async function recoverByInstaller(

@@ -73,7 +73,9 @@ async function planned(reach: Reach, possible: Recoverable, signal: AbortSignal)
   return { plan, lines: planLines(plan, may) };
 }
 
-/** The data of a freshly started etcd is read only after it has been idle for three seconds. */
+/**
+ * How long to wait for a node's data to become readable. A freshly started etcd must first be idle for three seconds.
+ */
 const readWithinMs = 12_000;
 
 /** @param known backups found by an earlier call. Without quorum there can be no newer ones. */
@@ -88,8 +90,8 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
   });
-  // Peers' reports reveal an etcd whose agent is down. A member's report on itself is already in the inspection, with its
-  // cluster id.
+  // Use what each member reports about its peers, to detect an etcd whose agent is down. What it reports about itself
+  // is already in the inspection, with its cluster ID.
   const live = [...views.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
   const { from, dead, ignoreSnapshots = false } = flags;
   progress.wait('looking for newer backups');
@@ -137,8 +139,8 @@ export async function byRestore(parts: {
   {
     using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
     const node = nodeNamed(reach, survivor.name);
-    // Snapshot a copy if the log has entries above the commit index. A running member wouldn't serve those, and they
-    // may include the last acknowledged write.
+    // Take the snapshot from a copy of the data if the log has entries above the commit index. A running member
+    // wouldn't serve those entries, and they may include the last acknowledged write.
     const ofCopy = survivor.nodeState.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
     await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
   }

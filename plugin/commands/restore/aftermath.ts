@@ -76,7 +76,7 @@ export function aftermathOf(
 /** Keeps the text within the plan's length limit. */
 const mostPermissionLetters = 1_500;
 
-/** A restore also undoes the revocation of permissions. */
+/** Warns that permissions revoked since the snapshot are in force again. */
 function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: LostDocument): Aftermath[] {
   const next =
     'kubectl get clusterrolebindings,rolebindings -A -o wide shows who has access now; delete what was withdrawn';
@@ -93,8 +93,8 @@ function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: 
 }
 
 /**
- * A kubelet may not label its node as control plane, so kubeadm does that after registration. Without the label, the
- * node gets no agent pod.
+ * Advice for nodes that need their control-plane label again. A kubelet isn't allowed to set that label, so kubeadm
+ * adds it after registration. Without it, the node gets no agent pod.
  */
 function unmarked(joined: readonly DifferenceGroup[], controlPlane: readonly string[]): Aftermath[] {
   const named = joined.flatMap(({ examples }) => examples);

@@ -61,7 +61,8 @@ export async function runRestore(
     checkCanConsent(flags, terminal, (await open()).cluster.name);
   }
   using progress = new Progress(terminal, `reading ${given}`);
-  // A foreign signature proves nothing, since a forger could use their own key. Only --different-cluster allows one.
+  // A signature from outside this cluster proves nothing, since a forger could use their own key. Accept it only with
+  // --different-cluster.
   const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
   const looked = await inspectAndPlan({ asked, local, flags, context, open, progress });

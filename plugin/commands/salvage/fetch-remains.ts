@@ -12,7 +12,7 @@ import { createPartFile } from '../../snapshot-source/create-part-file.ts';
 import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
 import { openDonor, type Parts } from './find-remains.ts';
 
-/** The kubelet keeps restarting etcd, and each start may write to the files. */
+/** The files may change while we fetch them: the kubelet keeps restarting etcd, and each start may write to them. */
 const mostTries = 3;
 
 /** Fetches one member's files, plus the other members' databases and kubeadm's copy to fill gaps from. */
@@ -60,7 +60,7 @@ async function fetchFiles({ reach, node, isWanted }: Wanted, { held, progress, c
   const folder = undo.use(await PrivateFolder.create(totalBytes));
   let doneBytes = 0;
   for (const { name } of files) {
-    // Only the names of raft's snapshots matter.
+    // Raft's snapshot files are needed only for their names, so create them empty.
     if (name.endsWith('.snap')) {
       await writeFile(folder.file(name), '');
       continue;

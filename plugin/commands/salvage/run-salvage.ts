@@ -33,7 +33,7 @@ export interface SalvageFlags extends PlanFlags, IdentityFlags {
   readonly output?: string;
 }
 
-/** `salvage`: reads the remains, shows the report, writes the snapshot, and restores it if asked to. */
+/** `salvage`: reads the damaged files, shows the report, writes the snapshot, and restores it if asked to. */
 export async function runSalvage(
   options: CommandInput<SalvageFlags & ReachFlags> & { readonly source: string | undefined },
 ): Promise<ExitCode> {

@@ -1,4 +1,4 @@
-/** Salvages a member through the agents, with everything that the cluster still has. */
+/** Salvages a member's data through the agents, filling gaps from the other members and from backups. */
 import { Failure, orFailure, refusal } from '../../../core/failure.ts';
 import type { RandomAccess } from '../../../core/files/source.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';

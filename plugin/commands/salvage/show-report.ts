@@ -34,7 +34,7 @@ export function reportText(salvaged: Salvaged): string {
   ]);
 }
 
-/** Keeps only the first names, because there may be millions. */
+/** Lists the keys with this verdict. Names only the first few, because there may be millions. */
 function listOf({ report, inexactKeys }: Salvaged, verdict: Verdict, heading: string): string[] {
   const count = report.counts[countOf[verdict]];
   if (count === 0) return [];
@@ -47,7 +47,7 @@ function listOf({ report, inexactKeys }: Salvaged, verdict: Verdict, heading: st
   return ['', `${heading}:`, ...names, ...more];
 }
 
-/** The report for programs, with every key that is not exact. */
+/** The machine-readable report, which lists every key that wasn't recovered exactly. */
 export function reportDocument({ report, inexactKeys }: Salvaged) {
   const keys = Array.from(inexactKeys(), (each) => ({ ...each, object: objectNameOf(each.key) }));
   return { ...report, keys: keys.sort((one, other) => (one.key < other.key ? -1 : 1)) };

@@ -11,7 +11,7 @@ import { renderTable } from '../../report/table.ts';
 import { timeText } from '../../report/time-flag.ts';
 import { rulesText } from '../store/rule-flags.ts';
 
-/** `schedule list`. Every agent has the same schedules, so any one is asked. */
+/** `schedule list`. Every agent has the same schedules, so asking one is enough. */
 export async function runScheduleList({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);

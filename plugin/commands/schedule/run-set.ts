@@ -31,7 +31,7 @@ import { hasPkiToSave } from './pki-by-default.ts';
 import { changesOf, tooOften } from './show-change.ts';
 import { webhooksOf } from './webhooks.ts';
 
-/** `schedule set`: validates everything now, rather than failing at three in the morning. */
+/** `schedule set`: validates everything up front, so that mistakes don't first show up in an unattended backup. */
 export async function runScheduleSet(
   options: CommandInput<ReachFlags & SetFlags & { readonly output?: string }> & { readonly name: string },
 ): Promise<ExitCode> {

@@ -30,7 +30,7 @@ async function webhooksIn(given: string): Promise<string[]> {
   const urls = text.split('\n').flatMap((line, at) => {
     const content = line.trim();
     if (content === '' || /^(#|;|\/\/)/.test(content)) return [];
-    // A bare URL is read like the value of a variable: with or without quotes and a comment.
+    // Parse a bare URL like the value in `NAME=value`, so that it may be quoted or followed by a comment.
     const [url = ''] = Object.values(parseVariables(/^["']?\w+:\/\//.test(content) ? `URL=${content}` : content));
     const trouble = troubleWith(url);
     if (trouble !== undefined) throw noWebhook(given, `line ${at + 1} ${trouble}`);

@@ -11,7 +11,7 @@ interface ToCheck {
   readonly name: string;
   readonly manifest: SnapshotManifest;
   readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
-  /** Set if it is on this machine. */
+  /** The snapshot's path, if it is on this machine. */
   readonly file?: string;
 }
 

@@ -18,8 +18,8 @@ const permissionColumns = 100;
 const labelColumns = labels.lost.length + 3;
 
 /**
- * One line each for what a restore loses, brings back and sets back, shown before confirmation. Important resources
- * come first, whole namespaces are named, and events and leases come last.
+ * Summarizes a restore before confirmation, with one line each for the objects that it removes, brings back and
+ * reverts. Important resources come first, whole namespaces are named, and events and leases come last.
  */
 export function lostLines(document: LostDocument): string[] {
   if (document.live === null) {
@@ -37,8 +37,8 @@ export function lostLines(document: LostDocument): string[] {
 }
 
 /**
- * Roles and bindings deleted or changed since the snapshot, which would grant access again. All are listed, because one
- * is enough to matter. Built-in ones come last.
+ * Roles and bindings that were deleted or changed since the snapshot, and would grant access again. All are listed,
+ * because even one matters. Built-in ones come last.
  */
 export function permissionsAgain(document: LostDocument): readonly string[] {
   if (document.live === null) return [];

@@ -55,7 +55,7 @@ export interface CompareOptions {
   readonly onLive?: (() => void) | undefined;
 }
 
-/** A compaction aborts a listing, and API servers compact every five minutes. */
+/** A compaction aborts a key listing, so allow retries. API servers compact every five minutes. */
 const mostAttempts = 3;
 
 /**
@@ -97,7 +97,7 @@ export async function compareWithLive(options: CompareOptions): Promise<LostDocu
   }
 }
 
-/** Sends its request when iteration starts. */
+/** The keys of the running etcd. The request is sent when iteration starts. */
 class LiveKeys implements AsyncIterable<LiveKey> {
   readonly #options: CompareOptions;
   #source: KeysSource | undefined;

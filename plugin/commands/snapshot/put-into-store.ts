@@ -17,7 +17,7 @@ export interface PutIntoStore {
   /** A plain snapshot on this machine whose pages have been checked. */
   readonly file: string;
   readonly manifest: SnapshotManifest;
-  /** Set if the user chose one. */
+  /** The snapshot's name, if the user chose one. */
   readonly name?: string;
   readonly replace?: boolean;
   readonly seal: SealOptions;

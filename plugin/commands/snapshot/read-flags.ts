@@ -44,7 +44,7 @@ export function indexFor(
   return { indexDirectory: isKept ? path.join(base, 'kubectl-etcd', 'keys') : undefined };
 }
 
-/** For a path that doesn't exist yet, checks its nearest existing parent. */
+/** Whether the current user owns the path, or its nearest existing parent if the path doesn't exist yet. */
 function isOwn(file: string): boolean {
   try {
     return process.geteuid === undefined || statSync(file).uid === process.geteuid();

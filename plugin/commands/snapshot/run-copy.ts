@@ -29,9 +29,9 @@ interface Source {
   readonly manifest: SnapshotManifest;
   readonly sizeBytes: number | undefined;
   readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
-  /** Set if it is on this machine. */
+  /** The snapshot's path, if it is on this machine. */
   readonly file?: string;
-  /** The recovery bundle, where the manifest names one. */
+  /** The recovery bundle, if the manifest names one. */
   readonly bundle: ((signal: AbortSignal) => AsyncIterable<Buffer>) | undefined;
 }
 
@@ -179,7 +179,7 @@ function refuseOtherNames(name: string, { stored, bundle }: SnapshotManifest): v
     throw snapshotAltered(name, `its manifest names the bundle ${bundle.name}`);
 }
 
-/** Throws during the write if the checksum differs, so that the file never appears. */
+/** Passes the bytes through and throws if their checksum is wrong. That aborts the write, so the file never appears. */
 async function* checked(
   bytes: AsyncIterable<Buffer>,
   name: string,

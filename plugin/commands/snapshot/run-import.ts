@@ -92,8 +92,8 @@ async function summaryOf(file: string): Promise<SnapshotSummary> {
 }
 
 /**
- * The fields of an existing manifest that we can safely sign again. Empty unless its signature is valid, or we would
- * vouch for unverified claims. Drops the fields about its old store, bundle and schedule.
+ * The fields of an existing manifest that we can safely sign again. Empty unless its signature is valid, because we
+ * would otherwise vouch for unverified claims. Drops the fields about its old store, bundle and schedule.
  */
 export function keptOf(
   manifest: SnapshotManifest | undefined,
@@ -110,8 +110,9 @@ export function keptOf(
 }
 
 /**
- * The time in the file's name, or else the earlier of its mtime and its manifest's time. Copying a file must not make
- * it the newest snapshot, and an attacker gains nothing from a time that is too old.
+ * When the snapshot was taken: the time in its file name, or else the earlier of its mtime and its manifest's time.
+ * Using the earlier one keeps a freshly copied file from looking like the newest snapshot, and an attacker gains
+ * nothing by backdating.
  */
 function takenAt({ file, manifest }: SnapshotFacts, writtenAt: Date): Date {
   const claimed = manifest === undefined ? writtenAt : new Date(manifest.time);

@@ -35,7 +35,8 @@ export async function runSnapshotList(
   if (listed.length === 0 && (format === 'table' || format === 'wide'))
     terminal.note(`${found.title} has no snapshots${cluster === undefined ? '' : ` of ${cluster.name}`}.`);
   else terminal.print(renderListed(listed, found.openable.url, shown));
-  // The table has no room for the reason. One missing file can break hundreds of increments, so each reason is given once.
+  // Print the reasons separately, since the table has no room for them. One missing file can break hundreds of
+  // increments, so print each reason once.
   if (format === 'table')
     for (const [problem, [first, ...more]] of Map.groupBy(listed.filter(isBroken), (each) => each.problem))
       terminal.note(`warning: ${first?.name}${more.length === 0 ? '' : ` and ${more.length} more`}: ${problem}`);

@@ -58,7 +58,7 @@ export async function runSnapshotPrune(
   }
   terminal.note(table(judged, context) + summary(judged, found.title, 'will be deleted'));
   await consent(flags, { terminal, cluster: cluster.name, signal });
-  // Oldest first, so that a bucket that locks recent objects refuses only after the old ones are gone.
+  // Delete the oldest first, so that the old snapshots are gone before a bucket that locks recent objects refuses.
   const deleted = await deleteAll(doomed.toReversed(), signal);
   if (isData) terminal.print(formatValue(documentOf(found.openable.url, judged, deleted), format));
   else terminal.print(`Deleted ${counted(deleted.length, 'snapshot')} from ${found.title}${sizeOf(doomed)}.\n`);
@@ -66,8 +66,8 @@ export async function runSnapshotPrune(
 }
 
 /**
- * Applies retention, newest first. Each node's directory is judged separately, so that losing one node never loses the
- * only copy kept.
+ * Applies the retention rules, newest snapshot first. Each node's directory is judged separately; otherwise the only
+ * snapshot kept could be on one node, and be lost with it.
  */
 export async function judgeAll(
   { entries }: Pick<Catalog, 'entries'>,

@@ -25,7 +25,10 @@ export async function signerOf({ flags, context, open }: StoreParts): Promise<Si
   return await passFrom(open, signal).catch(() => undefined);
 }
 
-/** Requests a short-lived certificate. Anyone who can exec into an agent's pod is root there, and may have one. */
+/**
+ * Requests a short-lived certificate from an agent. Anyone who can exec into an agent's pod may request one, since they
+ * are already root there.
+ */
 async function passFrom(open: StoreParts['open'], signal: AbortSignal): Promise<Signer> {
   const { key, publicKey } = newKeys();
   const send = { method: 'POST', json: { publicKey } } as const;

@@ -147,7 +147,10 @@ export function assess(inspected: InspectedCluster): Assessment {
   return { document, exit: unknown ? reply.exit : exitCodeOfHealth(document.health) };
 }
 
-/** A pod that doesn't answer counts as not ready, whatever Kubernetes says: its status lags a power cut by a minute. */
+/**
+ * The state of a node's agent. One that doesn't answer counts as not ready, whatever Kubernetes says: after a power
+ * cut, the pod's status takes a minute to change.
+ */
 function nodeAgent({ agent }: StatusNode, report: AgentReport | Failure | undefined): NodeAgent | null {
   if (agent === undefined) return null;
   const { pod, ready, version, reason } = agent;

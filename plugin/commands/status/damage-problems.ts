@@ -8,7 +8,9 @@ export function damageProblems(states: readonly BackupState[] = []): Problem[] {
   );
 }
 
-/** etcd calls a member healthy until it reads the bad page. */
+/**
+ * Marks members with a damaged database as unhealthy. etcd itself reports them as healthy until it reads the bad page.
+ */
 export function withDamage(rows: readonly MemberRow[], damaged: readonly Problem[]): MemberRow[] {
   return rows.map((row) =>
     row.healthy && damaged.some(({ node }) => node === row.node)

@@ -64,7 +64,9 @@ export interface AccessView {
   readonly authorityExpiresAt: string | null;
   /** Control-plane nodes that cannot be reached without the API server; null if no agent answered. */
   readonly notEnrolled: readonly string[] | null;
-  /** The agents of enrolled nodes, as seen over the network by the agent that answered; null if none answered. */
+  /**
+   * Whether the agent that answered can reach each enrolled node's agent over the network; null if no agent answered.
+   */
   readonly agents: readonly AgentStanding[] | null;
 }
 

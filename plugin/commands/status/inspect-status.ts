@@ -15,12 +15,12 @@ import { askOthersIfUnclear, memberListOf } from '../../inspect/inspect-cluster.
 import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import { setBacksOf, type SetBacks } from '../../inspect/set-back.ts';
 
-/** Wait only briefly for the other agents' states, since the question is about etcd. */
+/** Wait only briefly for the other agents' states, since `status` is mainly about etcd. */
 const standingWithinMs = 1_000;
 const standingGraceMs = 300;
 /** Runs fetched per node: enough to cover every schedule. */
 const runsForStatus = 50;
-/** Enough for a nearby store. For a slower one, the agents answer with their previous check. */
+/** Long enough to check a nearby store. For a slower store, the agents return the result of their previous check. */
 const checkStoresWithinMs = 300;
 
 export interface StatusInspection {

@@ -29,8 +29,8 @@ export interface JudgedSchedule {
   /** Nodes that could not deliver a notification to the schedule's webhooks, and why. */
   readonly unheard: readonly { readonly node: string; readonly why: string }[];
   /**
-   * The result is `settled` if the node that took the backup isn't answering: another node found the backup, but
-   * doesn't know who took it or how long it took.
+   * The last successful backup. Its result is `settled` if the node that took it isn't answering: another node found
+   * the backup, but doesn't know who took it or how long it took.
    */
   readonly lastSuccess: RunRecord | null;
   readonly lastFailure: RunRecord | null;
@@ -98,7 +98,7 @@ function judged(
   };
 }
 
-/** The success for the newest tick, preferring the record of the node that took the backup. */
+/** The successful run for the latest due time, preferring the record from the node that took the backup. */
 function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
   const good = backups.filter(({ result }) => result !== 'failed');
   const newestMs = Math.max(...good.map(dueAtMs));
@@ -106,7 +106,7 @@ function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
   return newest.find(({ result }) => result === 'done') ?? newest[0] ?? null;
 }
 
-/** Drops `holdsLess` once the node has found that the larger snapshot is gone. */
+/** Drops the `holdsLess` warning (the backup shrank) once the node finds that the earlier, larger snapshot is gone. */
 function withoutStaleWarning(run: RunRecord | null, states: readonly BackupState[]): RunRecord | null {
   if (run?.holdsLess === undefined) return run;
   const { holdsLess, ...rest } = run;
@@ -115,7 +115,10 @@ function withoutStaleWarning(run: RunRecord | null, states: readonly BackupState
   return gone.includes(holdsLess.than) ? rest : run;
 }
 
-/** A later backup by any node clears a failure, except `member-outside`, which needs manual repair. */
+/**
+ * The failures that still apply. A later backup by any node clears a failure, except `member-outside`, which needs
+ * manual repair.
+ */
 function standingFailures(newestFirst: readonly RunRecord[]): RunRecord[] {
   const isMadeGood = ({ endedAt, failure }: RunRecord) =>
     failure?.reason !== 'member-outside' && newestFirst.some((run) => run.result !== 'failed' && run.endedAt > endedAt);

@@ -131,7 +131,7 @@ function memberProblem(member: MemberRow, { quorum }: Assessed): Problem[] {
   const { healthy, started, learner, id, node, status, alarms: own, knowsLeader, version } = member;
   // Alarms have their own lines, and the quorum line covers members that only lack a leader.
   if (healthy || own.length > 0 || (version !== null && !knowsLeader)) return [];
-  // If the cluster is undecided, a single line covers all members that answer.
+  // If it is unclear which members form the cluster, a single line covers all members that answer.
   if (quorum === null && version !== null) return [];
   const name = nameOf(member);
   if (!started) {
@@ -152,7 +152,7 @@ function nearlyFull(member: MemberRow): Problem[] {
   return [{ node, what, next: 'kubectl etcd defrag; what uses the space: kubectl etcd snapshot usage SNAPSHOT' }];
 }
 
-/** Members of an external etcd whose machines are not in the installation yet. */
+/** Reports members of an external etcd whose machines have no agent yet. */
 function withoutAgents(members: readonly MemberRow[]): Problem[] {
   const found = members
     .filter(({ node, started }) => node === null && started)

@@ -73,7 +73,10 @@ async function sourceOf({ flags, context }: Asked): Promise<Source | undefined> 
   return { kind: 'secret', name, data: await readSecret(name, flags, context) };
 }
 
-/** Takes host keys from the flags and the Secret, or else from this machine's known_hosts (the nodes' is empty). */
+/**
+ * Takes host keys from the flags and the Secret, or else from this machine's known_hosts, since known_hosts on the
+ * nodes is empty.
+ */
 export async function hostKeysOf(
   place: Extract<StoreUrl, { kind: 'sftp' }>,
   {
@@ -103,7 +106,10 @@ const flagOf: Readonly<Record<string, readonly [flag: string, example: string]>>
   hostKeys: ['--host-key', "--host-key SHA256:..., or 'ssh-ed25519 AAAA...'"],
 };
 
-/** Validates here so that the error can name the flag. The agent would report a version mismatch instead. */
+/**
+ * Builds the store's options. Validates them here so that the error can name the flag; the agent would report a version
+ * mismatch instead.
+ */
 async function optionsOf(flags: AddFlags): Promise<StoreOptions> {
   const { endpoint, region, pathStyle, checksums, storageClass, serverSideEncryption, caBundle, hostKey } = flags;
   const options = {

@@ -62,7 +62,10 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** False on a node (an access file there would be lost with the node) and on a machine that runs the agents itself. */
+/**
+ * Whether this command runs outside the cluster. False on a node, where an access file would be lost with the node, and
+ * on a machine that runs the agents itself.
+ */
 function isFromOutside({ apiServer, access, fromNode }: Reach): boolean {
   return fromNode === undefined && (apiServer !== undefined || access !== undefined);
 }
@@ -81,7 +84,10 @@ async function definedAs(name: string, { flags, context, open }: RunAdd): Promis
   return stores.find((store) => store.name === name);
 }
 
-/** Reusing a name by accident would send the next backup somewhere else. */
+/**
+ * The refusal for a store name that is already in use. Reusing it by accident would send the next backup somewhere
+ * else.
+ */
 function taken({ name, url }: StoreDefinition): Failure {
   return refusal({
     reason: 'store-exists',

@@ -18,7 +18,7 @@ const answerWithinMs = 8_000;
 /** Writers are counted in windows of this length. The previous window is shown until the current one is complete. */
 const writersOverMs = 10_000;
 const mostSlowRequests = 20;
-/** How far back to read the log; older lines are no longer of interest. */
+/** How many lines back to read in the log; older lines are no longer of interest. */
 const tailLines = 200;
 
 /** Keeps one session per node open, because an exec for every poll would cost more than the load being measured. */
@@ -33,7 +33,7 @@ export class Following implements Disposable {
   #before: readonly BusyWriter[] | undefined;
   /** The newest first. */
   slowRequests: readonly SlowRequest[] = [];
-  /** Set if the access file's role may not see the writers. */
+  /** Set if the access file's role isn't allowed to see the writers. */
   whyNoWriters: string | undefined;
 
   constructor(reach: Reach, { etcdPrefix, signal }: { readonly etcdPrefix: string; readonly signal: AbortSignal }) {

@@ -64,7 +64,7 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
     memberList === undefined ? new Map<string, string>() : joinMembersToNodes(memberList, reach.nodes, new Map());
   return reach.nodes.map(({ name, agent }) => {
     const report = reports.get(name);
-    // Prefer the node's own member, so that one that has split off still shows its version.
+    // Prefer what the node reports about its own member, so that a member that has split off still shows its version.
     const member =
       ownMember(inspection?.told.get(name)) ?? memberList?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;

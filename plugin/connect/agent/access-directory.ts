@@ -94,7 +94,7 @@ export function isSameApiServer(one: ApiServer, other: ApiServer): boolean {
   return one.caFingerprint === undefined || other.caFingerprint === undefined || hasSameCa(one, other);
 }
 
-/** An extended CA is still the same CA. */
+/** Compares two API servers' CAs. A CA whose validity was extended still counts as the same CA. */
 export function hasSameCa(one: ApiServer, other: ApiServer): boolean {
   return (['caFingerprint', 'caIdentity'] as const).some((by) => one[by] !== undefined && one[by] === other[by]);
 }

@@ -13,7 +13,7 @@ import { openSocketStream } from './socket-stream.ts';
 
 export type { NetworkAccess, SocketAccess };
 
-/** More than enough for 200 stores, each with long keys and its own certificates. */
+/** The size limit for an access file: more than enough for 200 stores, each with long keys and its own certificates. */
 const largestBytes = 64 * 1024 ** 2;
 
 const howToRenew = 'kubectl etcd access save writes a new one, through the API server or on a control-plane node';

@@ -68,7 +68,10 @@ export class AgentSession implements Disposable {
     this.#http2.once('close', () => clearInterval(this.#pings));
   }
 
-  /** Sends a request and decodes the JSON reply. @throws {Failure} the agent's own; `link-lost`; `agent-silent` after `timeoutMs`; `protocol-mismatch`. */
+  /**
+   * Sends a request and decodes the JSON reply.
+   * @throws {Failure} any that the agent reports; `link-lost`; `agent-silent` after `timeoutMs`; `protocol-mismatch`.
+   */
   async get<Schema extends v.GenericSchema>(
     target: string,
     schema: Schema,

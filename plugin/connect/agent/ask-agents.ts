@@ -15,7 +15,10 @@ export interface AgentRequest<Schema extends v.GenericSchema> {
 /** An agent that forwards a request waits 2.5 s for its peers, at most twice. */
 const answerWithinMs = 8_000;
 
-/** Sends a request to the agent on `node`. @throws {Failure} the agent's own, or the reason it was unreachable. */
+/**
+ * Sends a request to the agent on `node`.
+ * @throws {Failure} any that the agent reports, or the reason it was unreachable.
+ */
 export async function askAgent<Schema extends v.GenericSchema>(
   reach: Reach,
   node: NodeView,
@@ -29,8 +32,8 @@ export async function askAgent<Schema extends v.GenericSchema>(
 
 /**
  * Asks all agents in parallel, and returns each one's answer or failure.
- * @throws {Failure} `role-forbids`, which isn't specific to a node; if returned, callers would mistake it for an
- * outage.
+ * @throws {Failure} `role-forbids`. It is thrown rather than returned because it isn't specific to a node, and callers
+ * would mistake it for an outage.
  */
 export async function askEach<Schema extends v.GenericSchema>(
   reach: Reach,
@@ -78,7 +81,7 @@ const isWorthAskingAnother = new Set([
   'access-state-unreadable',
 ]);
 
-/** Tries the agents in turn until one answers. @throws {Failure} the last agent's; `no-agents`. */
+/** Tries the agents in turn until one answers. @throws {Failure} the last agent's failure; `no-agents`. */
 export async function askAny<Schema extends v.GenericSchema>(
   reach: Reach,
   request: AgentRequest<Schema>,

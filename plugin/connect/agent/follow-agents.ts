@@ -9,8 +9,8 @@ import { replaceAccessFile } from './replace-access-file.ts';
 const mostAddresses = 16;
 
 /**
- * Updates an access file with the nodes and stores that the agents report, so that it is current if all agents are
- * lost. Only writes a regular file that nobody else has changed. Never throws.
+ * Updates an access file with the nodes and stores that the agents report, so that the file is up to date if all agents
+ * are later lost. Writes only to a regular file that nobody else has changed. Never throws.
  * @returns whether the file is up to date.
  */
 export async function followAgents(
@@ -37,8 +37,8 @@ export async function followAgents(
 }
 
 /**
- * Merges the reported nodes into the known ones; undefined if nothing changed. Known addresses are kept after the new
- * ones, because they may be external addresses.
+ * Merges the reported nodes into the known nodes; undefined if nothing changed. Previously known addresses are kept,
+ * listed after the new ones, because they may be external addresses.
  */
 export function followed(known: readonly Place[], told: readonly Place[]): NetworkAccess['nodes'] | undefined {
   if (told.length === 0) return undefined;

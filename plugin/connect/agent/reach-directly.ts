@@ -45,8 +45,8 @@ export async function reachDirectly(options: {
 }
 
 /**
- * Lists the current addresses first, then the former ones. If another node has taken over an address, the certificate's
- * name reveals it.
+ * Lists a node's current addresses first, then its former addresses. If another node has taken one over, the name in
+ * its certificate gives it away.
  */
 function withFormerAddresses(place: Place, known: Place | undefined): Place {
   return { ...place, addresses: [...new Set([...place.addresses, ...(known?.addresses ?? [])])] };
@@ -92,7 +92,7 @@ async function askFirstToAnswer(
   }
 }
 
-/** Uses up only the fastest connection, and leaves the others for later callers. */
+/** Asks one agent about the cluster. Only this agent's connection is used up; the rest remain for later callers. */
 async function askAgent(
   name: string,
   access: NetworkAccess,

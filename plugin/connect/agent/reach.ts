@@ -60,7 +60,7 @@ export interface Reach {
 const openWithinMs = 10_000;
 /** A reachable agent answers in milliseconds, while a firewall may never answer. */
 const openDirectWithinMs = 700;
-/** Shorter than an exec takes, so a failed direct attempt costs little. */
+/** The head start for a direct connection. It is shorter than an exec takes, so a failed attempt costs little. */
 const headStartMs = 250;
 
 /** Opens a session with the agent of `node`; dispose of it when done. */
@@ -106,7 +106,7 @@ export function preferDirect(reach: Reach): Reach {
 
 /**
  * For data that needs the API server's authorization: opens the exec, then switches to a direct connection if one is
- * ready. The API server accepts an exec before starting the process, which is the slow part.
+ * ready. This is faster because the API server accepts an exec before the slow part, starting the process.
  */
 export function directOnceLetIn(reach: Reach): Reach {
   const { open, openDirect } = reach;
@@ -129,7 +129,7 @@ export function directOnceLetIn(reach: Reach): Reach {
   };
 }
 
-/** A session for a body as large as a database. */
+/** A session for transferring large data, such as a whole database. */
 export interface WideSession {
   readonly session: AgentSession;
   /** True when going through the API server, where compression pays off. */

@@ -22,11 +22,15 @@ const doubtAfterMs = 2_500;
 const agentContainer = 'agent';
 /** Marks the mirror pod that a kubelet creates for a static pod. */
 const staticPodAnnotation = 'kubernetes.io/config.mirror';
-/** Also works in a pod whose image has no program: symlinks provide these paths. */
+/**
+ * The command that runs `bridge`. It also works if the pod's image lacks our program, because symlinks provide these
+ * paths.
+ */
 const bridgeCommand = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs', 'bridge'];
 /**
- * `control-plane` exists since Kubernetes 1.20, and `master` until 1.24. RKE 1 uses `controlplane`. All of Rancher's
- * distributions label the nodes that run etcd, which may run nothing else. Keep in step with manifests/daemonset.yaml.
+ * Labels that mark control-plane nodes. `control-plane` exists since Kubernetes 1.20, and `master` until 1.24. RKE 1
+ * uses `controlplane`. All of Rancher's distributions also label their etcd nodes, which might run nothing but etcd.
+ * Keep in sync with manifests/daemonset.yaml.
  */
 const controlPlaneLabels = ['control-plane', 'master', 'controlplane', 'etcd'].map(
   (role) => `node-role.kubernetes.io/${role}`,
@@ -175,7 +179,7 @@ export class Cluster extends KubernetesApi {
     return items.sort((one, other) => at(other) - at(one))[0]?.message;
   }
 
-  /** OpenShift has a role for each of its security context constraints. */
+  /** Detects OpenShift by the ClusterRole for one of its security context constraints. */
   async isOpenShift(): Promise<boolean> {
     const metadata = { name: 'system:openshift:scc:privileged' };
     return await this.exists({ apiVersion: 'rbac.authorization.k8s.io/v1', kind: 'ClusterRole', metadata });

@@ -8,7 +8,10 @@ export interface Impersonation {
   readonly extra: Readonly<Record<string, readonly string[]>>;
 }
 
-/** One header for each group, as in client-go. @throws {Error} for groups without a user: ignoring them would grant more rights than intended. */
+/**
+ * Builds the impersonation headers, with one header per group as in client-go.
+ * @throws {Error} for groups without a user: ignoring them would grant more rights than intended.
+ */
 export function impersonating({ user, uid, groups, extra }: Impersonation): OutgoingHttpHeaders {
   const headers = {
     ...(uid === '' ? {} : { 'impersonate-uid': uid }),

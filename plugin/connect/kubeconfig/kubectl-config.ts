@@ -14,7 +14,7 @@ import { proxyFor } from './proxy.ts';
 
 type Options = Parameters<KubeConfig['applyToHTTPSOptions']>[0];
 
-/** One cluster and one user of the kubeconfig, with the same proxies and credentials as in kubectl. */
+/** A KubeConfig for a single cluster and user, which handles proxies and credentials as kubectl does. */
 export class KubectlConfig extends KubeConfig {
   readonly #cluster: ClusterEntry;
   readonly #user: UserEntry;

@@ -58,7 +58,7 @@ async function requestToken(
   options: {
     readonly settings: Settings;
     readonly context: LoginContext;
-    /** Without a form, the request is a GET. */
+    /** The form to POST. Without one, the request is a GET. */
     readonly form: Form | undefined;
     readonly login: string | undefined;
   },

@@ -10,8 +10,8 @@ const answersWithinMs = 20_000;
 const loginsOf = new WeakMap<CommandContext, Logins>();
 
 /**
- * A command that connects repeatedly, such as `doctor --fix`, logs in and asks for passwords only once. The connection
- * stays open until the program ends.
+ * Logs in, or reuses an earlier login, so that a command that connects repeatedly (such as `doctor --fix`) asks for
+ * passwords only once. The connection stays open until the program ends.
  */
 export function sharedLogin(destination: string, context: CommandContext): Promise<LoggedIn> {
   const logins = loginsOf.get(context) ?? new Logins(context);
@@ -19,7 +19,7 @@ export function sharedLogin(destination: string, context: CommandContext): Promi
   return logins.to(destination);
 }
 
-/** Logs in to a machine, and asks its agent who it is. `open` leads to the agent's socket. */
+/** Logs in to a machine and asks its agent to identify itself. The returned `open` connects to the agent's socket. */
 export async function agentBehind(
   destination: string,
   context: CommandContext,

@@ -94,8 +94,9 @@ export class SshDialer implements Disposable {
   }
 
   /**
-   * Connects to a host. @param through jump hosts; default: those of the ssh configuration. @throws {Failure} `ssh-unreachable`, `ssh-host-key`,
-   * `ssh-refused`.
+   * Connects to a host.
+   * @param through jump hosts; by default, those in the ssh configuration.
+   * @throws {Failure} `ssh-unreachable`, `ssh-host-key`, `ssh-refused`.
    */
   async connect(destination: string, through?: readonly string[]): Promise<SshConnection> {
     const settings = await sshSettings(destination, this.#signal);
@@ -195,7 +196,7 @@ async function nextAcceptedMethod(ways: ReturnType<typeof loginMethods>, offered
 async function* outputOf(channel: ClientChannel, { host }: SshSettings): AsyncGenerator<Buffer> {
   const closed = once(channel, 'close') as Promise<[code?: number | null, signal?: string]>;
   const complaints = text(channel.stderr);
-  // If the channel fails, its reader gets the error below and never awaits these.
+  // Avoid unhandled rejections: if the channel fails, the `yield*` below throws and these promises are never awaited.
   for (const pending of [closed, complaints]) pending.catch(() => undefined);
   yield* channel as AsyncIterable<Buffer>;
   const [code, signal] = await closed;

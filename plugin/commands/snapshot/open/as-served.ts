@@ -22,10 +22,12 @@ const kindList = v.object({ resources: v.array(v.object({ kind: v.string() })) }
 const definitionKind = { apiVersion: 'apiextensions.k8s.io/v1', kind: 'CustomResourceDefinition' } as const;
 
 /**
- * Returns the same keys, with values that `decodeObject` reads completely and in a version that the cluster serves.
- * Values that are encrypted, have an unknown encoding or unknown fields, or can't be converted here are read by a scratch API server on a node.
- * Starting it takes seconds, so pass as many keys at once as possible. A value that can't be read stays as it is, and
- * `unread` says why.
+ * Returns the same keys, with each value in a form that `decodeObject` reads completely, and in an API version that the
+ * cluster serves.
+ *
+ * A temporary API server on a node reads the values that are encrypted, have an unknown encoding or unknown fields, or
+ * can't be converted here. Starting that server takes seconds, so pass as many keys at once as possible. A value that
+ * can't be read is left unchanged, and `unread` says why.
  */
 export async function asServed<Key extends StoredValue>(
   keys: readonly Key[],
@@ -76,7 +78,7 @@ export async function asServed<Key extends StoredValue>(
   }
   return results;
 
-  /** Undefined if only an API server can convert it. */
+  /** Converts the value to an API version that the cluster serves; undefined if only an API server can convert it. */
   async function inServedVersion(key: Key, { apiVersion, kind, object }: Decoded) {
     const holding = (converted: object) =>
       converted === object ? key : { ...key, value: Buffer.from(stringifyExactly(converted)) };

@@ -91,7 +91,7 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
   return exitCode.done;
 }
 
-/** A snapshot can also be opened while no member is healthy. */
+/** Picks a node without requiring a healthy member, which opening a snapshot doesn't need. */
 async function anyNode(reach: Reach, signal: AbortSignal) {
   return await memberFrom(reach, undefined, signal).catch((thrown: unknown) => {
     const [first] = askable(reach);

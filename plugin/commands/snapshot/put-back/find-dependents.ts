@@ -12,8 +12,9 @@ interface Search {
 }
 
 /**
- * @param owners their UIDs.
- * @returns the candidates that they own, directly or not, and those whose owners can't be read.
+ * @param owners the owners' UIDs.
+ * @returns the candidates that they own, directly or indirectly, and the candidates whose owner references can't be
+ * read.
  */
 export async function findDependents(
   owners: readonly string[],
@@ -48,7 +49,10 @@ export async function findDependents(
   return { dependents, unreadable };
 }
 
-/** The Secret with an account's token has no owner reference, but is deleted with the account as well. */
+/**
+ * The UIDs of an object's owners. A service account counts as the owner of its token Secret, which has no owner
+ * reference but is deleted with the account.
+ */
 function ownersIn(metadata: unknown): string[] {
   const references = [valueAt(metadata, ['ownerReferences']) ?? []].flat().map((owner) => textAt(owner, 'uid'));
   const account = textAt(metadata, 'annotations', 'kubernetes.io/service-account.uid');

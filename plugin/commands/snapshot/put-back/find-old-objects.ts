@@ -35,7 +35,7 @@ export type PutBackOptions = CommandInput<PutBackFlags> & { readonly resource: s
 export interface OldObjects {
   /** The object that the user named. */
   readonly wanted: OldObject;
-  /** That object and all that come with it, in the order in which they are put back. */
+  /** The named object and everything that is put back with it, in order. */
   readonly all: readonly OldObject[];
 }
 
@@ -112,10 +112,13 @@ export async function oldObjectsIn(
     return withReasonsToLeaveOut(await objectsOf(await Array.fromAsync(reader.keysWithValues(prefixes))));
   }
 
-  /** The objects that these owners owned. Without them, an operator would create a new password or an empty volume. */
+  /**
+   * Finds the dependents of these owners. If they weren't put back too, an operator would create a new password or an
+   * empty volume.
+   */
   async function dependentsOf(owners: readonly OldObject[]): Promise<OldObject[]> {
     const scopes = new Set(owners.map(({ object }) => object.metadata.namespace));
-    // A custom resource without a namespace usually owns objects in namespaces. Built-in kinds hardly ever do.
+    // A cluster-scoped custom resource usually owns namespaced objects. Built-in cluster-scoped kinds hardly ever do.
     const isAnywhere = owners.some(
       (each) =>
         each.object.metadata.namespace === undefined &&
@@ -148,7 +151,7 @@ export async function oldObjectsIn(
     return live instanceof Failure || (live !== undefined && live.metadata.uid === object.metadata.uid);
   }
 
-  /** Without its old claims, a StatefulSet would create new ones and start on empty volumes. */
+  /** Finds the old claims of these StatefulSets, which would otherwise create new claims and start on empty volumes. */
   async function claimsOf(owners: readonly OldObject[]): Promise<OldObject[]> {
     const claims: OldObject[] = [];
     for (const { object } of owners.filter((each) => each.resource === 'statefulsets')) {

@@ -17,7 +17,10 @@ export interface OldObject {
   readonly unknown: readonly string[];
   /** Why it cannot be put back at all. */
   readonly unreadable: Failure | undefined;
-  /** Returns the form to apply, with all fields. The API server decodes an object only once its namespace exists. */
+  /**
+   * Returns the form to apply, with all fields. This is deferred because the API server can decode an object only once
+   * its namespace exists.
+   */
   readonly complete: () => Promise<ObjectToApply>;
   /** Why it is not put back along with its namespace. */
   readonly leftOut?: string;
@@ -35,8 +38,8 @@ export interface Decoding extends CommandInput<ReachFlags & { readonly etcdPrefi
   /** Set if the state was reconstructed from history. */
   readonly past?: {
     /**
-     * The revision being restored. An object with a later revision is the version that marked it for deletion, used in
-     * place of the missing earlier one.
+     * The revision being restored. If an object's earlier state is missing, the version that marked it for deletion is
+     * used instead, so its revision is later than this.
      */
     readonly revision: number;
     readonly doubtsOf: (key: string) => readonly string[] | undefined;
@@ -47,7 +50,10 @@ export function titleOf({ resource, object }: Pick<OldObject, 'resource' | 'obje
   return `${resource}/${object.metadata.name}`;
 }
 
-/** Undefined if the key doesn't name an object. @param key `unread` says why the API server could not decode it. */
+/**
+ * Decodes a stored object; undefined if the key doesn't name one.
+ * @param key if it has `unread`, that says why the API server could not decode the value.
+ */
 export function objectOf(
   key: KeyWithValue & { readonly unread?: string },
   { flags, context, past }: Decoding,

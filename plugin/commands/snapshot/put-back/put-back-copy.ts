@@ -60,7 +60,7 @@ function moved(object: ObjectToApply, source: string, target: string): ObjectToA
     const list = valueAt(of, path);
     return Array.isArray(list) ? withValue(of, path, list.filter(isObject).map(change)) : of;
   };
-  // A finalizer could make a controller clean up after the original when the copy is deleted.
+  // Drop the finalizers, or deleting the copy could make a controller clean up the original's resources.
   const plain = withValue(object, ['metadata', 'finalizers'], undefined);
   if (kindOf(object) === 'Namespace')
     return withValue(

@@ -204,7 +204,7 @@ export function withoutSecrets(object: ObjectToApply, changes: readonly string[]
   return changes.map((change) => (kindOf(object) === 'Secret' ? change.replace(/: .*/s, ': changed') : change));
 }
 
-/** Shortens a value to the part where it starts to differ from the other one. */
+/** Shortens a value to the part where it starts to differ from `other`. */
 function short(value: unknown, other: unknown): string {
   const textOf = (each: unknown) => (each === undefined || each === null ? 'nothing' : stringifyExactly(each));
   const [text, otherText] = [textOf(value), textOf(other)];

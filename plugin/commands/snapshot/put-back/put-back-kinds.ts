@@ -56,7 +56,7 @@ function fitStatefulSet(form: ObjectToApply, { now }: States, run: PutBackRun): 
   );
 }
 
-/** A Job without its status would repeat its work, so it is created suspended and resumed once it has its status again. */
+/** Keeps a Job from repeating its work: creates it suspended, restores its status, and only then resumes it. */
 async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
   const suspend = ['spec', 'suspend'];
   const owners = ['metadata', 'ownerReferences'];
@@ -64,7 +64,8 @@ async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun
   if (now !== undefined) return { form: isFinished || run.isCopy ? withValuesOf(form, now, [suspend, owners]) : form };
   if (!isFinished && !run.isCopy && valueAt(old, ['status', 'succeeded']) === undefined) return { form };
   const isOfCronJob = old.metadata.ownerReferences?.some((owner) => kindOf(owner) === 'CronJob') === true;
-  // A CronJob would delete it as surplus history, or take it for an active Job and start no others.
+  // Detach a finished Job from its CronJob, which would either delete it as surplus history or mistake it for an active
+  // Job and start no more.
   const suspended = withValue(isOfCronJob && isFinished ? withValue(form, owners, undefined) : form, suspend, true);
   if (valueAt(await run.api.create(suspended, { dryRun: true }), suspend) !== true)
     throw harmful(
@@ -72,7 +73,7 @@ async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun
       'it would run again, and this Kubernetes cannot suspend it',
       'create a new Job to run it again',
     );
-  // With its status, a Job that expires would be deleted at once.
+  // Leave the Job suspended: with its status restored, a finished Job with a TTL would be deleted at once.
   if (isFinished ? valueAt(form, ['spec', 'ttlSecondsAfterFinished']) !== undefined : run.isCopy)
     return {
       form: suspended,
@@ -114,7 +115,10 @@ function fitPod(form: ObjectToApply, { old, now }: States): Fitted {
   );
 }
 
-/** Kubernetes deletes a token Secret whose account is gone or has another UID. The old token would be invalid anyway. */
+/**
+ * Adjusts a service account's token Secret, which Kubernetes deletes if the account is gone or has another UID. The old
+ * token would be invalid anyway.
+ */
 async function fitToken(form: ObjectToApply, { now }: States, run: PutBackRun): Promise<Fitted> {
   const name = accountOfToken(form);
   if (name === undefined) return { form };
@@ -133,7 +137,7 @@ async function fitToken(form: ObjectToApply, { now }: States, run: PutBackRun): 
   return { form: withValuesOf(form, now, [uid, ['data', 'token']]), notes };
 }
 
-/** Keeps the references to generated tokens as they are now, since the old tokens don't come back. */
+/** Keeps a ServiceAccount's current references to generated tokens, since the old tokens aren't restored. */
 function fitAccount(form: ObjectToApply, { now }: States): Fitted {
   const secretsOf = (account: ObjectToApply | undefined, isGenerated: boolean) =>
     [valueAt(account, ['secrets']) ?? []]
@@ -145,14 +149,20 @@ function fitAccount(form: ObjectToApply, { now }: States): Fitted {
 
 const source = ['spec', 'source'];
 
-/** If its source were still the volume, the driver would take a new snapshot instead of using the old one. */
+/**
+ * Points a VolumeSnapshotContent at its existing snapshot. With the volume as its source, the driver would take a new
+ * snapshot.
+ */
 function fitSnapshotContent(form: ObjectToApply, { old, now }: States): Fitted {
   if (now !== undefined) return { form: withValuesOf(form, now, [source]) };
   const snapshotHandle = textAt(old, 'status', 'snapshotHandle');
   return { form: snapshotHandle === undefined ? form : withValue(form, source, { snapshotHandle }) };
 }
 
-/** If its source were still the claim, it would hold today's data under the old name. */
+/**
+ * Points a VolumeSnapshot at its old content. With the claim as its source, it would capture today's data under the old
+ * name.
+ */
 async function fitVolumeSnapshot(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
   const name = textAt(old, 'status', 'boundVolumeSnapshotContentName');
   if (name === undefined || (now !== undefined && now.metadata.uid === old.metadata.uid)) return { form };

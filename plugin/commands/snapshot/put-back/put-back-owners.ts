@@ -1,4 +1,7 @@
-/** Owners and deletions in progress: the garbage collector deletes an object once none of its owners exists. */
+/**
+ * Checks owners and deletions in progress, because the garbage collector deletes an object once all its owners are
+ * gone.
+ */
 import { refusal } from '../../../../core/failure.ts';
 import { httpStatusOf, type KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
 import { kindOf, withValue, type ObjectToApply, type Owner } from './put-back-form.ts';
@@ -18,8 +21,8 @@ export function ownerTitle({ kind, name }: Pick<Owner, 'kind' | 'name'>): string
 }
 
 /**
- * Keeps only those of the object's owners that exist and aren't being deleted, and updates their UIDs. Also keeps the
- * owners of `now`.
+ * Drops the object's owners that are missing or being deleted, and updates the UIDs of the rest. Also keeps the owners
+ * of `now`, the object currently in the cluster.
  * @returns the new form, and the owners that were dropped.
  */
 export async function withLiveOwners(
@@ -88,7 +91,7 @@ export async function assertNamespaceStays(name: string | undefined, api: Kubern
   return live !== undefined;
 }
 
-/** A user may be allowed to restore an object, but not to read related objects. */
+/** Tolerates HTTP 403, because a user may be allowed to restore an object but not to read related objects. */
 async function unlessForbidden<Found>(reading: Promise<Found>): Promise<Found | 'unknown'> {
   return await reading.catch((thrown: unknown) => {
     if (httpStatusOf(thrown) === 403) return 'unknown' as const;

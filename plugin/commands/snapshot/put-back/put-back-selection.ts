@@ -27,15 +27,15 @@ const first = [
   'persistentvolumeclaims',
   'services',
   'networkpolicies',
-  // A LimitRange would change or reject the pods that are older than it.
+  // Pods come before LimitRanges, which would change or reject pods that predate them.
   'pods',
   'limitranges',
   // An operator that doesn't find its finished Job would run it again.
   'jobs',
 ];
 /**
- * These resources send work to the others, so they come last. So do quotas, which may have been lowered and would
- * reject the others.
+ * Restored last. Autoscalers, ingresses and CronJobs send work to other objects, and a quota may have been lowered and
+ * would reject them.
  */
 const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs', 'resourcequotas'];
 
@@ -44,7 +44,7 @@ export function orderOf(resource: string): number {
   return early >= 0 ? early : late >= 0 ? first.length + 1 + late : first.length;
 }
 
-/** Controllers can recreate these from their own spec, unlike a generated password or a volume's data. */
+/** Resources that a controller can recreate from its spec, unlike a generated password or a volume's data. */
 const disposable = new Set(['pods', 'replicasets', 'controllerrevisions', 'jobs', 'endpointslices']);
 const holdsData = new Set(['secrets', 'configmaps', 'persistentvolumeclaims']);
 
@@ -91,7 +91,7 @@ function reasonToLeaveOut({ resource, object }: Candidate, withSelector: Readonl
   return isGeneratedToken(name, accountOfToken(object)) ? byKubernetes : undefined;
 }
 
-/** For a Pod or a Job. */
+/** Whether a Pod or a Job has finished. */
 export function hasFinished(object: ObjectToApply): boolean {
   const conditions = valueAt(object, ['status', 'conditions']);
   const isEnd = (condition: unknown) =>
@@ -108,7 +108,10 @@ export function accountOfToken(object: ObjectToApply): string | undefined {
   return textAt(object, 'metadata', 'annotations', 'kubernetes.io/service-account.name');
 }
 
-/** Up to 1.23, Kubernetes made such a Secret for every account. The suffix is from the alphabet of generated names. */
+/**
+ * Whether this is the token Secret that Kubernetes generated for every account up to 1.23. The suffix uses the same
+ * characters as other generated names.
+ */
 export function isGeneratedToken(secret: string | undefined, account: string | undefined): boolean {
   return account !== undefined && /^(.*)-token-[bcdfghj-np-tv-xz24-9]{5}$/.exec(secret ?? '')?.[1] === account;
 }

@@ -38,7 +38,8 @@ export async function fitVolume(
   let fitted = withValue(form, ['spec', 'claimRef', 'uid'], uid);
   const incomplete: string[] = [];
   const [oldPolicy, policy] = [textAt(form, ...policyPath), textAt(now, ...policyPath)];
-  // A provisioner acts on the phase, which stays Released for a moment after the volume gets its new claim.
+  // Don't restore a destructive reclaim policy yet. A provisioner acts on the volume's phase, which stays Released for
+  // a moment after the volume gets its new claim.
   if (now !== undefined && (isReleased(now) || claimUidOf(now) !== uid) && ![policy, 'Retain'].includes(oldPolicy)) {
     fitted = withValue(fitted, policyPath, policy);
     incomplete.push(
@@ -115,7 +116,7 @@ function uidToBind(volume: ObjectToApply, claim: ObjectToApply | undefined): str
   return wasBound && textAt(claim, 'spec', 'volumeName') === volume.metadata.name ? uid : undefined;
 }
 
-/** Even a released volume may hold the data of its last claim. */
+/** Refuses a volume that belongs to another claim. Even a released volume may hold the data of its last claim. */
 function assertFreeFor(volume: ObjectToApply, claim: ClaimName | undefined): void {
   const holder = claimOf(volume);
   if (holder === undefined || titleOf(holder) === titleOf(claim)) return;

@@ -21,7 +21,7 @@ import { assertStays, ownerTitle, readLive, withLiveOwners } from './put-back-ow
 import type { Fitted, PutBackRun, Result } from './put-back-result.ts';
 import { reserveVolume } from './put-back-volumes.ts';
 
-/** Controllers write to an object all the time, most of all right after it was created. */
+/** Allows retries after conflicts: controllers update an object all the time, especially right after it is created. */
 const mostAttempts = 8;
 
 /**
@@ -44,7 +44,7 @@ export async function putBack(
     if (leftOut !== undefined)
       return { result: { object: titleOf(found), outcome: 'left out', changes: [], notes: [leftOut] }, lostOwners: [] };
     const unbound = kindOf(form) === 'PersistentVolumeClaim' ? await bindClaim(found, now, run) : [];
-    // Don't overwrite a claim that can't get its old volume: it is using another one, or is waiting for the user.
+    // Don't overwrite a claim that can't get its old volume: it is using another volume, or is waiting for the user.
     const overwrite = run.overwrite && unbound.length === 0;
     const done: Done =
       now === undefined
@@ -66,7 +66,7 @@ export async function putBack(
   });
 }
 
-/** Adds the owners that were put back after the object itself. @returns those that still don't exist. */
+/** Adds references to owners that were put back after the object itself. @returns the owners that still don't exist. */
 export async function linkOwners(old: ObjectToApply, run: PutBackRun): Promise<readonly Owner[]> {
   return await retryingConflicts(async () => {
     const now = await readLive(run.api, old, old.metadata);
@@ -141,7 +141,10 @@ function notAcceptedText(change: string): string {
   return `the API server did not keep ${change}`;
 }
 
-/** Removing an owner or a finalizer could make a controller delete something, or skip its cleanup. */
+/**
+ * Notes on the owners and finalizers added since the old state. They are kept, because removing one could make a
+ * controller delete something or skip its cleanup.
+ */
 function addedSince({ metadata: old }: ObjectToApply, { metadata: now }: ObjectToApply): string[] {
   const oldOwners = old.ownerReferences?.map(ownerTitle) ?? [];
   const owners = now.ownerReferences?.map(ownerTitle).filter((each) => !oldOwners.includes(each)) ?? [];
@@ -150,7 +153,10 @@ function addedSince({ metadata: old }: ObjectToApply, { metadata: now }: ObjectT
   return added.map((each) => `it keeps ${each}, which was added since`);
 }
 
-/** Kinds with immutable fields that can be deleted without losing a volume or any other data. */
+/**
+ * Kinds that have immutable fields, but whose objects can be deleted and recreated without losing a volume or other
+ * data.
+ */
 const isReplaceable = /^(ConfigMap|Secret|Service|Deployment|StatefulSet|DaemonSet|Job|Pod|\w*RoleBinding|\w+Class)\b/;
 
 function cannotChange({ reason, what, why, cause }: Failure, now: ObjectToApply, run: PutBackRun): Failure {
@@ -164,8 +170,8 @@ function cannotChange({ reason, what, why, cause }: Failure, now: ObjectToApply,
 }
 
 /**
- * The claim is created even without its volume. It then stays Pending, which stops a controller from creating an empty
- * one.
+ * Reserves a claim's old volume. If that isn't possible, the claim is still created and stays Pending, which stops a
+ * controller from creating an empty volume.
  */
 async function bindClaim(
   claim: OldObject,

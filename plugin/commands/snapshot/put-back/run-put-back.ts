@@ -96,7 +96,7 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
   if (problem !== undefined) throw problem;
   return exitCode.done;
 
-  /** Refuses before anything is changed. */
+  /** Refuses, before anything is changed, if the named object can't be put back. */
   async function checkWanted(): Promise<void> {
     const { object, unreadable, leftOut } = wanted;
     if (unreadable !== undefined) throw unreadable;
@@ -118,7 +118,7 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     const object = titleOf(each);
     if (each.leftOut !== undefined) return { object, outcome: 'left out', changes: [], notes: [each.leftOut] };
     if (each !== wanted && each.resource === definitionsResource && (await hasDefinition(each, run))) return undefined;
-    // A dry run has not created the namespace or the definition, so the API server cannot try this.
+    // A dry run hasn't created the object's namespace or CRD, so the API server can't validate the object.
     const isNewNamespace = newNamespaces.has(each.object.metadata.namespace ?? '');
     const isUntried = newKinds.has(each.resource) || isNewNamespace;
     if (isUntried && run.dryRun && each.unreadable === undefined) {
@@ -151,7 +151,10 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
       terminal.note(`warning: ${titleOf(orphan)} no longer belongs to ${still.map(ownerTitle).join(', ')}`);
   }
 
-  /** A refused object doesn't stop the others, unless it comes first and is the one that the user named. */
+  /**
+   * Records a failure so that the remaining objects can continue. Rethrows it if the object comes first and is the one
+   * that the user named.
+   */
   function failed(each: OldObject, thrown: unknown): Result {
     if (isSilence(thrown)) throw options.onSilence?.(thrown, each) ?? thrown;
     if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
@@ -204,7 +207,7 @@ function untriedText(untried: readonly OldObject[], missing: string): string {
   ].join('\n');
 }
 
-/** Adds the last resort to the error: writing the old value straight to etcd. */
+/** Adds a last-resort hint to the error: write the old value straight to etcd. */
 function withoutApiServer(
   { reason, what, why, exit }: Failure,
   { flags }: PutBackOptions,

@@ -22,7 +22,7 @@ export async function askForBackup(options: {
   readonly choice: StoreChoice;
   readonly seal: SealWish;
   readonly withPki: boolean;
-  /** Set if the member isn't known to belong to the cluster. Holds the reason. */
+  /** Why the member may not belong to the cluster; undefined if it is known to. */
   readonly outside?: string | undefined;
   readonly progress: Progress;
   readonly signal: AbortSignal;

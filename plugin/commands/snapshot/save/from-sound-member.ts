@@ -5,8 +5,8 @@ import type { CommandContext } from '../../../connect/context.ts';
 import { memberFrom } from '../../../inspect/choose-member.ts';
 
 /**
- * Saves from the best member with an intact database, and warns about each damaged one. If the user named a member,
- * only that one is tried.
+ * Saves from the best member with an intact database, and warns about each damaged member. If the user named a member,
+ * tries only that member.
  * @throws {Failure} `member-damaged` if no intact member is left; failures of `memberFrom` and `save`.
  */
 export async function fromSoundMember<Saved>(

@@ -153,7 +153,7 @@ async function liveKeysIn(file: string, signal: AbortSignal): Promise<number> {
 }
 
 /**
- * The PKI and service account keys give full control of the cluster.
+ * Requires encryption when saving the PKI and service account keys, which give full control of the cluster.
  * @throws {Failure} `pki-needs-encryption`, exit code 2.
  */
 function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: FoundStore): void {
@@ -165,7 +165,7 @@ function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: Found
   });
 }
 
-/** Refuses rather than silently omitting the PKI. */
+/** The failure for --with-pki with a local directory. Refusing is better than silently omitting the PKI. */
 function pkiStaysOnNodes(): Failure {
   return wrongUsage({
     reason: 'wrong-usage',

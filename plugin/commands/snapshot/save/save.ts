@@ -36,7 +36,7 @@ export interface SaveOptions {
   readonly ofCopy?: boolean;
   /** Keeps the file of a damaged database, without a manifest. The save still fails, with exit code 3. */
   readonly allowDamaged?: boolean;
-  /** Set if the member may not belong to the cluster; holds the reason. Recorded in the manifest. */
+  /** Why the member may not belong to the cluster, if there is any doubt. Recorded in the manifest. */
   readonly outside?: Promise<string | undefined> | undefined;
   readonly signal: AbortSignal;
   readonly progress: Pick<Progress, 'state' | 'bytes'>;
@@ -49,8 +49,9 @@ export interface Saved {
 }
 
 /**
- * Saves the database of the member on `node` to a file. The file gets its name only after every byte has arrived,
- * etcd's checksum matches, every page is valid, and it has the confirmed revision. Otherwise nothing is left.
+ * Saves the database of the member on `node` to a file. The file gets its final name only after the download is
+ * complete, etcd's checksum matches, every page is valid, and the snapshot includes the revision that the cluster
+ * confirmed. Otherwise no file is left behind.
  * @throws {Failure} `member-damaged`, `snapshot-behind`; connection and file system failures.
  */
 export async function saveSnapshot(options: SaveOptions): Promise<Saved> {
