@@ -26,10 +26,7 @@ const guardOff = guard(
 );
 const guardOn = guard('Turn the quorum guard on again', 'null');
 
-/**
- * Written for OpenShift 4.18 and later. Earlier releases have no script for the nodes other than the one being
- * restored.
- */
+/** Written for OpenShift 4.18 and later. Earlier releases lack disable-etcd.sh and quorum-restore.sh. */
 export const openshift: Guide = {
   name: 'OpenShift',
   manual:

@@ -119,7 +119,7 @@ function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   });
 }
 
-/** The hint for resuming without these nodes, which only a restore can do. */
+/** The hint for what to do without these nodes. Only a restore can resume without a node. */
 function resumeWithout({ id, kind }: Plan, nodes: readonly string[]): string {
   if (kind === 'restore') return `the same command with --dead ${nodes.join(',')}`;
   return nextWithoutNodes(id, nodes).join('\n');
