@@ -42,14 +42,17 @@ export function sameMemberAssumptions({ node, raft, etcd }: NodeState): PlacedAs
   return [{ node, assumes: { that: 'data', dataDir, ...wal, clusterId, memberId } }];
 }
 
-/** Assumes that the dead nodes stay silent. Every node checks this, because one may be cut off from the others. */
+/**
+ * Assumes that the dead nodes stay silent. Every node checks this, because a node that seems dead may only be cut off
+ * from some of them.
+ */
 export function silentAssumptions(nodes: readonly string[], silent: readonly SilentNode[]): PlacedAssumption[] {
   if (silent.length === 0) return [];
   const assumes: Assumption = { that: 'silent', nodes: silent.map(({ node, urls }) => ({ node, urls: [...urls] })) };
   return nodes.map((node) => ({ node, assumes }));
 }
 
-/** Assumes that these voters keep serving while another is stopped. Empty if there are none. */
+/** Assumes that these voters keep serving while another member is stopped. Empty if there are no such voters. */
 export function servingAssumptions(
   through: string | undefined,
   voters: readonly { readonly name: string; readonly clientUrls: readonly string[] }[],

@@ -10,9 +10,9 @@ export interface PlanFlags extends ConsentFlags {
 }
 
 /**
- * Checks a plan's needs, shows it, asks for confirmation, and runs it.
+ * Checks that the nodes have what a plan needs, shows the plan, asks for confirmation, and runs it.
  * @param lines the plan as text.
- * @param document the JSON output, if it has more than the plan.
+ * @param document the JSON output, if it contains more than the plan.
  */
 export async function confirmAndRun({
   flags,
@@ -52,7 +52,9 @@ export async function confirmAndRun({
   }
 }
 
-/** After the cluster changed but nothing was touched, shows the new plan or why there is none. */
+/**
+ * Shows the new plan, or why none is possible. Called when the cluster changed before the operation touched anything.
+ */
 async function showNewPlan(terminal: Terminal, planAgain: (() => Promise<string>) | undefined): Promise<void> {
   if (planAgain === undefined) return;
   try {

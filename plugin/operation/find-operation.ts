@@ -36,11 +36,11 @@ export function assertOpen({ plan, open, state }: Gathered): void {
 }
 
 /**
- * Whether anything was, or may have been, stopped. Preparations alone aren't worth resuming, because the cluster has
- * moved on since.
+ * Whether anything was, or may have been, stopped. An operation that has only made preparations isn't worth resuming,
+ * because the cluster has changed since then.
  */
 export function hasBegun({ plan, state }: Pick<Gathered, 'plan' | 'state'>): boolean {
-  // A node went silent before anything was stopped, and the others withdrew the operation.
+  // An operation is withdrawn by the remaining nodes if one node goes silent before anything is stopped.
   const isWithdrawn = [...state.closed.values()].includes('withdrawn');
   return state.touched || (state.undoing && !isWithdrawn) || !plan.phases.some(({ touches }) => touches === true);
 }
@@ -49,11 +49,14 @@ export interface Needs {
   readonly dead: readonly string[];
   /** The silent nodes that the operation needs; see needed-nodes.ts. */
   readonly needed: ReadonlySet<string>;
-  /** Returns the advice for when these nodes are gone for good. */
+  /** Returns the advice to show if these nodes are permanently lost. */
   readonly nextWithout: (nodes: readonly string[]) => string;
 }
 
-/** Checks that all needed nodes answer, and that dead ones do not. @throws {Failure} `node-not-reached`, `dead-node-answers`, `unknown-node`. */
+/**
+ * Checks that all needed nodes answer, and that those declared dead do not.
+ * @throws {Failure} `node-not-reached`, `dead-node-answers`, `unknown-node`.
+ */
 export function assertReached(
   { plan, unreached }: Pick<Gathered, 'plan' | 'unreached'>,
   { dead, needed, nextWithout: goneForGood }: Needs,

@@ -26,7 +26,7 @@ export interface Gathered {
 
 /**
  * All operations that the agents have recorded, newest first.
- * @throws {Failure} the first node's, if no agent answers.
+ * @throws {Failure} the first node's error, if no agent answers.
  */
 export async function gatherOperations(reach: Reach, signal: AbortSignal): Promise<Gathered[]> {
   return joinByOperation(await allOperations(reach, signal));

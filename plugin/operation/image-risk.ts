@@ -1,7 +1,7 @@
 import type { NodeState } from '../../core/operation/messages.ts';
 import { formatSize } from '../report/units.ts';
 
-/** The kubelet's default (--eviction-hard, imagefs.available). */
+/** The kubelet's default eviction threshold, as the free share of the disk (--eviction-hard, imagefs.available). */
 const evictsBelow = 0.15;
 /** Allows for what other processes write in the meantime. */
 const margin = 0.02;

@@ -57,7 +57,7 @@ export function wordsOf({ kind }: Pick<Plan, 'kind'>): KindWords {
   return words[kind];
 }
 
-/** Without letters that look like digits. */
+/** The characters used in IDs. Omits letters and digits that look alike. */
 const idLetters = '23456789abcdefghjkmnpqrstuvwxyz';
 
 /** Returns an ID such as `r-7kq2m`. With 28 million per kind, a collision is unlikely. */

@@ -2,7 +2,7 @@ import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { StepState } from '../../core/operation/state.ts';
 
 /**
- * Nodes that a rollback leaves stopped because they had no data, so etcd would start a new cluster. Pure.
+ * Nodes that a rollback leaves stopped: they had no data, so starting etcd there would create a new cluster. Pure.
  * @param states the step states before the rollback.
  */
 export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepState>): string[] {

@@ -22,12 +22,12 @@ export interface CheckedNeeds {
   readonly warnings: readonly string[];
 }
 
-/** What each node of the plan needs. @param pending the steps that are still to be done; all by default. */
+/** What each node of the plan needs. @param pending the steps that are still to be done. Default: all steps. */
 export function needsOfPlan(plan: Plan, pending?: readonly PlacedStep[]): ReadonlyMap<string, NeedsRequest> {
   return new Map(plan.nodes.map((node) => [node, needsRequestFor(plan, node, pending)]));
 }
 
-/** A node that cannot be asked gives a warning, not a refusal. */
+/** Asks the nodes to check their needs. A node that cannot be asked causes a warning, not a refusal. */
 export async function checkNeeds(
   reach: Reach,
   requests: ReadonlyMap<string, NeedsRequest>,
@@ -82,7 +82,7 @@ async function checkOn(
     const { unmet, warnings } = await askAgent(reach, node, asked, signal);
     return { unmet: unmet.map((record) => failureFrom({ ...record, exit: exitCode.refused }, node.name)), warnings };
   } catch (thrown) {
-    // The node state describes only the API server's etcd.
+    // The fallback below uses the node state, which describes only the etcd that the API server uses.
     if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || request.etcd !== undefined) throw thrown;
     const asked = { target: operationPath.nodeState, schema: nodeStateReply, withinMs: checkedWithinMs };
     return checkByNodeState(request, await askAgent(reach, node, asked, signal));

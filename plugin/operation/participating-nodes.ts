@@ -4,7 +4,8 @@ import { reachedNodes, type ReachedNode } from '../inspect/facts.ts';
 import type { Inspection } from '../inspect/inspection.ts';
 
 /**
- * All answering nodes, so that no other operation can begin, except fenced ones, where everything is stopped.
+ * Returns all answering nodes, so that no other operation can begin on them. Skips fenced nodes, where everything is
+ * stopped.
  * @throws {Failure} `operation-open`, exit code 5.
  */
 export function participatingNodes(inspection: Pick<Inspection, 'nodes'>): string[] {

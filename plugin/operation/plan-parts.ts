@@ -8,8 +8,8 @@ import type { DataPlaces } from '../../core/operation/places.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 
 /**
- * A short grace period is enough, because all acknowledged writes are in etcd's write-ahead log. Open streams would use
- * up any longer one.
+ * A short grace period is enough, because all acknowledged writes are in etcd's write-ahead log. With a longer period,
+ * open streams would delay the shutdown until it ran out.
  */
 export const graceSeconds = 2;
 
@@ -52,7 +52,7 @@ export function withOwnAside(id: string, workload: Workload): Workload {
   return { ...workload, ...(workload.by === 'static-pod' ? { aside: own(workload.aside) } : {}), ...configured };
 }
 
-/** Adds this operation's own folders next to the data directories. */
+/** Adds the paths of this operation's folders, which are next to the data directories. */
 export function placesFor(
   id: string,
   { dataDir, walDir, besideData, besideWal }: NonNullable<NodeState['places']>,

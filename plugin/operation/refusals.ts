@@ -37,7 +37,7 @@ export function unknownVersion(node: string): Failure {
   });
 }
 
-/** One operation at a time. */
+/** Refuses if another operation is open on the node, since only one may run at a time. */
 export function openOperation({ node, openOperation: id }: NodeState): Failure[] {
   if (id === undefined) return [];
   return [
@@ -50,7 +50,7 @@ export function openOperation({ node, openOperation: id }: NodeState): Failure[]
   ];
 }
 
-/** An agent must be enrolled to tell left-out nodes that they are fenced. */
+/** Refuses if the node's agent isn't enrolled, because it then can't tell left-out nodes that they are fenced. */
 export function unableToFence({ node, enrolled }: NodeState): Failure[] {
   if (enrolled !== false) return [];
   return [
@@ -65,8 +65,8 @@ export function unableToFence({ node, enrolled }: NodeState): Failure[] {
 }
 
 /**
- * With authentication on, etcd may withhold its status: it could still have a quorum, and no step could query it. Older
- * agents report this under another reason, so check etcd's message too.
+ * Refuses if etcd withholds its status because authentication is enabled: the cluster could still have a quorum, and no
+ * step could query etcd. Older agents report this under another reason code, so etcd's message is checked too.
  */
 export function refusedByEtcd(nodes: readonly Pick<NodeState, 'node' | 'silent'>[]): Failure | undefined {
   for (const { node, silent } of nodes) {
@@ -76,7 +76,10 @@ export function refusedByEtcd(nodes: readonly Pick<NodeState, 'node' | 'silent'>
   return undefined;
 }
 
-/** A member restarted with this flag drops its peers and forms a second cluster. */
+/**
+ * Refuses if `--force-new-cluster` is still set. A member restarted with that flag drops its peers and forms a second
+ * cluster.
+ */
 export function leftoverForce({ node, etcd, members }: NodeState): Failure[] {
   if (etcd?.initial?.forcesNewCluster !== true || members?.length === 1) return [];
   const what = 'etcd still has --force-new-cluster, so it would leave the other members when it restarts';

@@ -56,7 +56,7 @@ export async function printReport(parts: {
     took.apiServerDownMs === undefined ? '' : `API server down ${formatDuration(took.apiServerDownMs)}`,
     took.etcdDownMs === undefined ? '' : `etcd down ${formatDuration(took.etcdDownMs)}`,
   ].filter(Boolean);
-  // Unknown if a node that took part in the last phase no longer answers.
+  // The total time is unknown if a node that took part in the last phase no longer answers.
   const whole = took.wholeMs === undefined ? '' : ` in ${formatDuration(took.wholeMs)}`;
   terminal.print(
     `${wordsOf(plan).done}${whole}${downtimes.length === 0 ? '' : `: ${downtimes.join(', ')}`}. ` +
@@ -80,7 +80,7 @@ function keptText(plan: Plan): string {
   return kept === undefined ? '' : `; ${kept} kept on the nodes: kubectl etcd kept list`;
 }
 
-/** Warn from this share of the quota, when the database is close to refusing writes. */
+/** Warn once the database reaches this share of the quota, because etcd will soon refuse writes. */
 const fullShare = 0.8;
 
 function quotaWarning({ name, afterBytes, quotaBytes }: Defragmented['members'][number]): string[] {

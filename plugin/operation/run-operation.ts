@@ -73,7 +73,7 @@ function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): F
   });
 }
 
-/** Drops nodes that the plan leaves out. They may be dead, so don't wait for them. */
+/** Drops the nodes that the plan leaves out. They may be dead, so we must not wait for them. */
 function onlyNodesOf({ reach, plan }: OperationRun): Reach {
   return { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) };
 }
@@ -85,7 +85,8 @@ async function withdrawOrExplain(parts: OperationRun, stopped: StoppedInPhase): 
   const { kept } = await operationOnNodes(reach, plan.id, new AbortController().signal);
   const state = stateOf(plan, new Map([...kept].map(([node, { journal }]) => [node, journal])));
   const mayHaveTouched = stopped.begun && stopped.phase.touches === true;
-  // A phase begins only when the previous one is done everywhere, which limits what a silent node can have done.
+  // A phase begins only when the previous one is done on every node, so a silent node can't have gone beyond this
+  // phase.
   const onlyPrepared = plan.phases
     .slice(0, plan.phases.indexOf(stopped.phase) + 1)
     .every((each) => each.touches !== true);

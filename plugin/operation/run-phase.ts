@@ -105,7 +105,10 @@ async function runOneStep(run: PhaseRun, step: PlacedStep, way: 'do' | 'undo'): 
   view.done(step);
 }
 
-/** These failures advise running the command again, which the open operation would block. */
+/**
+ * Failures whose advice is to run the command again. That advice is omitted, because the open operation would block the
+ * command.
+ */
 const plannedAnew = new Set(['cluster-changed', 'link-lost']);
 
 /** Builds the failure that tells the user how to resume or roll back. */

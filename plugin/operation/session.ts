@@ -21,7 +21,10 @@ import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import { jsonLines } from '../connect/agent/json-lines.ts';
 import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
 
-/** A restarted agent answers within seconds. A reboot takes longer, and is left to `resume`. */
+/**
+ * How long to wait for an unreachable agent. A restarted agent answers within seconds. A reboot takes longer, so the
+ * user must then run `resume`.
+ */
 const lostForMs = 40_000;
 const againAfterMs = 500;
 
@@ -114,8 +117,8 @@ export async function oneOperation(
 const turnedWithinMs = 120_000;
 
 /**
- * Makes all nodes refuse to resume the operation, before anything is undone. If one node objects, the others are
- * switched back.
+ * Marks the operation as rolling back on all nodes before anything is undone, so that they refuse to resume it. If one
+ * node objects, the mark is removed from the others.
  * @throws {Failure}
  */
 export async function startRollback(

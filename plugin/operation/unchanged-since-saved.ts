@@ -3,7 +3,10 @@ import type { Reach } from '../connect/agent/reach.ts';
 import type { Gathered } from './gather.ts';
 import { inspectForOperation } from './inspect-for-operation.ts';
 
-/** Matches the result of the `safeguard` step only; the new data's revision isn't the cluster's. */
+/**
+ * Matches only the result of the `safeguard` step. Other steps report the revision of the new data, not of the existing
+ * cluster.
+ */
 const savedResult = v.object({ revision: v.number(), clusterId: v.string() });
 /** The revision of an etcd that has never been written to. */
 const emptyRevision = 1;

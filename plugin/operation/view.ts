@@ -70,7 +70,7 @@ export class OperationView implements Disposable {
     this.#terminal.showLive([]);
   }
 
-  /** Without a terminal, prints only for slow steps, and at a limited rate. */
+  /** Prints a step's progress when there is no terminal: only for slow steps, and at a limited rate. */
   #tell(node: string, text: string): void {
     const told = this.#told.get(node);
     const nowMs = performance.now();

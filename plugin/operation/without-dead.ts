@@ -29,7 +29,7 @@ export function withoutDead(plan: Plan, dead: readonly string[], states: States)
   const version = (plan.version ?? 1) + 1;
   const label = dead.join('-');
   const begun = ({ id, node }: PlacedStep) => living.includes(node) && (states.get(id) ?? 'open') !== 'open';
-  /** Phases are barriers: once a later phase has begun, this one is done on the dead nodes too. */
+  /** Whether a later phase has begun. If so, the named phase is done on every node, including the dead ones. */
   const isPassed = (name: string) => {
     const at = plan.phases.findIndex((phase) => phase.name === name);
     return plan.phases.slice(at + 1).some(({ steps }) => steps.some(begun));
@@ -104,8 +104,8 @@ export function restrictedTo(plan: Plan, nodes: readonly string[]): Plan {
 }
 
 /**
- * Whether an API server may have served the new data. A dead node may have, if all earlier phases are done on the other
- * nodes.
+ * Whether an API server may have served the new data. The one on a dead node may have done so if all earlier phases are
+ * done on the surviving nodes.
  */
 export function mayHaveServed(plan: Plan, dead: readonly string[], { steps, served }: OperationState): boolean {
   if (served) return true;
@@ -144,7 +144,8 @@ function assertPrepared(left: Plan, dead: readonly string[], states: States): vo
 }
 
 /**
- * The restored data lists every member of the plan, so a majority of them must survive to serve and to remove the rest.
+ * Refuses unless a majority of the members survive. The restored data lists every member of the plan, so a majority is
+ * needed both to serve and to remove the dead members.
  */
 function assertQuorum(plan: Plan, living: readonly string[], dead: readonly string[], states: States): void {
   const removed = allSteps(plan).flatMap(({ id, does }) =>

@@ -5,7 +5,10 @@ import type { History } from '../../core/protocol/maintenance.ts';
 export interface CompactPlan {
   /** Older history is removed; this revision stays readable. */
   readonly revision: number;
-  /** Removes more than the API servers would, so some of their clients must restart their watches. */
+  /**
+   * Whether this removes more history than the API servers would, so that some of their clients must restart their
+   * watches.
+   */
   readonly isMore: boolean;
 }
 

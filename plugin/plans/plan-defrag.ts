@@ -21,7 +21,7 @@ export interface DefragFacts {
   readonly named: readonly string[];
 }
 
-/** A smaller gain isn't worth even a short interruption. */
+/** The minimum share of a database to free. A smaller gain isn't worth even a short interruption. */
 export const worthwhileShare = 0.1;
 
 export interface DefragMember {
@@ -98,8 +98,8 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
 }
 
 /**
- * A member doesn't vote while it defragments, so the others must form a quorum. Clusters of one or two are exempt,
- * since they always pause.
+ * Refuses unless the other members form a quorum, because a member doesn't vote while it defragments. Clusters of one
+ * or two members are exempt, since they always pause.
  */
 function assertMayPause({ quorum, voters, alive, needed, members }: Facts): void {
   if (quorum !== 'kept')
@@ -154,7 +154,10 @@ function membersOf({ inspection, named }: DefragFacts, seen: Facts, alarmed: boo
   return leaderLast(members);
 }
 
-/** In every etcd version, a learner serves only status requests and local reads (etcd#21740). */
+/**
+ * The nodes with learners, which can't be defragmented: in every etcd version, a learner serves only status requests
+ * and local reads (etcd#21740).
+ */
 function learnersOf({ answering }: Facts): ReachedNode[] {
   return answering.filter(({ details: { member } }) => member?.status.learner === true);
 }

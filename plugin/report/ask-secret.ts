@@ -33,7 +33,7 @@ export async function askSecret(
     throw thrown;
   } finally {
     lines.close();
-    // The cursor is still on the prompt's line.
+    // End the prompt's line, where the cursor still is.
     terminal.note('');
   }
 }

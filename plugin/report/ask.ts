@@ -99,7 +99,7 @@ export async function askLine(
     terminal.ask(question);
     return (await lines.question('', { signal: AbortSignal.any([signal, gone.signal]) })).trim();
   } catch (thrown) {
-    // The cursor is still on the prompt's line.
+    // End the prompt's line, where the cursor still is.
     terminal.note('');
     if (signal.aborted)
       throw new Failure({

@@ -4,7 +4,10 @@
  * locale may save them.
  */
 
-/** The first variable that is set wins, as in setlocale(3). If none is set, assume UTF-8. */
+/**
+ * Whether the locale supports only ASCII. The first variable that is set wins, as in setlocale(3). If none is set,
+ * assume UTF-8.
+ */
 function knowsAsciiAlone({ LC_ALL, LC_CTYPE, LANG }: NodeJS.ProcessEnv): boolean {
   const locale = LC_ALL || LC_CTYPE || LANG || 'C.UTF-8';
   return !/utf-?8/i.test(locale);

@@ -82,7 +82,7 @@ function styledText(cell: Cell): StyledText {
   return { text: text === '' ? '-' : text, style: typeof cell === 'string' ? undefined : cell.style };
 }
 
-/** Not Math.max(...lines), because a call takes at most about 120,000 arguments. */
+/** Avoids Math.max(...lines), because a call takes at most about 120,000 arguments. */
 function widestAt(at: number, lines: readonly (readonly StyledText[])[]): number {
   return lines.reduce((widest, line) => Math.max(widest, widthOf(line[at]?.text ?? '')), 0);
 }

@@ -9,7 +9,7 @@ import { inLocale } from './glyphs.ts';
 import { Screen } from './screen.ts';
 import { cutToWidth, harmless, paintColours, paintNothing, widthOf, type Paint } from './text.ts';
 
-/** A standard stream. The two properties are present on a terminal. */
+/** A standard stream. The two optional properties are set if it is a terminal. */
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number };
 export type InputStream = Readable & { readonly isTTY?: boolean };
 
@@ -63,7 +63,7 @@ export class Terminal {
     this.paint = colourAllowed(stdout, env) ? paintColours : paintNothing;
     this.notePaint = colourAllowed(stderr, env) ? paintColours : paintNothing;
     stdout.on('error', (error) => this.#onResultsError(error));
-    // There is nowhere left to report this, so the command just continues.
+    // If standard error fails, there is nowhere to report that, so the command just continues.
     stderr.on('error', () => (this.#stderrGone = true));
   }
 

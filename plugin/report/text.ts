@@ -8,7 +8,7 @@ export type Style = 'bold' | 'dim' | 'red' | 'yellow' | 'green';
 export type Paint = (style: Style, text: string) => string;
 
 export const paintNothing: Paint = (_style, text) => text;
-/** Tags our color codes with a marker, because `harmless` strips all others. */
+/** Colors a text. Our color codes carry a marker, because `harmless` strips all unmarked codes. */
 export const paintColours: Paint = (style, text) => {
   const [on, off] = inspect.colors[style] ?? [0, 0];
   return `\u001b[${on};${ours}m${text}\u001b[${off};${ours}m`;

@@ -17,8 +17,8 @@ export interface StoredSnapshot {
 export type StoredLink = Pick<StoredSnapshot, 'store' | 'name'> & { readonly manifest: SnapshotManifest };
 
 /**
- * The cluster that `latest` refers to. Undefined if it is unreachable; the store must then hold only one cluster's
- * snapshots.
+ * The cluster that `latest` refers to. Undefined if the cluster is unreachable, in which case all snapshots in the
+ * store must be from a single cluster.
  */
 export type WantedCluster = { readonly name: string; readonly uid?: string | undefined } | undefined;
 

@@ -40,7 +40,7 @@ export async function createPartFile(
 
 async function exists(path: string): Promise<boolean> {
   try {
-    // roomIn reports a missing directory.
+    // A missing directory is not an error here; `roomIn` reports it.
     return await isTaken(path);
   } catch (cause) {
     throw unwritable(path, cause, exitCode.refused);

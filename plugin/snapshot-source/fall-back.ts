@@ -43,7 +43,10 @@ export async function withFallback(
   }
 }
 
-/** This file is intact, but it may be needed only because a newer backup, encrypted to a newer key, is damaged. */
+/**
+ * Adds a hint if a newer backup is damaged. The unreadable file itself is intact, but may be encrypted to an older key,
+ * and needed only because of that damage.
+ */
 function withNewerDamage(failure: UnreadableLink, entries: Catalog['entries'], { cluster }: SnapshotManifest): Failure {
   const { file, reason, what, node, why, next, exit } = failure;
   const afterMs = parseStoredName(file)?.time.getTime() ?? Infinity;

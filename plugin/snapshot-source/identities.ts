@@ -11,8 +11,8 @@ type Asking = Pick<CommandContext, 'terminal' | 'signal'>;
 const mostTries = 3;
 
 /**
- * The keys that decrypt a snapshot or bundle. `--identity` files are read immediately. Without any, waits until
- * encrypted data is found, then tries the keys that `install` saved, and prompts once if none fits.
+ * The keys that decrypt a snapshot or bundle. `--identity` files are read immediately. If none were given, waits until
+ * encrypted data is found, then tries the keys that `install` saved, and prompts once if none of them works.
  * @throws {Failure} the errors of readIdentityFile.
  */
 export async function identitiesFrom(files: readonly string[] = [], asking: Asking): Promise<Identities> {
@@ -50,7 +50,10 @@ async function fits(keys: readonly string[], header: Buffer): Promise<boolean> {
   }
 }
 
-/** Returns no keys without a terminal or an answer. Decryption then fails and points to `--identity`. */
+/**
+ * Prompts for a key. Returns no keys if there is no terminal or no answer; decryption then fails and suggests
+ * `--identity`.
+ */
 async function askForIdentity(asking: Asking): Promise<readonly string[]> {
   for (let tries = 1; ; tries += 1) {
     const answer = await askSecret(

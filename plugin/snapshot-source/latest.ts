@@ -11,9 +11,10 @@ import { linksIn } from './links.ts';
 import type { Trust, Verdict } from './trust.ts';
 
 /**
- * Picks the newest verified snapshot. If this installation's CA is known, it must also be signed by it; otherwise
- * anyone with write access to the store could plant a newer one marked as verified. Skips a snapshot of a cut-off
- * member if another holds more data. Warns about each newer snapshot that is skipped, since the user loses its data.
+ * Picks the newest verified snapshot. If this installation's CA is known, the snapshot must also be signed by that CA;
+ * otherwise anyone with write access to the store could plant a newer one marked as verified. Skips a snapshot of a
+ * cut-off member if another snapshot holds more data. Warns about each newer snapshot that is skipped, since the user
+ * loses its data.
  * @throws {Failure} `no-verified-snapshot`, `whose-latest`; exit code 5.
  */
 export function latestOf(
@@ -87,7 +88,8 @@ export function latestOf(
       ].join('\n'),
       next: `use that one: ${shell`${oldest.name}`}`,
     });
-  // Naming a backup overrides doubts about its origin, but can't repair its chain.
+  // Suggest only a backup with a complete chain. Choosing one by name overrides doubts about its origin, but can't
+  // repair its chain.
   const usable = own.find((one) => typeof linksOf(one) !== 'string');
   throw refusal({
     reason: 'no-verified-snapshot',
@@ -157,7 +159,10 @@ const whyNotOwn: Readonly<Record<Verdict['verdict'], string | undefined>> = {
   forged: 'it was changed after it was signed',
 };
 
-/** Broken entries named like newer snapshots of this cluster: unfinished, damaged, or without a manifest. */
+/**
+ * Broken entries (unfinished, damaged, or without a manifest) whose names indicate a snapshot of this cluster taken
+ * between the two times.
+ */
 export function brokenBetween(
   afterMs: number,
   beforeMs: number,

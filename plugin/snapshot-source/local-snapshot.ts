@@ -33,8 +33,8 @@ export interface LocalFlags {
 }
 
 /**
- * Provides the named snapshot as a plain local file. Anything else is unpacked into a private folder, which is deleted
- * on disposal. The decryption key never leaves this machine.
+ * Provides the named snapshot as a plain local file. A snapshot in any other form is unpacked into a private folder,
+ * which is deleted on disposal. The decryption key never leaves this machine.
  * @param options.refused the verdicts to reject unless the user allows them. Default: `unsigned`.
  * @throws {Failure} `disk-full` before anything is fetched; `snapshot-altered`; the errors of `judge`, unsealing and
  * the store.

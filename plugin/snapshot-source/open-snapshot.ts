@@ -6,7 +6,7 @@ import type { SnapshotFlags } from './flags.ts';
 import { localSnapshot, plainFile } from './local-snapshot.ts';
 import { parseSnapshotPlace } from './store/place.ts';
 
-/** Input of the commands that read a snapshot. They connect to the cluster only if it is in a store. */
+/** Input of the commands that read a snapshot. They connect to the cluster only if the snapshot is in a store. */
 export interface SnapshotToRead extends CommandInput<SnapshotFlags> {
   /** A local file or folder, `-` for standard input, a snapshot's URL, or (with --store) its name or `latest`. */
   readonly file: string;

@@ -23,7 +23,7 @@ export interface SnapshotFacts {
   readonly withoutChecksum: boolean;
   readonly revision: number;
   readonly liveKeys: number;
-  /** Measured only under a NOSPACE alarm, where the restore defragments. */
+  /** Measured only if the snapshot has a NOSPACE alarm, because the restore then defragments it. */
   readonly liveBytes?: number;
   /** `3.5`, with the patch version if known; undefined if not recorded. */
   readonly etcdVersion: string | undefined;

@@ -31,8 +31,8 @@ export interface Grounds {
 }
 
 /**
- * Trusts this installation's CA, taken from the access file (which predates reading the store) or else from the agents.
- * Without either, signatures are `unchecked`. Only the agents know about revocations.
+ * Trusts this installation's CA, taken from the access file (which we had before reading the store) or else from the
+ * agents. Without either, signatures are `unchecked`. Only the agents know about revocations.
  */
 export async function trustOf(parts: StoreParts): Promise<Trust> {
   const grounds = await groundsOf(parts);

@@ -1,4 +1,4 @@
-/** Decides whether an agent may renew its node's certificates with nobody watching. Pure. */
+/** Decides whether an agent may renew its node's certificates unattended. Pure. */
 import { Failure, refusal } from '../../../core/failure.ts';
 import type { CertificateReport, NodeDetails } from '../../../core/protocol/inspection.ts';
 import { factsOf } from '../../inspect/facts.ts';
@@ -61,7 +61,8 @@ function troubleOn({ details, seen, backups, clock }: InspectedNode, nowMs: numb
   if (backups?.damage !== undefined) return 'its database is damaged';
   const [alarm] = seen === undefined || seen instanceof Failure ? [] : seen.alarms;
   if (alarm !== undefined) return `alarm ${alarm.alarm} is raised`;
-  // A clock that has jumped ahead makes certificates look due, and would issue ones that the others reject.
+  // A clock that has jumped ahead makes certificates look due for renewal, and the other nodes would reject the new
+  // ones.
   if (Math.abs(clock?.aheadMs ?? 0) > 3_600_000) return 'its clock differs by more than an hour';
   const broken = allCertificates(details).find((each) => judge(each, nowMs).some(({ trouble }) => isUnusable(trouble)));
   return broken && `${broken.file} is unusable`;

@@ -7,14 +7,19 @@ import type { Inspection } from '../../inspect/inspection.ts';
 import { allCertificates, isAuthority, isEtcds } from '../../inspect/judge-certificates.ts';
 import type { RenewScope } from '../../inspect/renew-command.ts';
 
-/** One CA. It is signed on a single node and copied from there, so that all nodes get the same certificate. */
+/**
+ * The extension of one CA. Its new certificate is signed on a single node and copied from there, so that all nodes get
+ * the same one.
+ */
 export interface Extension {
-  /** `extend` is false if that node already has an extended version, from an earlier renewal. */
+  /**
+   * The node that supplies the new certificate. `extend` is false if an earlier renewal already extended the CA there.
+   */
   readonly source: { readonly node: string; readonly file: string; readonly extend: boolean };
   readonly files: readonly { readonly node: string; readonly file: string }[];
 }
 
-/** With the certificate that the source returned. */
+/** An extension, together with the certificate that its source node returned. */
 export interface ExtendedAuthority extends Extension {
   readonly certificate: string;
 }
@@ -25,7 +30,8 @@ type Copy = CertificateReport & { readonly node: string; readonly facts: NonNull
 const recentMs = 9 * 365 * 24 * 3_600_000;
 
 /**
- * Always extends expired CAs, since they can't sign anything. Extends the others only with `extendCa`.
+ * The CAs to extend. Always includes expired CAs, since they can't sign anything, and includes unexpired ones only with
+ * `extendCa`.
  * @throws {Failure} `authority-unusable`, `protocol-mismatch`; exit code 5.
  */
 export function authoritiesToExtend(inspection: Inspection, { all, extendCa, only }: RenewScope): Extension[] {

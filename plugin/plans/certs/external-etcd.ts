@@ -1,4 +1,7 @@
-/** With an external etcd, some nodes run only an API server, and the key of etcd's CA is often on a single machine. Pure. */
+/**
+ * Helpers for renewing certificates with an external etcd, where some nodes run only an API server and the key of
+ * etcd's CA is often on a single machine. Pure.
+ */
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { factsOf, reachedNodes } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
@@ -14,8 +17,9 @@ export function apiServerNodes(inspection: Inspection): string[] {
 
 /**
  * Finds the etcd machine that can issue a certificate of this role for another node. Undefined with stacked etcd, where
- * every node should have the key.
- * @param trusted the node's own copy of the CA. An API server has none: it needs the CA that etcd trusts for clients.
+ * every node should have the CA's key.
+ * @param trusted the node's copy of the CA. Undefined for an API server node, whose certificate must come from the CA
+ * that etcd trusts for clients.
  */
 export function issuerFor(
   role: CertificateReport['role'],

@@ -62,7 +62,10 @@ function hasEtcd({ node }: Renewed): boolean {
   return node.details.etcd !== undefined;
 }
 
-/** A node that issues certificates for others must have staged its extended CA before they ask. */
+/**
+ * The phases that stage the new files. If a node issues certificates for other nodes, the extended CAs are staged in an
+ * earlier phase, before those nodes send their requests.
+ */
 function preparePhases(nodes: readonly Renewed[]): Phase[] {
   const steps = onEach(nodes, prepare);
   const issuers = [...new Set(nodes.flatMap(({ pairs }) => pairs.flatMap(({ issuedOn }) => issuedOn ?? [])))];
@@ -90,7 +93,7 @@ function publish(nodes: readonly Renewed[]): Phase[] {
   return [phaseOf('publish', 'put the extended CA into cluster-info', [{ node, does }], touchesNode)];
 }
 
-/** With too few nodes etcd won't serve, so the plan must not wait for it. */
+/** Whether enough members are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
 function willServe({ inspection }: RenewFacts, nodes: readonly Renewed[], seen: Facts): boolean {
   const withEtcd = inspection.nodes.length - apiServerNodes(inspection).length;
   return nodes.filter(hasEtcd).length >= (seen.main === undefined ? Math.floor(withEtcd / 2) + 1 : seen.needed);
@@ -112,8 +115,8 @@ function stillSpare([first]: readonly Renewed[], { members, answering }: Facts):
 }
 
 /**
- * Assumes that the other voters keep serving while this one is stopped, unless it is already down. Checked from another
- * node, since its own certificates may be broken.
+ * Assumes that the other voters keep serving while this node's voter is stopped, unless it is already down. Checked
+ * from another node, since this node's certificates may be broken.
  */
 function othersKeepServing(own: string, { members, answering }: Facts) {
   const stopped = members.find(({ node }) => node === own);

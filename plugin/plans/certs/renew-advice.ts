@@ -1,4 +1,4 @@
-/** Recommends a renewal only if the planner would accept its certificates. Pure. */
+/** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
 import { Failure } from '../../../core/failure.ts';
 import { reachedNodes, factsOf } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';

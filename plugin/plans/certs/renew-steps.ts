@@ -9,7 +9,7 @@ const graceSeconds = 5;
 
 export const isController = (workload: Workload) => !isEtcd(workload) && !isApiServer(workload);
 
-/** Stages all new files. The CAs come first, because the others are issued from their extended versions. */
+/** Stages all new files. The CAs come first, because the other certificates are issued by the extended CAs. */
 export function prepare({ authorities, pairs, controlPlane }: Renewed): Step[] {
   const kubeconfigs = controlPlane?.kubeconfigs ?? [];
   return [
@@ -47,7 +47,7 @@ export function start(id: string, renewed: Renewed, which: (workload: Workload) 
   return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
 }
 
-/** The controller-manager and scheduler read their kubeconfigs only at startup. */
+/** The workloads to restart. The controller-manager and scheduler read their kubeconfigs only at startup. */
 function restarted(id: string, { nodeState, controlPlane }: Renewed): Workload[] {
   return nodeState.workloads
     .filter((each) => controlPlane !== undefined || !isController(each))

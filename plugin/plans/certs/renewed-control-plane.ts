@@ -39,7 +39,8 @@ export function renewedControlPlane({ name, details }: ReachedNode, nowMs: numbe
     }
     const files = role === 'kubelet-client' ? renewed.kubeletFiles : renewed.otherFiles;
     if (keyFile !== undefined) {
-      // Only the kubelet's profile is ever used: `signerOf` requires the other certificates to be readable.
+      // The profile is a fallback for an unreadable certificate. Only the kubelet's is ever used, because `signerOf`
+      // requires the other certificates to be readable.
       const profile = role === 'kubelet-client' ? kubeletProfile(name) : clientProfile(role);
       const { hadCert, hadKey } = exchangedPair(report);
       renewed.pairs.push({ certFile: file, keyFile, authority, profile });

@@ -59,8 +59,8 @@ export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
 }
 
 /**
- * Members that are down go first, since they have nothing to lose. The leader goes last, to avoid repeated elections,
- * and is followed only by the nodes without etcd.
+ * The node's position in the renewal order. Members that are down go first, since stopping them costs nothing. The
+ * leader is the last member, to avoid repeated elections. Nodes without etcd follow it.
  */
 function rank({ node }: Renewed, { members }: Facts): number {
   if (node.details.etcd === undefined) return 3;
@@ -96,8 +96,8 @@ function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = 
   const authorities = extended.flatMap(({ files, certificate }) =>
     files.filter((each) => each.node === name).map(({ file }) => ({ file, certificate })),
   );
-  // A cluster whose etcd doesn't use TLS still has the other certificates.
-  // So does an API server whose client certificate nobody here can issue.
+  // Renew only the control plane's other certificates if etcd doesn't use TLS, or if no node can issue this API
+  // server's etcd client certificate.
   const hasIssuer = etcd !== undefined || issuerFor('apiserver-etcd-client', undefined, inspection) !== undefined;
   const hasOnlyOthers = (details.certificates.length === 0 || !hasIssuer) && (controlPlane?.pairs.length ?? 0) > 0;
   const pairs = hasOnlyOthers ? { pairs: [], exchanged: [] } : renewedPairs(node, inspection);
@@ -107,7 +107,10 @@ function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = 
 /** The obstacles that a node reports while its kubelet is down. */
 const ofKubelet = ['kubelet-not-running', 'runtime-without-pods'];
 
-/** Ignores the obstacles that the renewal removes. With `startsKubelet`, the plan checks the kubelet before it stops anything. */
+/**
+ * Refuses if the node's workloads can't be restarted, ignoring obstacles that the renewal itself removes. With
+ * `startsKubelet`, a stopped kubelet is ignored too, because the plan checks the kubelet before it stops anything.
+ */
 function assertRestartable(
   { name, details }: ReachedNode,
   { obstacles }: NodeState,
@@ -132,7 +135,8 @@ export function assertSpare(nodes: readonly Renewed[], { voters, needed, members
   let alive = members.filter(({ learner, status }) => !learner && status !== undefined).length;
   for (const { node } of nodes) {
     const member = members.find((each) => each.node === node.name);
-    // A member that is down counts as alive once renewed, because the plan waits for it before stopping the next.
+    // A member that is down counts as alive once renewed, because the plan waits for it before stopping the next
+    // member.
     if (member === undefined || member.learner) continue;
     if (member.status === undefined) alive += 1;
     else if (alive - 1 < needed)

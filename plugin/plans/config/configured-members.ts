@@ -94,7 +94,7 @@ export function agentTooOld(node: string): Failure {
   });
 }
 
-/** A quota must leave this much room to grow, or the alarm would follow within minutes. */
+/** A quota must be at least this multiple of the database's size, or a NOSPACE alarm would follow within minutes. */
 const leastHeadroom = 1.1;
 
 function assertValid({ node, before, status }: ConfiguredMember, changes: Changes): void {

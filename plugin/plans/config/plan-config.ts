@@ -81,7 +81,7 @@ function flagsFor(changes: Changes, { differing }: ConfiguredMember): EtcdFlags 
   return Object.fromEntries(differing.map((name) => [name, changes[name] ?? null]));
 }
 
-/** Each API server uses only its own node's etcd, so it is stopped too. */
+/** The workloads to stop on a node. They include the API server, because it uses only that node's etcd. */
 function stoppedOn(id: string, { nodeState }: ConfiguredMember) {
   return nodeState.workloads.filter((each) => isEtcd(each) || isApiServer(each)).map((each) => withOwnAside(id, each));
 }
@@ -127,7 +127,10 @@ function restart(
   return { ...phase, assumes: [...serving, { node, assumes: { that: 'configuration', files } }] };
 }
 
-/** Also runs if all members have the settings, since someone may have edited only the manifests. */
+/**
+ * The phase that records the settings in kubeadm-config. It runs even if all members already have them, since someone
+ * may have edited only the manifests.
+ */
 function record(changes: Changes, members: readonly ConfiguredMember[]): Phase {
   const again = `kubectl etcd ${configSetWords(changes).join(' ')}`;
   const steps = members.flatMap(({ node, nodeState: { etcd, apiServer } }) =>

@@ -15,7 +15,7 @@ interface Setting {
   readonly show?: (value: string) => string;
 }
 
-/** etcd refuses to start with a longer one (server/embed/config.go, maxElectionMs). */
+/** etcd refuses to start with a longer election timeout (server/embed/config.go, maxElectionMs). */
 const longestElectionMs = 50_000;
 const inMs = (value: string) => `${value} ms`;
 
@@ -39,7 +39,11 @@ const settings: Readonly<Record<SettingName, Setting>> = {
   'initial-cluster-state': { parse: oneOf('existing'), defaultIn: () => 'new' },
 };
 
-/** Accepts a name as a flag or a variable too, and `quota` for short. @throws {Failure} `unknown-setting`. */
+/**
+ * Looks up a setting by name. Also accepts the flag (`--name`), the variable (`ETCD_NAME`), and `quota` for
+ * `quota-backend-bytes`.
+ * @throws {Failure} `unknown-setting`.
+ */
 export function settingNamed(typed: string): SettingName {
   const plain = typed
     .toLowerCase()

@@ -4,8 +4,8 @@ import { canAddWhileDown } from '../../../core/operation/quorum.ts';
 import type { PlacedMember } from './membership.ts';
 
 /**
- * Whether to join as a learner first: all members must support learners, and none may have the bug that breaks restarts
- * after a promotion.
+ * Whether to join as a learner first. Requires that every member supports learners, and that no member has the bug that
+ * breaks restarts after a promotion.
  */
 export function joinsAsLearner(versions: readonly string[]): boolean {
   return versions.every((version) => etcdIs(version, 'learners') && !etcdIs(version, 'failsAfterPromotion'));

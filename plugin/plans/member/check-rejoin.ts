@@ -22,8 +22,8 @@ export interface RejoinCheck {
 /** Describes which member the new one replaces. */
 export interface Joins {
   /**
-   * `own`: the node's own member. `none`: no member, and the node must not have one. Otherwise, the named node's
-   * member.
+   * `own`: replaces the joining node's old member. `none`: replaces no member, and the node must not have one. An
+   * object: replaces the member on the named node.
    */
   readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
   /** What the node lacks, and what an earlier operation set aside there. */
@@ -127,7 +127,7 @@ export function ancestorsOf(clusterId: string, nodeStates: readonly NodeState[])
   return found;
 }
 
-/** Warns if the node has started its own cluster, because whatever was written there is set aside. */
+/** Warns if the node has started a separate cluster, because anything written to that cluster will be set aside. */
 function ownCluster(target: string, { views }: MembersInspection, { clusterId }: Membership): string[] {
   const own = views.get(target)?.etcdClusterId;
   if (own === undefined || own === clusterId) return [];
@@ -227,7 +227,7 @@ function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
       node: member.node,
       what: `member ${nameOf(member)} is unhealthy too, and etcd refuses to add another now`,
       why: member.error ?? 'it does not confirm reads',
-      // If both are down, each would block the other's rejoin.
+      // If both members are down, each would block the other's rejoin.
       next: isBothDown
         ? `nothing was touched; remove that one first: kubectl etcd member remove ${member.id}; when this one is back: kubectl etcd member add ${member.node ?? 'NODE'}`
         : `nothing was touched; bring that one back first; if it is gone for good: kubectl etcd member remove ${member.id}`,
@@ -235,7 +235,7 @@ function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
   ];
 }
 
-/** We can't rewrite flags on a systemd unit's command line. */
+/** Whether etcd's flags are on a systemd unit's command line, where we can't rewrite them. */
 export function hasFixedFlags({ workloads }: Pick<RejoiningNode, 'workloads'>): boolean {
   return workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined);
 }
@@ -250,8 +250,8 @@ export function notEditable(node: string): Failure {
 }
 
 /**
- * When etcd starts a new log, it replaces its WAL directory. For a mount point that fails, after emptying it
- * (etcd#20218).
+ * Refuses if the WAL directory is a mount point. etcd replaces that directory when it starts a new log, and with a
+ * mount point it empties the directory and then fails (etcd#20218).
  * @param instead an alternative to suggest.
  */
 export function walDirMounted({ node, etcd, places }: NodeState, instead = ''): Failure[] {

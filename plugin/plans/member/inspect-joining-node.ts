@@ -1,5 +1,6 @@
 /**
- * Inspects the node that is to get a member, by asking its agent and the agent of a healthy member. Changes nothing.
+ * Inspects the node where a member will be added, by asking its agent and the agent of a healthy member. Changes
+ * nothing.
  */
 import { defined } from '../../../core/defined.ts';
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
@@ -23,7 +24,7 @@ import { configurationFile, notSetUp } from './rejoining-node.ts';
 
 export interface JoiningOptions {
   readonly node: string;
-  /** The node whose member is replaced; undefined if it is this node's own. */
+  /** The node whose member is replaced; undefined if the joining node's old member is replaced. */
   readonly replaces?: string | undefined;
   /** The new member's URLs, if the user gave any. */
   readonly peerUrls?: readonly string[] | undefined;
@@ -54,7 +55,7 @@ export async function inspectJoiningNode(
   assertAddressesApply(options, found);
   const json = newMember(reach, inspection, found, options);
   const { template, from } = await templateWithKey(reach, { inspection, node, through: through.node, json }, signal);
-  // If the node has no etcd configuration, inspect it again as if the draft were in place.
+  // If the node has no etcd configuration, draft one and inspect the node again as if the draft were installed.
   const draft = found.survey.etcd === undefined ? draftFor(found.survey, template, from) : undefined;
   const {
     survey: nodeState,
@@ -79,7 +80,10 @@ export async function inspectJoiningNode(
   };
 }
 
-/** Prefers a member's node that has the CA's key. With external etcd, often only the first machine has it. */
+/**
+ * Gets the configuration template, preferably from a member's node that has the CA's key. With external etcd, often
+ * only the first machine has the key.
+ */
 async function templateWithKey(
   reach: Reach,
   {
@@ -157,7 +161,10 @@ function newMember(
 /** Problems that a manifest derived from another node's would fix. */
 const curedByManifest = new Set(['etcd-not-found', 'etcd-external']);
 
-/** @throws {Failure} if a new configuration wouldn't help, or the other node has none to derive it from. */
+/**
+ * The draft of an etcd configuration for a node that has none.
+ * @throws {Failure} if a new configuration wouldn't help, or the other node has none to derive it from.
+ */
 function draftFor(nodeState: NodeState, { draft, noDraft }: MemberTemplate, from: string): ConfigurationDraft {
   if (!curedByManifest.has(nodeState.noEtcd?.reason ?? '')) throw notSetUp(nodeState);
   if (draft !== undefined) return draft;

@@ -39,7 +39,7 @@ export interface MembersInspection extends OperationInspection {
 }
 
 /**
- * Asks every member for its member list, since they may differ.
+ * Asks every member for its member list, since the lists may differ.
  * @param wiped nodes to ignore, because they lost their data and started their own clusters.
  */
 export async function inspectMembers(

@@ -30,13 +30,13 @@ export interface JoinFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
   readonly apart: readonly string[];
 }
 
-/** Every answering node takes part, so that none can start another operation meanwhile. */
+/** Plans the join. Every answering node takes part, so that none of them can start another operation meanwhile. */
 export function planJoin({ kind, leaving }: Join, { may, inspection, now, apart, id, by, cluster }: JoinFacts): Plan {
   const target = may.facts.node.name;
   const { told, truth } = updateOthers({ may, inspection, id, leaving, kind });
   const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
-  // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, since a
-  // recovery takes the lost members out of their list.
+  // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, because a
+  // recovery removes lost members from their --etcd-servers.
   const isExternal = inspection.nodeStates.some(
     ({ noEtcd, node }) => noEtcd?.reason === 'etcd-external' && node !== target,
   );
@@ -92,8 +92,8 @@ function withAssumptions(
 }
 
 /**
- * Waits for a stable quorum before stopping the node's own voter. Not needed if the member is removed first, since that
- * itself requires a quorum.
+ * Waits for a stable quorum before stopping the rejoining node's old voter. Not needed if that member is removed first,
+ * since the removal itself requires a quorum.
  */
 function quorumPhases({
   facts: { stale, removeFirst = false, through },

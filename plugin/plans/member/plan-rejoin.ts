@@ -57,7 +57,10 @@ export interface RejoinFacts {
   readonly etcdServers?: EtcdServers | undefined;
 }
 
-/** On a slow network (2 MB/s) this much takes 250 s, after which kubeadm's startup probe kills etcd. */
+/**
+ * On a slow network (2 MB/s), copying a database of this size takes 250 s, after which kubeadm's startup probe kills
+ * etcd.
+ */
 const longCopyBytes = 512 * 1024 * 1024;
 
 /**
@@ -157,8 +160,8 @@ function setUpWords({ furnishing, through }: RejoinFacts): string {
 }
 
 function stopSteps({ id, node, furnishing }: RejoinFacts): Step[] {
-  // Whether a rollback should restart etcd. It must not if the node was fenced, has no data (etcd would form its own
-  // cluster), or has only a drafted configuration.
+  // Whether a rollback should restart etcd. False if the node was fenced, has no data (etcd would start a new cluster),
+  // or has only a drafted configuration.
   const hadEtcd = node.places.hasMember && furnishing?.draft === undefined;
   const canRun = { etcd: hadEtcd, controlPlane: hadEtcd || furnishing?.draft !== undefined };
   const all = workloadsOf({ id, node });
@@ -202,8 +205,8 @@ function copiesLong({ asLearner, through }: RejoinFacts): boolean {
 }
 
 /**
- * Restarts a learner with its final configuration, which doesn't affect quorum. A member that votes at once isn't
- * restarted.
+ * Restarts a learner with its final configuration; this doesn't affect quorum. A member that joins directly as a voter
+ * isn't restarted.
  */
 function listAll(facts: RejoinFacts): Step[] {
   const { atTheEnd = [], others, asLearner } = facts;
@@ -227,8 +230,8 @@ function startControlPlane(facts: RejoinFacts): Step[] {
 }
 
 /**
- * etcd joins only if this list matches the cluster's members exactly. With any other list, or as `new`, an empty node
- * would start its own cluster.
+ * The flags for joining. etcd joins only if --initial-cluster matches the cluster's members exactly. With any other
+ * list, or with the cluster state `new`, an empty node would start its own cluster.
  */
 function flagsOf({ node: { etcd }, others }: Pick<RejoinFacts, 'node' | 'others'>) {
   return {

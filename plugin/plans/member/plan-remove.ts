@@ -30,7 +30,8 @@ export function planRemove(target: string, { may, inspection, now, id, by, clust
   const { members, leader } = may.membership;
   const staying = members.filter((each) => !may.members.some((gone) => gone.id === each.id));
   const there = inspection.nodeStates.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
-  // Update the API servers first, so that none uses a missing member, and so that this can still be rolled back.
+  // Update the API servers first, so that none of them uses a removed member, and so that the update can still be
+  // rolled back.
   const told = updateEtcdServers({ before: members, after: staying }, { id, nodeStates: there, touches: true });
   const truth = updateInitialCluster({
     id,

@@ -12,7 +12,7 @@ export interface Leaving {
   readonly members: readonly PlacedMember[];
   /** Set if the node must be stopped: its agent answers and it isn't fenced. */
   readonly nodeState: NodeState | undefined;
-  /** The member is healthy and stays until the new one votes, so the cluster never shrinks. */
+  /** True if the old member is healthy. It then stays until the new one is a voter, so the cluster never shrinks. */
   readonly whenAdded: boolean;
 }
 
@@ -40,8 +40,8 @@ export function leavingMember(node: string, inspection: MembersInspection, dead:
 }
 
 /**
- * A healthy old member leaves after the new one votes. Otherwise it leaves first, because older etcd versions refuse to
- * add a member while a voter is down.
+ * The phases of a replacement. A healthy old member leaves after the new one becomes a voter. An unhealthy one leaves
+ * first, because older etcd versions refuse to add a member while a voter is down.
  * @param told the phases that update the API servers.
  */
 export function replacePhases(facts: RejoinFacts, leaving: Leaving, told: readonly Phase[]): Phase[] {

@@ -59,7 +59,10 @@ function isAuthority(role: CertificateReport['role']): boolean {
   return authorityRoles.some((each) => each === role);
 }
 
-/** The health check's pair is specific to kubeadm, and is needed only if the other nodes have one. */
+/**
+ * Whether the node needs this pair. The health check's pair is specific to kubeadm, and is needed only if the other
+ * nodes have one.
+ */
 function isNeeded({ role, keyFile }: CertificateReport, { host, template }: SetupFacts): boolean {
   if (keyFile === undefined || isAuthority(role) || role === 'apiserver-etcd-ca') return false;
   // Without a CA, etcd generates its own certificates (--auto-tls).
@@ -91,7 +94,7 @@ function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { n
   };
 }
 
-/** Empty if the node already has the CA and its key. @throws {Failure} `authority-unusable`. */
+/** The CA to copy to the node; empty if the node already has it and its key. @throws {Failure} `authority-unusable`. */
 function authorityToCopy(
   { role, file, keyFile, facts, hasKey }: CertificateReport,
   { node, from, template }: SetupFacts,
@@ -106,7 +109,10 @@ function authorityToCopy(
   return [{ source: { certFile: source.file, keyFile: source.keyFile }, certFile: file, keyFile, fingerprint }];
 }
 
-/** With another cluster's CA, the node and the existing members would reject each other's certificates. */
+/**
+ * Refuses if the node has another cluster's CA, because it and the existing members would reject each other's
+ * certificates.
+ */
 function assertSameAuthority(role: CertificateReport['role'], { host, template, node, from }: SetupFacts): void {
   const own = host.certificates.find((each) => each.role === role)?.facts;
   const theirs = template.certificates.find((each) => each.role === role)?.facts;
@@ -122,7 +128,7 @@ function assertSameAuthority(role: CertificateReport['role'], { host, template, 
   });
 }
 
-/** If two certificates share a key, a new key for one would break the other. */
+/** Refuses if two certificates share a key, because a new key for one would break the other. */
 function assertOwnKey({ file, keyFile }: CertificateReport, { host, node }: SetupFacts): void {
   const other = host.certificates.find((each) => each.keyFile === keyFile && each.file !== file);
   if (other === undefined) return;

@@ -30,7 +30,8 @@ export function planStart({ id, now, by, cluster, own, nodeStates }: StartFacts)
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
   const workloads = own.workloads.filter(isEtcd).map((each) => withOwnAside(id, each));
-  // With this flag the member would leave the others and split the cluster, so a rollback leaves it stopped.
+  // With --force-new-cluster the member would drop its peers and split the cluster, so a rollback, which restores the
+  // flag, leaves it stopped.
   const isForced = etcd?.initial?.forcesNewCluster === true;
   const edit = isForced ? { etcdFlags: { 'force-new-cluster': null } } : {};
   const phase = (name: string, what: string, does: Step) => phaseOf(name, what, [{ node, does }], touchesNode);
@@ -68,7 +69,10 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
   return [];
 }
 
-/** A cloned machine has the ID of its original, and two voters with one ID can elect two leaders. */
+/**
+ * Refuses if the node's data belongs to another node's member, as on a cloned machine. Two voters with the same ID can
+ * elect two leaders.
+ */
 function ofAnotherMember(own: NodeState, nodeStates: readonly NodeState[]): Failure[] {
   const listed = own.members?.find(({ id }) => id === own.raft?.memberId)?.name;
   if (listed === undefined || listed === own.etcd?.name) return [];

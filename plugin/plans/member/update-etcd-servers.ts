@@ -19,8 +19,8 @@ export interface Change {
 }
 
 /**
- * The new --etcd-servers; undefined if unchanged, as with kubeadm, whose API servers use only their own member.
- * Addresses that belong to no member are kept.
+ * The new --etcd-servers; undefined if unchanged, as with kubeadm, where each API server uses only its own node's
+ * member. Addresses that belong to no member are kept.
  */
 export function updatedServers({ node, etcdServers }: NodeState, { before, after }: Change): EtcdServers | undefined {
   const from = etcdServers?.list ?? '';
@@ -39,7 +39,7 @@ export function updatedServers({ node, etcdServers }: NodeState, { before, after
 
 export interface ServersUpdate {
   readonly phases: readonly Phase[];
-  /** The new list for the API server on `started`. */
+  /** The new list for the API server on the node that `updateEtcdServers` was given as `started`. */
   readonly etcdServers: EtcdServers | undefined;
   readonly aftermath: NonNullable<Plan['aftermath']>;
 }

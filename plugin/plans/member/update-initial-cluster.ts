@@ -19,7 +19,7 @@ export interface InitialClusterFacts {
   readonly leader: string | undefined;
 }
 
-/** From this size on, restarting one member doesn't lose quorum. */
+/** With at least this many members, restarting one doesn't lose quorum. */
 const enoughMembers = 3;
 
 export interface InitialClusterUpdate {
@@ -28,8 +28,9 @@ export interface InitialClusterUpdate {
 }
 
 /**
- * Updates --initial-cluster on the other nodes. It matters only if a node loses its data, when it would otherwise start
- * its own cluster. Restarts one etcd at a time, and only if quorum is safe; otherwise the stale flag is reported.
+ * Updates --initial-cluster on the other nodes. The flag matters only if a node loses its data: with a stale list, the
+ * node would start its own cluster. Restarts one etcd at a time, and only if quorum is safe; otherwise the stale flag
+ * is reported.
  */
 export function updateInitialCluster({
   id,
@@ -88,7 +89,10 @@ export function updateInitialCluster({
   };
 }
 
-/** Leaves an uneditable configuration to the user. Discovering this after stopping etcd would leave it stopped. */
+/**
+ * Advice for a configuration that we can't edit. It is detected while planning, because an edit that failed later would
+ * leave etcd stopped.
+ */
 function byHand(node: string, why: string, flags: EtcdFlags): InitialClusterUpdate['aftermath'][number] {
   const told = Object.entries(flags).map(([name, value]) => `--${name}=${value ?? ''}`);
   return {

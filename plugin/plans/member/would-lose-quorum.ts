@@ -3,7 +3,8 @@ import { quorumOf } from '../../../core/operation/quorum.ts';
 import type { PlacedMember } from './membership.ts';
 
 /**
- * The refusal for too few healthy remaining voters. It gives the reason for each unhealthy one, which may only be busy.
+ * The refusal for when too few healthy voters would remain. It says why each voter counts as unhealthy, because a voter
+ * may only be busy.
  */
 export function wouldLoseQuorum(
   leaving: string,

@@ -111,7 +111,10 @@ export function updateOf(change: NodeChange, members: readonly MemberIdentity[])
   return [{ kind: 'member-update', member: { id: listed.id, name: listed.name, peerUrls }, before: listed.peerUrls }];
 }
 
-/** Members that are down go first. etcd lists each URL once, so a member waits until its new URL is free. */
+/**
+ * Orders the moves. Members that are down go first. Peer URLs must be unique, so a member moves only once no other
+ * member has its new URL.
+ */
 function ordered({ changes, members, serving }: InTurn): NodeChange[] {
   const rank = (each: NodeChange) => Number(serving.includes(each.node.name)) + Number(!each.restartsEtcd);
   let waiting = changes.toSorted((one, other) => rank(one) - rank(other));

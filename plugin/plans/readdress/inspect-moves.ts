@@ -1,4 +1,4 @@
-/** Collects what `planReaddress` needs, and refuses what it can't do. Changes nothing. */
+/** Collects what `planReaddress` needs, and refuses moves that can't be planned. Changes nothing. */
 import { isIP } from 'node:net';
 import { Failure, refusal } from '../../../core/failure.ts';
 import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
@@ -90,7 +90,8 @@ export async function inspectMoves(
   const isUsedBesides = (address: string, name: string) =>
     nodes.some(({ node }) => node.name !== name && hostsOf(node).includes(address));
   const nodeMoves = [...own, ...byHand.filter(({ node, from }) => !isUsedBesides(from, node))];
-  // Nodes in local mode share an address, so only each node's own move applies to it.
+  // The moves to apply on all nodes. A move from an address that several nodes share (local mode) applies only to its
+  // own node.
   const shared = nodeMoves.filter(({ node, from }) => !isUsedBesides(from, node));
   const addresses = [...new Set(nodeMoves.flatMap(({ from, to }) => [from, to]))];
   const onNodes = await Promise.all(

@@ -39,7 +39,10 @@ export function proposedMove({
   return { node, from, to };
 }
 
-/** Behind NAT, etcd advertises an address that its machine doesn't have. It then still starts, and finds a leader. */
+/**
+ * Whether the node's address has changed. A missing address alone doesn't prove it: behind NAT, etcd advertises an
+ * address that its machine doesn't have, yet still starts and finds a leader.
+ */
 export function hasMoved({ lostAddresses, member }: Pick<NodeDetails, 'lostAddresses' | 'member'>): boolean {
   return lostAddresses !== undefined && (lostAddresses.isListenedOn === true || (member?.status.leader ?? '0') === '0');
 }
@@ -55,8 +58,8 @@ export function wantedPeerUrls({ peerUrls }: Pick<FoundEtcd, 'peerUrls'>, listed
 }
 
 /**
- * The move of a node's configuration: to the given address, or else to the proposed one.
- * @returns undefined if the configuration is right, or a refusal if the move would be a guess.
+ * The address change for a node's configuration: to the address that the user gave, or else to the proposed one.
+ * @returns undefined if the configuration is already correct, or a refusal if the move would be a guess.
  */
 export function moveOf(details: NodeDetails, etcd: FoundEtcd, to: string | undefined): NodeMove | Failure | undefined {
   const { node, lostAddresses } = details;

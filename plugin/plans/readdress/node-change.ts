@@ -21,7 +21,7 @@ export interface NodeChange {
   readonly etcd: FoundEtcd;
   readonly moves: AddressMoves;
   readonly files: AddressesReply['files'];
-  /** Files that name an old address, but are left to the user. */
+  /** Files that contain an old address, but that the user must edit by hand. */
   readonly left: readonly string[];
   readonly pairs: readonly IssuedPair[];
   readonly exchanged: readonly ExchangedPair[];
@@ -103,7 +103,9 @@ function pairOf({ role, file, keyFile }: CertificateReport, details: NodeDetails
   return { certFile: file, keyFile, authority: signer, profile: profileFor(role, details.node, etcd) };
 }
 
-/** Exchanges the certificates and edits the files, while the workloads are stopped and their manifests are aside. */
+/**
+ * Exchanges the certificates and edits the files, while the workloads are stopped and their manifests are set aside.
+ */
 export function replaceSteps(id: string, { node, moves, files, exchanged }: NodeChange): Step[] {
   const workloads = workloadsOf(id, node.nodeState);
   const placed = files.map(({ path }) => {
@@ -114,7 +116,7 @@ export function replaceSteps(id: string, { node, moves, files, exchanged }: Node
   const steps: Step[] = [];
   if (exchanged.length > 0) steps.push({ kind: 'exchange-certificates', pairs: [...exchanged] });
   if (placed.length > 0) steps.push({ kind: 'replace-addresses', moves: [...moves], files: placed, reloadsUnits });
-  // A kubelet that still calls the old address waits for timeouts before it starts a static pod.
+  // A kubelet that still connects to the old address waits for timeouts before it starts a static pod.
   if (workloads.some(({ by }) => by === 'static-pod') && files.some(({ kind }) => kind === 'node'))
     steps.push({ kind: 'restart-kubelet' });
   return steps;

@@ -111,7 +111,10 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressFacts
   ];
 }
 
-/** A shell command that moves the addresses in a node's kubeconfigs and hosts file, once, and keeps the originals. */
+/**
+ * A shell command that replaces the addresses in a node's kubelet.conf and hosts file, and keeps the originals. Running
+ * it again doesn't repeat the edit.
+ */
 export function replaceCommand(id: string, moves: AddressMoves): string {
   const edit = shell`sed -E ${`-i.${id}`} ${sedScript(moves)} /etc/kubernetes/kubelet.conf /etc/hosts`;
   return `{ test -e /etc/hosts.${id} || ${edit}; } && systemctl restart kubelet`;

@@ -6,7 +6,7 @@ import { shell } from '../../../core/shell.ts';
 import type { InspectedWorker } from '../../inspect/inspect-workers.ts';
 
 export interface WorkerMoves {
-  /** The control plane's moves, if the kubelet still calls an old address. */
+  /** The control plane's moves, if the kubelet still connects to an old address. */
   readonly ofServers: AddressMoves;
   /** The moves of the kubelet's `--node-ip`. */
   readonly own: AddressMoves;

@@ -28,7 +28,8 @@ export async function refuseHalfMoved(
   )) {
     if (details instanceof Failure) throw details;
     const absent = details.etcd?.peerUrls.find((url) => details.lostAddresses?.missing.includes(hostOf(url)));
-    // If etcd also listens there, the machine has moved, and the check of its listeners recommends `readdress`.
+    // If etcd also listens on the missing address, the machine has moved. The check of etcd's listeners reports that
+    // case and recommends `readdress`.
     if (absent !== undefined && details.lostAddresses?.isListenedOn !== true)
       throw refusal({
         reason: 'address-missing',

@@ -62,8 +62,8 @@ export function newerSnapshot(
 }
 
 /**
- * Compares with the log in raft order, because a killed member's database lags behind its log and a recovery keeps the
- * whole log.
+ * Whether the survivor's log reaches the snapshot's last entry. Uses the log rather than the database, because a killed
+ * member's database lags behind its log and a recovery keeps the whole log.
  */
 function isInLog(entry: NonNullable<KnownSnapshot['entry']>, raft: Raft): boolean {
   const newest = newestEntry(raft);

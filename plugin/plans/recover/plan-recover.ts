@@ -74,7 +74,10 @@ export function planRecover(facts: RecoverFacts): Plan {
   };
 }
 
-/** Until the new cluster accepts writes, there must be no quorum, and the other members must not have newer data than the chosen one. */
+/**
+ * A phase's assumptions. Until the new cluster accepts writes, the old one must have no quorum, and no other member may
+ * have newer data than the survivor.
+ */
 function assumedBy(phase: string, facts: RecoverFacts, nodes: readonly ReadyNode[]): PlacedAssumption[] {
   const { survivor, others, silent } = facts;
   const away = silentAssumptions(
@@ -105,8 +108,8 @@ function assumedBy(phase: string, facts: RecoverFacts, nodes: readonly ReadyNode
 }
 
 /**
- * Whether the node is in the same cluster and isn't known to be ahead. If it is ahead, the user has already agreed to
- * that loss.
+ * Whether the node is in the survivor's cluster and isn't known to be ahead of the survivor. If a node is ahead, the
+ * user has already agreed to lose its extra data.
  */
 function isBehind({ raft }: NodeState, survivor: RecoverFacts['survivor']): boolean {
   return raft !== undefined && raft.clusterId === survivor.raft.clusterId && holdsCommittedOf(survivor.raft, raft);
@@ -158,7 +161,10 @@ function forceNewCluster(facts: RecoverFacts): Step {
   };
 }
 
-/** Flags that make etcd fail on an empty directory, where kubeadm's own manifest would start a new cluster. */
+/**
+ * Flags that make etcd fail on an empty data directory. With kubeadm's original flags, it would start a new cluster
+ * there.
+ */
 function flagsOf(facts: RecoverFacts) {
   const { nodeState } = facts.survivor;
   if (!nodeState.workloads.some(isConfigurable)) return {};
@@ -191,7 +197,9 @@ function broughtBack({ others, held }: RecoverFacts): ReadyNode[] {
   return others.filter((node) => !held.has(node.name));
 }
 
-/** Rejoins one node at a time, each voting before the next, because every new member raises the quorum. */
+/**
+ * Rejoins one node at a time. Each becomes a voter before the next joins, because every new member raises the quorum.
+ */
 function rejoins(facts: RecoverFacts): RejoinFacts[] {
   const { id, by, survivor } = facts;
   const { name, etcd, places } = survivor;

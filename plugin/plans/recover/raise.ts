@@ -12,8 +12,8 @@ export interface Raise {
 }
 
 /**
- * Raises the revisions if a lost member may have served higher ones. Reusing them for different content would corrupt
- * every watch and cache (etcd#16028).
+ * Raises the revisions if a lost member may have served higher ones. Reusing a revision for different content would
+ * corrupt every watch and cache (etcd#16028).
  * @param nodeStates all remaining nodes.
  */
 export function chooseRaise({ node, raft, nodeState }: Candidate, nodeStates: readonly NodeState[]): Raise {

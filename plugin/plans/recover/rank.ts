@@ -20,7 +20,7 @@ export function newestEntry(raft: Raft): { readonly term: number; readonly index
   return { term, index: Math.max(index, knownCommitted(raft)) };
 }
 
-/** Whether the log has what `other` knows to be committed. */
+/** Whether the log has every entry that `other` knows to be committed. */
 export function holdsCommittedOf(raft: Raft, other: Raft): boolean {
   const committed = knownCommitted(other);
   const [own, others] = [newestEntry(raft), newestEntry(other)];
@@ -30,8 +30,8 @@ export function holdsCommittedOf(raft: Raft, other: Raft): boolean {
 /**
  * Compares members as raft does when voting: by the term of the last entry, then by log length. But a member whose log
  * ends before another's commit index always ranks last. The commit index alone is a poor guide, because it lags behind
- * acknowledged writes. The current term is useless: an isolated 3.4 member raises it with every lost election while its
- * data ages.
+ * acknowledged writes. The current term is useless: an isolated 3.4 member raises it with every lost election, although
+ * its data falls behind.
  * @returns a comparator that sorts the best first; 0 if two hold the same data.
  */
 export function byWhatTheyHold(candidates: readonly Survivor[]): (one: Survivor, other: Survivor) => number {

@@ -15,9 +15,9 @@ import type { KnownSnapshot } from './newer-snapshot.ts';
 const listsWithinMs = 15_000;
 
 /**
- * If a store can't be listed, warns and uses the agents' records of it. Never throws, because a recovery needs no
- * store.
- * @param parts `open` should return only the nodes that answer, or each request waits for the others.
+ * The newest backup in each store. If a store can't be listed, warns and uses the agents' records of it. Never throws,
+ * because a recovery doesn't depend on any store.
+ * @param parts `open` should return only the nodes that answer; otherwise each request waits for the silent ones.
  */
 export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]> {
   const { terminal, signal } = parts.context;
@@ -91,7 +91,7 @@ async function newestIn(store: StoreDefinition, trust: Trust, parts: StoreParts)
   }
 }
 
-/** False for a snapshot saved from a member that had split off. */
+/** False for a snapshot saved from a member that had split off from the cluster. */
 function isOfMember({ entry }: Catalog['entries'][number]): boolean {
   return entry.kind !== 'snapshot' || entry.manifest.outside === undefined;
 }

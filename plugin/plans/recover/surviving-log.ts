@@ -32,8 +32,8 @@ export function hasNewestLog(node: string, nodeStates: readonly NodeState[]): bo
 }
 
 /**
- * Finds a member that can't start but whose log has entries after the newest backup. Without one, `recover` refuses and
- * suggests that backup.
+ * Finds a member that can't start but whose log has entries newer than the newest backup. If there is no such member,
+ * `recover` refuses and suggests that backup.
  */
 export function logAfterBackup(
   nodeStates: readonly NodeState[],
@@ -51,7 +51,10 @@ export function logAfterBackup(
   return backup?.entry !== undefined && backup.entry.index < log.last.index ? { node: best.node, backup } : undefined;
 }
 
-/** A write is acknowledged once a quorum has it, so a quorum of unreachable nodes may have writes that nobody else has. */
+/**
+ * Warns if the unreachable nodes could form a quorum. A write is acknowledged once a quorum has it, so they may have
+ * writes that no other node has.
+ */
 export function doubtFromUnreached(unreached: readonly string[], nodeCount: number): string | undefined {
   if (unreached.length < quorumOf(nodeCount)) return undefined;
   return `${unreached.join(', ')} cannot be reached, and may have acknowledged later writes`;

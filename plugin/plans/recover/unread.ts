@@ -42,7 +42,8 @@ export function unreadLines(nodeStates: readonly NodeState[]): string[] {
 const emptyBytes = 1024 ** 2;
 
 /**
- * An etcd that never became a member leaves no log, and a database with no members: a few kilobytes in a 16 MiB file.
+ * Whether this etcd never became a member. Such an etcd leaves no log, and a database with no members: a few kilobytes
+ * in a 16 MiB file.
  */
 function neverWasMember({ noRaft, places, members }: NodeState): boolean {
   return noRaft?.reason === 'wal-missing' && ((places?.usedBytes ?? 0) < emptyBytes || members?.length === 0);

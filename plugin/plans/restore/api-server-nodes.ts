@@ -67,7 +67,10 @@ export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: 
   };
 }
 
-/** Local mode has no API server at all, so its plain processes don't count. */
+/**
+ * Whether the node runs etcd but no control plane. Plain processes don't count, because local mode has no API server
+ * anywhere.
+ */
 function runsOnlyEtcd({ workloads }: NodeState): boolean {
   return workloads.length > 0 && !workloads.some((each) => isControlPlane(each) || each.by === 'process');
 }

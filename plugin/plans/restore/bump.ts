@@ -56,7 +56,7 @@ export function chooseBump(
   }
   if (flag !== 'auto') return { bump: Number(flag), warnings: warnIfTooLow(Number(flag), snapshot, nodes) };
   const highest = Math.max(0, ...nodes.flatMap(({ nodeState }) => nodeState.status?.revision ?? []));
-  // Members behind the snapshot must have been recreated, so they don't know the cluster's last revision.
+  // If all members are behind the snapshot, they must have been recreated, so the cluster's last revision is unknown.
   const least = highest < snapshot.revision ? unknownBump : leastBump;
   // A stopped member may be ahead of the running ones, and an earlier restore may have bumped by more than this one
   // would.

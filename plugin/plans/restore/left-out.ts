@@ -1,6 +1,6 @@
 /**
- * Chooses the nodes to restore. The others may be left out only if they can't form a quorum of the old cluster, or are
- * declared dead by name. Pure.
+ * Chooses the nodes to restore. Other nodes may be left out only if they can't form a quorum of the old cluster, or if
+ * the user declares them dead. Pure.
  */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -32,7 +32,7 @@ export interface Part {
   readonly refusals: readonly Failure[];
 }
 
-/** A member of the old cluster. `on` is its node, or its own name if it has none. */
+/** A member of the old cluster. `on` is the name of its node, or the member's name if it has no node. */
 interface OldMember {
   readonly id: string;
   readonly on: string;
@@ -140,8 +140,8 @@ function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState
 }
 
 /**
- * The old cluster's member list according to each member. The lists may differ, and none of them may be left with a
- * quorum. If there is no list, every node counts as a member.
+ * The old cluster's member list according to each member. The lists may differ, and the left-out members must not form
+ * a quorum in any of them. If there is no list, every node counts as a member.
  */
 function viewsOf(
   known: readonly NodeAddresses[],
@@ -202,7 +202,8 @@ function answeringRefusal(nodeState: NodeState | undefined, isDeclaredDead: bool
 }
 
 /**
- * The refusal for a node whose agent is silent but whose etcd answers. What we can observe overrides the user's claim.
+ * The refusal for a node whose agent is silent but whose etcd answers. This applies even if the user has declared the
+ * node dead.
  */
 function etcdAnswersRefusal({ endpoint }: MemberAnswer, node: string, isDeclaredDead: boolean): Failure {
   return refusal({

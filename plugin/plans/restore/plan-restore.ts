@@ -112,7 +112,10 @@ export function planRestore(facts: RestoreFacts): Plan {
 /** Allows for writes between the last check and the stop. */
 const stillWritten = 50_000;
 
-/** Before anything stops, the nodes must be unchanged. Until the new cluster accepts writes, the nodes left out must be off. */
+/**
+ * A phase's assumptions. Before anything stops, the nodes must be unchanged. Until the new cluster accepts writes, the
+ * left-out nodes must be off.
+ */
 function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode[]): PlacedAssumption[] {
   const names = nodes.map(({ name }) => name);
   const silent = silentAssumptions(names, facts.silent ?? []);
@@ -217,8 +220,8 @@ function startEtcd({ id }: RestoreFacts, nodes: readonly ReadyNode[], identity: 
 }
 
 /**
- * Flags for etcd's manifest or unit environment that make it fail on an empty directory, where kubeadm's own would
- * start a new one-member cluster.
+ * Flags for etcd's manifest or unit environment that make it fail on an empty data directory. With kubeadm's original
+ * flags, it would start a new one-member cluster there.
  */
 function flagsOf({ workloads }: NodeState, identity: ClusterIdentity) {
   if (!workloads.some(isConfigurable)) return {};

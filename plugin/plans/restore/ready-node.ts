@@ -25,14 +25,17 @@ export function workloadsOf(id: string, { workloads, fencedBy }: NodeState): Wor
 }
 
 /**
- * Members that compare their data at startup wait 7 s per peer if they start together, so each must serve before the
- * next starts.
+ * Whether each member must serve before the next one starts. Members that run etcd's initial corruption check wait 7 s
+ * per peer if they start together.
  */
 export function startInTurn(nodes: readonly ReadyNode[]): boolean {
   return nodes.length > 1 && nodes.some(({ etcd }) => etcd.comparesFirst);
 }
 
-/** The URL at which such a member reports that it is serving; undefined if that requires a certificate. */
+/**
+ * The URL at which a member with the initial corruption check reports that it is serving; undefined if that URL
+ * requires a certificate.
+ */
 export function servesAt({ etcd: { comparesFirst, metricsUrl } }: ReadyNode): string | undefined {
   // Use the metrics URL, because the client URL answers only once there is a leader.
   return comparesFirst === true && metricsUrl?.startsWith('http:') === true ? metricsUrl : undefined;

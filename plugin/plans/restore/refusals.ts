@@ -112,7 +112,10 @@ export function assertSameCluster(identities: Identities): void {
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
 }
 
-/** The kube-system namespace inside the snapshot identifies its cluster. */
+/**
+ * Refuses a snapshot of another cluster. The UID of the kube-system namespace inside the snapshot identifies its
+ * cluster.
+ */
 function identityRefusals({ cluster, snapshot, differentCluster }: Identities): Failure[] {
   const { clusterUid, manifest, file } = snapshot;
   const of = manifest?.cluster.name ?? clusterUid;
@@ -148,7 +151,10 @@ function identityRefusals({ cluster, snapshot, differentCluster }: Identities): 
   ];
 }
 
-/** Neither the API servers nor the agents that check the restored data have etcd passwords. */
+/**
+ * Refuses a snapshot with etcd authentication enabled. Neither the API servers nor the agents that check the restored
+ * data have etcd passwords.
+ */
 function authenticationRefusals({ file, authEnabled }: SnapshotFacts): Failure[] {
   if (!authEnabled) return [];
   return [
@@ -190,8 +196,8 @@ function versionRefusals(nodes: readonly ReadyNode[], { etcdVersion: written }: 
 }
 
 /**
- * The check reaches members at their advertised URLs. With etcd's default, localhost, each would reach only itself, and
- * fail while everything is down.
+ * Refuses members that advertise the same client URL, such as etcd's default, localhost. The check after the restore
+ * uses these URLs, so each node would reach only itself, and the check would fail while everything is down.
  */
 function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
   const urls = nodes.map(({ etcd }) => hostAndPort(etcd.advertisedClientUrls[0] ?? etcd.clientUrl));
@@ -207,7 +213,10 @@ function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
   ];
 }
 
-/** A member on a node that isn't restored would keep running with the old data, and could form a second cluster. */
+/**
+ * Refuses if a member is on a node that isn't restored. It would keep running with the old data, and could form a
+ * second cluster.
+ */
 function memberRefusals(nodeStates: readonly NodeState[], { accounted }: Part): Failure[] {
   const here = new Set(nodeStates.flatMap(({ etcd }) => (etcd === undefined ? [] : [etcd.name])));
   // A fenced node's member list is from an earlier cluster.
@@ -225,7 +234,7 @@ function memberRefusals(nodeStates: readonly NodeState[], { accounted }: Part): 
     );
 }
 
-/** Secrets that no API server can decrypt afterwards are as good as lost. */
+/** Refuses if the node's API server could not decrypt the snapshot's Secrets, which would then be effectively lost. */
 function encryptionRefusals({ node, encryption }: NodeState, snapshot: SnapshotFacts): Failure[] {
   if (encryption === undefined) return [];
   const unreadable = unreadableBy(snapshot.encryption, encryption ?? undefined);

@@ -27,7 +27,7 @@ export async function ignoredLogWarning(options: {
   return `${warning}\n  ${lost}\n  to keep them, use kubectl etcd snapshot save while etcd runs, or else kubectl etcd salvage`;
 }
 
-/** @returns undefined if the count can't be determined. */
+/** Counts the log entries that the database hasn't applied yet. @returns undefined if the count can't be determined. */
 export async function entriesBeyond(database: string, folder: string): Promise<number | undefined> {
   const files = await readdir(folder).catch(() => []);
   const { last } = await readWal({ name: folder, files, open: (file) => openFile(join(folder, file)) }, { newest: 1 });

@@ -5,7 +5,10 @@ import { readMetas } from '../../../core/bbolt/meta.ts';
 import { Failure } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 
-/** A cluster that serves Kubernetes writes every few seconds. */
+/**
+ * A database that changed within this time may still be in use. A cluster that serves Kubernetes writes every few
+ * seconds.
+ */
 const quietMs = 60_000;
 const mostTries = 5;
 

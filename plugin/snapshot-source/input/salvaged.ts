@@ -1,4 +1,6 @@
-/** Reads a stopped member together with its write-ahead log, and a damaged database past its damage. */
+/**
+ * Reads a stopped member's database together with its write-ahead log, and reads what is left of a damaged database.
+ */
 import { Failure, orFailure } from '../../../core/failure.ts';
 import { openRemains } from '../../../core/salvage/open-remains.ts';
 import { salvage, type Salvaged, type SalvageOptions } from '../../../core/salvage/salvage.ts';

@@ -6,9 +6,9 @@ import { readTextFile } from '../../../core/files/text-file.ts';
 const largestBytes = 1024 * 1024;
 
 /**
- * Reads CA certificates as PEM.
+ * Reads CA certificates as PEM, and validates them now so that a bad file isn't first noticed at the next backup.
  * @param from the flag or variable that named the file.
- * @throws {Failure} `wrong-usage`, exit code 2; otherwise a bad file would only be noticed at the next backup.
+ * @throws {Failure} `wrong-usage`, exit code 2.
  */
 export async function readCaBundle(file: string, from: string): Promise<string> {
   try {

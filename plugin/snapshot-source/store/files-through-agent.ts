@@ -62,7 +62,7 @@ export class FilesThroughAgent implements StoreFiles {
   ): Promise<Written> {
     const { choice: store } = this.#parts;
     const hash = new DigestHash();
-    // The data is usually already compressed or encrypted.
+    // Don't compress, because the data is usually already compressed or encrypted.
     const blocks = writeBlocks(
       observeChunks(bytes, (piece) => hash.update(piece)),
       {
@@ -105,7 +105,10 @@ export class FilesThroughAgent implements StoreFiles {
   }
 }
 
-/** Waits for the API server's authorization first, because writes are permanent and reads go straight to the caller. */
+/**
+ * Opens a session and waits for the API server to authorize it before use, because writes are permanent and reads go
+ * straight to the caller.
+ */
 async function openAllowed(reach: Reach, agent: NodeView, signal: AbortSignal): Promise<AgentSession> {
   const { session, letIn } = await openWideSession(reach, agent, signal);
   try {

@@ -6,7 +6,10 @@ import { isOurs } from '../../../core/files/owner.ts';
 import { requireRoom, roomAt } from '../../../core/files/room.ts';
 
 const prefix = 'kubectl-etcd-';
-/** Wait a day, because a process that seems gone may be running a restore in a container that shares this directory. */
+/**
+ * How old a leftover folder must be before it is deleted. A process that seems gone may be running a restore in a
+ * container that shares this directory.
+ */
 const leftAfterMs = 24 * 3_600_000;
 
 /**

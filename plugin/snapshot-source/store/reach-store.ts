@@ -111,7 +111,7 @@ export class ReachedStores implements AsyncDisposable {
 }
 
 /**
- * Picks the store to write to. Among several nodes' directories, uses the named node's or else the first.
+ * Picks the store to write to. For a directory on several nodes, uses the named node, or else the first one.
  * @throws {Failure} `unknown-node`, exit code 2.
  */
 export function storeToWrite({ all }: ReachedStores, node: string | undefined): ReachedStore {

@@ -41,10 +41,10 @@ export interface ReachedStore extends AsyncDisposable {
   readonly files: StoreFiles;
   /** Lists the newest first (by time stored or taken). Stopping early avoids reading the rest. */
   list(signal: AbortSignal): AsyncIterable<CatalogEntry>;
-  /** False for a directory that doesn't exist yet. Valid only after `list` has finished. */
+  /** False for a directory that doesn't exist yet. Call only after `list` has finished. */
   isThere(signal: AbortSignal): Promise<boolean>;
   read(name: string, signal: AbortSignal): AsyncIterable<Buffer>;
-  /** Reads many files over one connection. Absent if `read` needs no connection of its own. */
+  /** Opens one connection for reading many files. Absent if `read` doesn't open a connection for each file. */
   openReader?(signal: AbortSignal): Promise<StoreReader>;
   /** Deletes snapshots with their manifests. @returns the deleted names. */
   delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]>;

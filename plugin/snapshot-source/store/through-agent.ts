@@ -81,6 +81,8 @@ export class StoreThroughAgent implements ReachedStore {
   }
 }
 
-/** An agent accepts at most 1000 names, and each deletion is slow in a distant store. */
+/**
+ * The number of names per delete request. An agent accepts at most 1000, and each deletion is slow in a distant store.
+ */
 const namesInARequest = 100;
 const deleteWithinMs = 120_000;

@@ -28,7 +28,7 @@ async function agent() {
   return { access, installation: installationOf({ access, peers }) };
 }
 
-/** The maximum allowed. */
+/** As many names as the limit allows. */
 const names = Array.from({ length: mostDefinitions }, (_, index) => `s${index}`);
 
 beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'installation-'))));

@@ -15,8 +15,8 @@ test.each<[what: string, clockDays: number, renewed: boolean]>([
   ['runs normally', 1, false],
   ['is set back by an hour', -1 / 24, false],
   ['was ahead when the agent started, and was corrected', -3, true],
-  ['nears its certificate expiry', 300, true],
-])('renews the certificate only if needed when the clock %s', async (_what, clockDays, renewed) => {
+  ['is close to the expiry date', 300, true],
+])('decides whether to renew the certificate when the clock %s', async (_what, clockDays, renewed) => {
   const access = new AgentAccess({ node: 'cp1', store: new AccessStore(directory) });
   await access.adopt({ ...makeAuthority({ clusterName: 'prod' }), register: emptyRegister });
   const { certificate } = access.credentials();

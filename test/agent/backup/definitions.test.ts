@@ -91,7 +91,7 @@ test.each<[what: string, before: object, wish: object, then: 'unchanged' | 'goes
   expect(unchanged).toBe(then === 'unchanged');
   if (then === 'unchanged') expect(second).toEqual(first);
   else expect([second.version, second.since]).toEqual([2, then === 'goes on' ? first.at : undefined]);
-  // A further change that keeps the times also keeps `since`.
+  // A further change that doesn't alter the schedule's times also leaves `since` unchanged.
   const { schedule: third } = await schedule({ ...usual, ...wish, jitterSeconds: 5 });
   expect(third.since).toBe('paused' in wish ? undefined : then === 'begins anew' ? second.at : first.at);
 });

@@ -10,7 +10,7 @@ const signal = new AbortController().signal;
 
 describe('sweepLeavings', () => {
   const name = 'prod-daily-20261124T101502Z.db';
-  /** Sweeps as an agent that started the files in `named` and was then killed. */
+  /** Sweeps the store as an agent would that had begun writing the files in `named` and was then killed. */
   const sweep = async (store: Store, limitMs = 60_000, named = [name]) => {
     const known = new Map(named.map((each) => [`file://s ${each}`, '']));
     const unfinished = {
@@ -62,7 +62,7 @@ describe('sweepLeavings', () => {
     expect(await stored.names()).toEqual([name, byHand].sort());
   });
 
-  test("deletes only this schedule's partial files, since others have their own time limits", async () => {
+  test("deletes only this schedule's partial files, since other schedules have their own time limits", async () => {
     await using stored = await storedBackups();
     const part = (of: string) => `.${of}.0123456789abcdef.part`;
     const stem = 'prod-daily-20261124T101502Z';
@@ -171,7 +171,7 @@ describe('retain', () => {
     expect(await prune(stored.store, own)).toEqual({ keep: names, remove: [] });
   });
 
-  test('deletes a second snapshot of the same scheduled time, but never keeps an unsigned one instead', async () => {
+  test('deletes a duplicate snapshot for the same scheduled time, but never in favor of an unsigned one', async () => {
     await using stored = await storedBackups();
     const [{ name, manifest }] = days as [(typeof days)[0]];
     const forged = name.replace('T100000Z', 'T095959Z');
@@ -245,12 +245,15 @@ describe('findTick', () => {
   const asked = async (store: Parameters<typeof findTick>[0]['store'], own: Own = ours.own) =>
     (await findTick({ store, own, schedule: 'daily', tickMs: Date.parse('2026-11-26T10:00:00.000Z'), signal }))?.name;
 
-  test.each(['T100000Z', 'T100001Z'])('finds the snapshot for a scheduled time under the name %s', async (second) => {
-    await using stored = await storedBackups();
-    const named = name.replace('T100000Z', second);
-    await stored.put(named, ours.sign(manifestOf(named, { schedule: manifest.schedule })));
-    expect(await asked(stored.store)).toBe(named);
-  });
+  test.each(['T100000Z', 'T100001Z'])(
+    'finds the snapshot for a scheduled time when its name contains %s',
+    async (second) => {
+      await using stored = await storedBackups();
+      const named = name.replace('T100000Z', second);
+      await stored.put(named, ours.sign(manifestOf(named, { schedule: manifest.schedule })));
+      expect(await asked(stored.store)).toBe(named);
+    },
+  );
 
   test('prefers a confirmed snapshot to an earlier one from a cut-off member', async () => {
     await using stored = await storedBackups();

@@ -11,7 +11,7 @@ const cluster = { name: 'prod', uid: 'u-1' };
 interface Agent {
   readonly node: string;
   up: boolean;
-  /** Cut off from the other agents, not from the store. */
+  /** Whether the agent is cut off from the other agents. It can still reach the store. */
   alone: boolean;
   /** Survives a restart. */
   attempts: Attempt[];
@@ -31,7 +31,10 @@ interface Stored extends Candidate {
 export interface Found {
   ticks: number;
   missed: string[];
-  /** Ticks that were backed up twice. `leftTwice` lists the times when a duplicate survived pruning. */
+  /**
+   * The number of ticks (scheduled times) that were backed up twice. `leftTwice` lists the times when a duplicate
+   * survived pruning.
+   */
   twice: number;
   leftTwice: string[];
   emptied: string[];
@@ -50,7 +53,7 @@ export function simulate(options: {
   readonly nodes: readonly string[];
   readonly task: Task;
   readonly rules: RetentionRules;
-  /** If any node stays up this long after a tick, the tick must have a backup. */
+  /** If any node stays up this long after a tick (a scheduled time), that tick must have a backup. */
   readonly graceMs: number;
 }): Found {
   const { days, nodes, task, rules, graceMs } = options;

@@ -9,20 +9,20 @@ const nodes = ['cp1', 'cp2', 'cp3'];
 /** Simulates agents that die, mostly mid-backup, along with network partitions and store outages. */
 describe('over 200 days, misses no scheduled backup, leaves no duplicate and never empties the store', () => {
   test.each<[string, RetentionRules, string, readonly string[]]>([
-    ['last 3', { last: 3 }, '0 */4 * * *', nodes],
-    ['last 1', { last: 1 }, '0 */6 * * *', nodes],
-    ['hourly 24', { hourly: 24 }, '30 */3 * * *', nodes],
-    ['daily 7', { daily: 7 }, '0 */6 * * *', nodes],
-    ['weekly 4', { weekly: 4 }, '15 3 * * *', nodes],
-    ['monthly 12', { monthly: 12 }, '15 3 * * *', nodes],
-    ['within 15 days', { withinSeconds: 15 * 86_400 }, '0 */4 * * *', nodes],
-    ['within a minute', { withinSeconds: 60 }, '0 */4 * * *', nodes],
-    ['total 1000 bytes', { totalBytes: 1000 }, '0 */4 * * *', nodes],
-    ['less than one fits', { totalBytes: 1 }, '0 */4 * * *', nodes],
-    ['all together', { last: 3, hourly: 5, daily: 7, weekly: 4, monthly: 12 }, '0 */4 * * *', nodes],
+    ['a rule that keeps the last 3', { last: 3 }, '0 */4 * * *', nodes],
+    ['a rule that keeps only the last one', { last: 1 }, '0 */6 * * *', nodes],
+    ['a rule that keeps 24 hourly backups', { hourly: 24 }, '30 */3 * * *', nodes],
+    ['a rule that keeps 7 daily backups', { daily: 7 }, '0 */6 * * *', nodes],
+    ['a rule that keeps 4 weekly backups', { weekly: 4 }, '15 3 * * *', nodes],
+    ['a rule that keeps 12 monthly backups', { monthly: 12 }, '15 3 * * *', nodes],
+    ['a rule that keeps the last 15 days', { withinSeconds: 15 * 86_400 }, '0 */4 * * *', nodes],
+    ['a rule that keeps the last minute', { withinSeconds: 60 }, '0 */4 * * *', nodes],
+    ['a size limit of 1000 bytes', { totalBytes: 1000 }, '0 */4 * * *', nodes],
+    ['a size limit smaller than one backup', { totalBytes: 1 }, '0 */4 * * *', nodes],
+    ['several rules combined', { last: 3, hourly: 5, daily: 7, weekly: 4, monthly: 12 }, '0 */4 * * *', nodes],
     ['one node', { last: 3 }, '0 */4 * * *', ['cp1']],
     ['five nodes', { last: 3, daily: 7 }, '0 */4 * * *', [...nodes, 'cp4', 'cp5']],
-  ])('with the retention rule %s', (_, rules, cron, those) => {
+  ])('with %s', (_, rules, cron, those) => {
     const found = simulate({
       seed: 20_261_121,
       days: 200,

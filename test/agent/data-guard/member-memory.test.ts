@@ -71,7 +71,7 @@ function startAgent(): MemberMemory {
   });
 }
 
-/** Checks repeatedly, because each check saves the position seen by the previous one. */
+/** Writes and checks several times, because each check saves the log position that the previous check saw. */
 async function remember(memory = startAgent()): Promise<MemberMemory> {
   for (const key of ['a', 'b', 'c']) {
     expect(await cluster.put('n1', key)).toBe(true);
@@ -86,7 +86,10 @@ async function stop(): Promise<void> {
 }
 
 const initialCluster = () => names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');
-/** @returns whether it serves. An empty member exits immediately while the leader remembers its log position. */
+/**
+ * Starts n1. An empty member exits immediately as long as the leader remembers its old log position.
+ * @returns whether n1 serves.
+ */
 async function start(): Promise<boolean> {
   cluster.launch('n1', [`--initial-cluster=${initialCluster()}`, '--initial-cluster-state=existing']);
   const serves = await cluster.untilHealthy('n1').then(

@@ -88,7 +88,7 @@ test('reports the status of an older etcd that requires authentication, and note
   etcd.ctl('user', 'grant-role', 'root', 'root');
   etcd.ctl('auth', 'enable');
   const { members } = await inspectMembers({ url: etcd.clientUrl, credentials: {} }, 'n1');
-  // A quorum has confirmed the read before it was refused.
+  // etcd refuses the read only after a quorum has confirmed it, so the latency is still known.
   expect(members[0]?.status?.readMs).toBeDefined();
   expect(members[0]?.status?.wantsUser).toContain('user name is empty');
 }, 60_000);

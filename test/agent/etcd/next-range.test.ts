@@ -73,10 +73,7 @@ test('successive ranges cover every key once, in order', () => {
 test.each([
   ['in directories', (at: number) => `/registry/${'abcde'[at % 5] ?? ''}s/n${Math.floor(at / 5) % 50}/x${at}`],
   ['in one directory', (at: number) => `/registry/pods/default/${at * 7919}`],
-  [
-    'with names that begin alike',
-    (at: number) => `/registry/pods/default/${'x'.repeat(60)}${String(at).padStart(6, '0')}`,
-  ],
+  ['with a common prefix', (at: number) => `/registry/pods/default/${'x'.repeat(60)}${String(at).padStart(6, '0')}`],
 ])('makes etcd scan far fewer index entries than a single range request would, for keys %s', (_what, name) => {
   const keys = sorted(Array.from({ length: 60_000 }, (_, at) => name(at)));
   const { found, wentOver, pages } = listed(keys, 1_000);

@@ -41,7 +41,7 @@ describe('readUnchanged', () => {
     expect(await readUnchanged(snap, closed, read)).toBeUndefined();
   });
 
-  test('requires a quiet period if etcd has the database open', async () => {
+  test('discards the result if etcd has the database open and wrote to it recently', async () => {
     expect(await readUnchanged(snap, { isOpen: true }, () => Promise.resolve('read'))).toBe('read');
     writeFileSync(join(snap, 'db'), 'y');
     expect(await readUnchanged(snap, { isOpen: true }, () => Promise.resolve('read'))).toBeUndefined();

@@ -111,12 +111,12 @@ test.each([
   ['no health check pair', remove('etcd/healthcheck-client'), '/pki/apiserver-etcd-client.crt'],
   ['no client pairs', remove('etcd/healthcheck-client', 'apiserver-etcd-client'), '/pki/etcd/peer.crt'],
   [
-    'the server pair alone',
+    'only the server pair',
     remove('etcd/healthcheck-client', 'apiserver-etcd-client', 'etcd/peer'),
     '/pki/etcd/server.crt',
   ],
   [
-    'a first pair for servers only',
+    'a first pair that is valid only for servers',
     replace('etcd/healthcheck-client', 'server-only'),
     '/pki/apiserver-etcd-client.crt',
   ],
@@ -152,7 +152,7 @@ test('rejects a certificate that is not valid yet', async () => {
 });
 
 test.each([
-  ['the authority', remove('etcd/ca'), 'certificate-unreadable', '/pki/etcd/ca.crt'],
+  ['the CA certificate', remove('etcd/ca'), 'certificate-unreadable', '/pki/etcd/ca.crt'],
   ['the server certificate', remove('etcd/server'), 'certificate-unreadable', '/pki/etcd/server.crt'],
 ])('fails if %s is missing', async (_, change, reason, file) => {
   await expect(choose(change)).rejects.toMatchObject({ reason, what: expect.stringContaining(file) });

@@ -213,14 +213,14 @@ describe('plain process', () => {
   });
 
   test.each([
-    ['no description', {}, 'etcd-not-found'],
-    ['an incomplete description', { '/run/a/etcd.json': '{"command":' }, 'process-description-unreadable'],
+    ['is missing', {}, 'etcd-not-found'],
+    ['is incomplete', { '/run/a/etcd.json': '{"command":' }, 'process-description-unreadable'],
     [
-      'another program',
+      'names another program',
       { '/run/a/etcd.json': '{"command":["sleep"],"logFile":"x"}' },
       'process-description-unreadable',
     ],
-  ])('fails on %s', async (_, files: Readonly<Record<string, string>>, reason) => {
+  ])('fails if the process description %s', async (_, files: Readonly<Record<string, string>>, reason) => {
     await expect(find(files, '/run/a')).rejects.toMatchObject({ reason });
   });
 });

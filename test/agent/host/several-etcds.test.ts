@@ -83,7 +83,7 @@ test('asks for --etcd if the choice is ambiguous, without suggesting to move a m
   await expect(find(files, 'c')).rejects.toMatchObject({ reason: 'unknown-etcd', exit: 2 });
 });
 
-test("doesn't mistake another etcd for the cluster's while that is stopped", async () => {
+test("doesn't pick another etcd while the cluster's etcd is stopped", async () => {
   await using scratch = await scratchRoot({
     [`${folder}/etcd.yaml`]: pod('etcd', 1001),
     [`${folder}/second.yaml`]: pod('second', 1002),

@@ -1,6 +1,6 @@
 /**
- * Tests the check of an API server and its etcd. /readyz covers etcd on most, and /livez on all since 1.16. The
- * responses are those of 1.36.
+ * Tests the check of an API server and its etcd. /readyz includes etcd on most API servers, and /livez does on all
+ * since Kubernetes 1.16. The responses are copied from 1.36.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';

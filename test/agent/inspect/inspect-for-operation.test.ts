@@ -82,7 +82,7 @@ describe('the directory for old and new data', () => {
     expect((await look()).places).toMatchObject({ besideData: '/data/etcd-kubectl-etcd' });
   });
 
-  test('has a counterpart for a separate WAL directory', async () => {
+  test('has a counterpart for the WAL if the WAL directory is separate', async () => {
     put('/proc/1/mountinfo', mounted('/', '/wal'));
     put('/wal/0.wal', '');
     expect((await look({ walDir: '/wal' })).places).toMatchObject({ walDir: '/wal', besideWal: '/wal/.kubectl-etcd' });
@@ -105,8 +105,8 @@ describe('the directory for old and new data', () => {
 
   test.each([
     ['at the default path', '/var/lib/etcd/member/wal', undefined],
-    ['named by way of a symbolic link', '/link/member/wal', undefined],
-    ['beside the member', '/var/lib/etcd/wal', '/var/lib/etcd/wal'],
+    ['reached through a symlink', '/link/member/wal', undefined],
+    ['next to the member directory', '/var/lib/etcd/wal', '/var/lib/etcd/wal'],
   ])('decides whether to move the WAL directory separately when it is %s', async (_what, walDir, own) => {
     put('/proc/1/mountinfo', mounted('/'));
     put('/var/lib/etcd/member/wal/0.wal', '');
@@ -117,9 +117,19 @@ describe('the directory for old and new data', () => {
   });
 
   test.each<[what: string, points: string[], walDir: string | undefined, why: RegExp]>([
-    ['a log elsewhere in the member', [], '/var/lib/etcd/member/log', /^--wal-dir is .*, inside it/],
-    ['a member that is a mount point', ['/var/lib/etcd/member'], undefined, /member is a mount point/],
-    ['a log that is mounted into the member', ['/var/lib/etcd/member/wal'], undefined, /member\/wal is a mount point/],
+    [
+      'a WAL at an unusual path inside the member directory',
+      [],
+      '/var/lib/etcd/member/log',
+      /^--wal-dir is .*, inside it/,
+    ],
+    ['a member directory that is a mount point', ['/var/lib/etcd/member'], undefined, /member is a mount point/],
+    [
+      'a WAL mounted inside the member directory',
+      ['/var/lib/etcd/member/wal'],
+      undefined,
+      /member\/wal is a mount point/,
+    ],
   ])('refuses %s before anything is stopped', async (_what, points, walDir, why) => {
     put('/proc/1/mountinfo', mounted('/', ...points));
     put('/var/lib/etcd/member/wal/0.wal', '');

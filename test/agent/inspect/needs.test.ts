@@ -91,7 +91,7 @@ test.each<[string, string, string[]]>([
   expect(await unmet({ need: 'memory' }, { '/proc/meminfo': meminfo })).toEqual(expected);
 });
 
-test("lists etcd's listeners with its defaults, without host names and Unix sockets", () => {
+test('lists the addresses that etcd listens on, applying defaults and skipping host names and Unix sockets', () => {
   const options = new Map([['listen-client-urls', 'https://[fd00::1]:443, https://cp1.example:2379,unix://a:0']]);
   expect(listenersOf(options).map(({ address, port }) => `${address} ${port}`)).toEqual([
     '127.0.0.1 2380',
@@ -110,7 +110,7 @@ test.each<[held: string, state: string, wanted: string, conflicts: boolean]>([
   ['00000000000000000000000001000000:094C', '0A', '::1', true],
   ['00000000000000000000000000000000:094C', '0A', '10.0.0.1', true],
   ['0000000000000000FFFF00000100007F:094C', '0A', '127.0.0.1', true],
-])('socket %s in state %s conflicts with %s:2380: %s', (held, state, wanted, conflicts) => {
+])('checks whether socket %s in state %s conflicts with %s:2380 (expected: %s)', (held, state, wanted, conflicts) => {
   const line = `   0: ${held} 00000000:0000 ${state} 00000000:00000000 00:00000000 00000000     0        0 4711 1`;
   expect(conflictingSockets(line, wanted, 2380)).toEqual(conflicts ? ['4711'] : []);
 });

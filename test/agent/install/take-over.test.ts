@@ -47,7 +47,7 @@ test("doesn't replace the agent until an open operation is closed", async () => 
   expect(await whyNotTakenOver(keeper(later))).toBeUndefined();
 });
 
-test("doesn't replace an undated agent, installed over SSH, during an operation", async () => {
+test("doesn't replace an agent that has no installation date (installed over SSH) during an operation", async () => {
   await takeOver(keeper());
   expect(await whyNotTakenOver(keeper(before))).toBeUndefined();
   beginOperation();

@@ -64,6 +64,6 @@ test.each<[string, ReturnType<typeof planned>, string | undefined]>([
     planned([{ ...freeing(100, 90), version: '3.5.3' }]),
     'etcd 3.5.3 may corrupt its data if it stops during the defragmentation',
   ],
-])("doesn't defragment with %s", (_, plan, why) => {
+])("doesn't defragment a cluster with %s", (_, plan, why) => {
   expect(plan).toBe(why);
 });

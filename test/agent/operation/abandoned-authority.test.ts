@@ -1,4 +1,6 @@
-/** When an operation is abandoned, the etcd CA key that it copied is either deleted or listed. */
+/**
+ * Tests that when an operation is abandoned, the etcd CA key that it copied is either deleted or listed as kept data.
+ */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash, X509Certificate } from 'node:crypto';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -120,7 +122,7 @@ describe('a copied CA key', () => {
     expect((await operations.store.read(plan.id)).closed).toBe(true);
   });
 
-  test('is listed if it was used, and is deleted without the certificate', async () => {
+  test('is listed if it was used, and deleting it leaves the CA certificate in place', async () => {
     await issued();
     expect(await listed()).toEqual([`${pki}/ca.key`]);
     writeFileSync(here(`${pki}/ca.key.kubectl-etcd.part`), 'half');

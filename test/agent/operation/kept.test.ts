@@ -297,7 +297,7 @@ describe('certificates and keys', () => {
     ['the running cluster started from scratch', 1, 0],
     ['the running cluster has a higher revision', 1_000_000, 1],
   ])(
-    "deletes a completed operation's old data only if the cluster has caught up with it: %s",
+    "deletes a completed operation's old data only if the cluster has reached that data's revision: %s",
     async (_, served, deleted) => {
       left(one, 'kept');
       copyFileSync(

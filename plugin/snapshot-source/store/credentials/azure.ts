@@ -57,7 +57,10 @@ async function foundIn({ source, environment }: Reading): Promise<AzureFound> {
   return found;
 }
 
-/** A key or SAS is valid for one account, and often one container. An application may be valid for any. */
+/**
+ * Checks that the credentials match the store's URL. A key or SAS is valid for one account, and often one container. An
+ * application's credentials may be valid for any account.
+ */
 function checkPlace({ credentials, settings }: AzureFound, { account, bucket }: Container): void {
   if (credentials.application !== undefined) return;
   const named = single(settings, azureName('account(name)?'));

@@ -12,12 +12,13 @@ import { titleOf, type Reading, type Source, type Taken } from './source.ts';
 
 export type PlaceWithCredentials = Extract<StoreUrl, { kind: 's3' | 'azure' | 'google' | 'sftp' }>;
 
-/** Reads the file once: it may be a pipe. @throws {Failure} `bad-credentials`, exit code 2. */
+/** Reads the file only once, because it may be a pipe. @throws {Failure} `bad-credentials`, exit code 2. */
 export async function fileSource(path: string): Promise<Source> {
   try {
     return { kind: 'file', path, text: await readTextFile(path, credentialsFileBytes) };
   } catch (thrown) {
-    // `--credentials-file "$(cat FILE)"` passes the secret itself, and the system's message would repeat it.
+    // `--credentials-file "$(cat FILE)"` passes the secret itself as the path, and the system's error message would
+    // reveal it.
     const isContent = /\n|(key|secret|sig)\w*"?\s*[=:]/i.test(path);
     throw wrongUsage({
       reason: 'bad-credentials',

@@ -28,7 +28,10 @@ interface Found {
   readonly keys: NamedKeys;
 }
 
-/** A setting that a flag overrides isn't read, so the flag also works around a rejected value. */
+/**
+ * Derives store options from the settings. A setting that a flag overrides isn't read, so a flag can also work around a
+ * rejected value.
+ */
 export async function s3Options(found: Found, reading: Reading): Promise<Omit<Taken, 'credentials'>> {
   const { given, source } = reading;
   const beside = besideKeys(found.settings, found.keys);
@@ -81,7 +84,7 @@ function encryptionBeside(beside: Beside): string | undefined {
   const key = beside('(sse)?kmskey(id)?');
   if (key !== undefined) return `aws:kms:${key.value}`;
   const kind = beside('serversideencryption|sse');
-  // s3cmd has True or False.
+  // s3cmd writes True or False instead of an algorithm.
   return isTrue(kind) ? 'AES256' : /^(false|no|off|0)$/i.test(kind?.value ?? '') ? undefined : kind?.value;
 }
 

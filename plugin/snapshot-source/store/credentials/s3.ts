@@ -12,7 +12,8 @@ import { titleOf, type Reading, type Taken } from './source.ts';
 export async function s3From(bucket: Bucket, reading: Reading): Promise<Taken> {
   const { name, settings } = await sectionOf(reading);
   const keys = keysAmong(settings);
-  // With a role, the keys only serve to assume it. (In the environment, Amazon's tools prefer the keys.)
+  // Reject a role: the keys would only serve to assume it. (In environment variables, Amazon's tools prefer the keys to
+  // the role.)
   const [role] = matching(settings, /^rolearn$/);
   if (role !== undefined) throw needsAmazonsTools(role);
   checkKeys(keys);
@@ -34,7 +35,7 @@ export async function s3From(bucket: Bucket, reading: Reading): Promise<Taken> {
 }
 
 async function sectionOf({ source, environment }: Reading): Promise<Section> {
-  // A shell has the keys of many services, under similar names.
+  // Read only the S3 variables, because a shell may hold the keys of many services under similar names.
   if (source.kind === 'environment')
     return { settings: settingsOf(environment).filter(({ name }) => /^(AWS|S3|MINIO)_/i.test(name)) };
   const sections = source.kind === 'file' ? await parseSettings(source.text) : await parseSecret(source.data);
@@ -54,7 +55,10 @@ async function profileInConfig(path: string, { name, settings }: Section): Promi
   return profile?.settings.filter(({ key }) => !settings.some((own) => own.key === key)) ?? [];
 }
 
-/** Listings show the ID, and every request carries it in the clear, so it must not be a secret. */
+/**
+ * Rejects malformed or swapped keys. The ID must not contain a secret, because listings show it and every request sends
+ * it in the clear.
+ */
 function checkKeys({ id, secret, token }: NamedKeys): void {
   refusePlaceholders([id, secret, token]);
   if (!/^[!-~]{1,300}$/.test(id.value) || /=[^=]|[,;"']$/.test(id.value))

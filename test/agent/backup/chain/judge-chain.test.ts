@@ -12,7 +12,7 @@ const anew = backupAt(20, { anew: 'etcd has compacted' });
 const mixed = backupAt(15, { after: two, encryptTo: ['new'] });
 const extra = backupAt(15, { extra: true });
 const oldKey = backupAt(0, { encryptTo: ['old'] });
-// Within a minute, and at the same revision, so that either one can be the base.
+// Taken within a minute of `oldKey` and at the same revision, so that either backup can be the base of a chain.
 const newKey = backupAt(0.5, { revision: 0, encryptTo: ['new'] });
 const idle = backupAt(10, { after: newKey, encryptTo: ['new'] });
 
@@ -109,7 +109,7 @@ test.each<[what: string, stored: Backup[], more: Partial<Found>, expected: Expec
   });
 });
 
-test('merges since the last merged increment, unless a new chain has started after it', () => {
+test('finds the last merged increment, unless a new chain has started after it', () => {
   const merged = backupAt(5, { after: night, merged: true });
   const small = backupAt(6, { after: merged });
   const lastMerged = (...stored: Backup[]) =>

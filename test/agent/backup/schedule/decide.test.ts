@@ -97,7 +97,7 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
     'wait 10:00:00',
     { known: { attempts: [{ tickMs, endedAtMs: at('08:02:00'), result: 'settled' }] } },
   ],
-  ['fenced', '08:00:00', 'wait 08:00:15', { known: { held: 'fenced' } }],
+  ['waits while the node is fenced', '08:00:00', 'wait 08:00:15', { known: { held: 'fenced' } }],
   ['the second node waits for the first', '08:00:00', 'wait 08:02:00', { known: { node: second } }],
   ['the second node takes over', '08:02:00', 'look', { known: { node: second } }],
   ['the third node waits longer', '08:02:00', 'wait 08:04:00', { known: { node: third } }],

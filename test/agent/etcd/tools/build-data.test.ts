@@ -132,7 +132,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       /^etcd(utl|ctl) 3\.\S+ cannot build .*its content does not match the checksum at its end$/,
     ],
     [
-      'no checksum',
+      'a snapshot without a checksum',
       (sound) => sound.subarray(0, -32),
       {},
       'restore-failed',
@@ -145,16 +145,22 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       'snapshot-damaged',
       /large|short|ends|bytes|page/,
     ],
-    ['something else', () => Buffer.from('something else'), {}, 'not-a-database', /is not a bbolt database/],
-    ['no member of that name', (sound) => sound, { name: 'd' }, 'restore-failed', /couldn't find local name "d"/],
     [
-      'other peer URLs',
+      'a file that is not a database',
+      () => Buffer.from('something else'),
+      {},
+      'not-a-database',
+      /is not a bbolt database/,
+    ],
+    ['an unknown member name', (sound) => sound, { name: 'd' }, 'restore-failed', /couldn't find local name "d"/],
+    [
+      'mismatched peer URLs',
       (sound) => sound,
       { peerUrls: [peers.b] },
       'restore-failed',
       /initial-cluster|initial-advertise/,
     ],
-  ])('%s: fails with a clear message and leaves nothing behind', async (_what, damage, more, reason, message) => {
+  ])('fails with a clear message and leaves nothing behind, given %s', async (_what, damage, more, reason, message) => {
     const damaged = join(work, 'damaged.db');
     await writeFile(damaged, damage(await readFixture(suite === '3.4' ? 'etcd34' : 'etcd35')));
     const failed = buildData(options({ snapshot: damaged, ...more }));

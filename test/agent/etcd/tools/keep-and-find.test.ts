@@ -24,7 +24,10 @@ beforeEach(async () => {
 });
 afterEach(() => rm(work, { recursive: true }));
 
-/** A real, dynamically linked etcd in its own root, as in the lab's image. kubeadm's images are the same but static. */
+/**
+ * A real, dynamically linked etcd in its own root file system, as in the lab's image. kubeadm's images differ only in
+ * being statically linked.
+ */
 describe('an etcd in a container', () => {
   let image: string;
   let version: string;

@@ -29,7 +29,7 @@ beforeAll(async () => {
 });
 afterAll(() => void server.close());
 
-/** `nobody` where no certificate was shown. */
+/** The common name of the client's certificate, or `nobody` if it sent none. */
 function commonNameOf(socket: TLSSocket): string {
   return socket.getPeerX509Certificate()?.subject.replace('CN=', '') ?? 'nobody';
 }

@@ -82,12 +82,12 @@ describe("the API server's encryption configuration", () => {
   });
 
   test.each([
-    ['two words', ['--encryption-provider-config', '/enc/enc.yaml']],
-    ['underscores', ['--encryption_provider_config=/enc/enc.yaml']],
-    ['its old name', ['--experimental-encryption-provider-config=/enc/enc.yaml']],
-    ['the last of two', ['--encryption-provider-config=/nowhere', flag]],
-    ['a variable', ['--encryption-provider-config=/enc/$(FILE)']],
-  ])('accepts the flag as %s', async (_, words) => {
+    ['is split into two words', ['--encryption-provider-config', '/enc/enc.yaml']],
+    ['is spelled with underscores', ['--encryption_provider_config=/enc/enc.yaml']],
+    ['has its old name', ['--experimental-encryption-provider-config=/enc/enc.yaml']],
+    ['is repeated, using the last value', ['--encryption-provider-config=/nowhere', flag]],
+    ['contains a variable', ['--encryption-provider-config=/enc/$(FILE)']],
+  ])('accepts the flag when it %s', async (_, words) => {
     expect(await read(words, { [file]: configuration })).toHaveProperty('file', file);
   });
 

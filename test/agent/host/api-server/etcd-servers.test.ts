@@ -40,21 +40,21 @@ ${servers.map((line) => `    ${line}\n`).join('')}    - --allow-privileged=true
 
 describe('replaces the list and nothing else', () => {
   test.each<[what: string, workload: Workload, text: (servers: string) => string]>([
-    ['a flag of a manifest', pod, (servers) => manifest(`- --etcd-servers=${servers}`)],
+    ['in a manifest', pod, (servers) => manifest(`- --etcd-servers=${servers}`)],
     ['in quotes', pod, (servers) => manifest(`- "--etcd-servers=${servers}" # all`)],
-    ['as a separate argument', pod, (servers) => manifest('- --etcd-servers', `- ${servers}`)],
+    ['a separate argument', pod, (servers) => manifest('- --etcd-servers', `- ${servers}`)],
     [
       'next to another flag with the same list',
       pod,
       (servers) => manifest(`- --etcd-servers=${servers}`, `- --etcd-servers-overrides=/events#${from}`),
     ],
     [
-      'a unit',
+      'in a unit',
       unit,
       (servers) => `[Service]\nExecStart=/usr/bin/kube-apiserver \\\n  --etcd-servers=${servers} \\\n  --v=2\n`,
     ],
-    ['an environment file', unit, (servers) => `# ours\r\nSERVERS="${servers}"\r\nV=2`],
-  ])('in this file: %s', (_, workload, text) => {
+    ['in an environment file', unit, (servers) => `# ours\r\nSERVERS="${servers}"\r\nV=2`],
+  ])('when the list is %s', (_, workload, text) => {
     const after = withEtcdServers(text(from), { from, to }, workload);
     expect(after).toBe(text(to));
     expect(withEtcdServers(after, { from, to }, workload)).toBe(after);
@@ -118,17 +118,17 @@ describe("finding a node's API server", () => {
   test.each<[what: string, flags: string[], url: string]>([
     ['has a bind address', ['--bind-address=10.0.0.11'], 'https://10.0.0.11:6443'],
     [
-      'is bound to another address than it advertises',
+      'is bound to one address and advertises another',
       ['--bind-address=127.0.0.1', '--advertise-address=10.0.0.11', '--secure-port=8443'],
       'https://127.0.0.1:8443',
     ],
     [
-      'is bound to all, and advertises one',
+      'is bound to all addresses and advertises one',
       ['--bind-address=0.0.0.0', '--advertise-address=fd00::11'],
       'https://[fd00::11]:6443',
     ],
     ['has no address flags', [], 'https://127.0.0.1:6443'],
-    ['is bound to all of IPv6', ['--bind-address=::'], 'https://[::1]:6443'],
+    ['is bound to all IPv6 addresses', ['--bind-address=::'], 'https://[::1]:6443'],
   ])('uses the address of an API server that %s', async (_, flags, url) => {
     const text = `[Service]\nExecStart=/usr/bin/kube-apiserver ${flags.join(' ')} --etcd-servers=${from}\n`;
     await using host = await scratchRoot({ [unitFile]: text });

@@ -96,7 +96,7 @@ describe('following', () => {
 const stamp = '2026-11-21T10:00:00.123456789Z';
 test.each([
   ["the runtime's lines", `${stamp} stderr F a\n${stamp} stdout F b\n`, 'a\nb\n'],
-  ['a line in parts', `${stamp} stderr P a\n${stamp} stdout F x\n${stamp} stderr F b\n`, 'x\nab\n'],
+  ['a line split into parts', `${stamp} stderr P a\n${stamp} stdout F x\n${stamp} stderr F b\n`, 'x\nab\n'],
   ['an empty line', `${stamp} stderr F \n`, '\n'],
   ["Docker's lines", '{"log":"a\\n","stream":"stderr","time":"x"}\n', 'a\n'],
   [
@@ -181,7 +181,7 @@ describe('why etcd stopped', () => {
     [['panic: runtime error: index out of range', 'goroutine 1'], 'runtime error: index out of range'],
     [[zap('info', 'serving')], undefined],
     [[], undefined],
-  ])('finds the reason in %j', (lines, reason) => {
+  ])('finds the reason, if any, in the log lines %j', (lines, reason) => {
     expect(lastErrorOf(lines)).toBe(reason);
   });
 

@@ -123,7 +123,7 @@ describe('readMember', () => {
     ['--experimental-initial-corrupt-check=true', true],
     ['--feature-gates=StopGRPCServiceOnDefrag=true,InitialCorruptCheck=true', true],
     ['--feature-gates=InitialCorruptCheck=false', undefined],
-  ])('detects the initial corruption check from %s', (line, expected) => {
+  ])('detects whether the initial corruption check is enabled, given %s', (line, expected) => {
     expect(member(line).etcd.comparesFirst).toBe(expected);
   });
 
@@ -159,7 +159,7 @@ describe('readMember', () => {
     ['0', 2_147_483_648],
     ['8589934592', 8_589_934_592],
     ['-1', Number.MAX_SAFE_INTEGER],
-  ])('reads a quota of %s', (quota, bytes) => {
+  ])('interprets --quota-backend-bytes=%s as etcd does', (quota, bytes) => {
     expect(member(`--quota-backend-bytes=${quota}`).etcd.quotaBytes).toBe(bytes);
   });
 

@@ -50,7 +50,7 @@ describe('setting the flags for a restore', () => {
 describe('makes a minimal edit', () => {
   test.each<[string, string, Record<string, string | undefined>, string[]]>([
     [
-      'a flag and its value as two words',
+      'updates a flag whose value is a separate word',
       around(
         '    command:',
         '    - etcd',
@@ -184,7 +184,7 @@ describe('makes a minimal edit', () => {
       ['-    command: [tini, --, etcd, --name=a]', '+    command: [tini, --, etcd, --name=b]'],
     ],
     [
-      'an image that runs etcd by itself',
+      'edits args if the image runs etcd by default',
       around('    image: registry.k8s.io/etcd:3.5.15-0', '    args:', '    - --name=a'),
       { name: 'b' },
       ['-    - --name=a', '+    - --name=b'],
@@ -228,8 +228,8 @@ describe('makes a minimal edit', () => {
 
 describe('refuses to edit', () => {
   test.each<[string, string, Record<string, string | undefined>, RegExp]>([
-    ['a shell', podWith({ command: ['sh', '-c', 'exec etcd --name=a'] }), { name: 'b' }, /through a shell/],
-    ['a shell without flags', podWith({ command: ['sh', '-c', 'etcd'] }), { name: 'b' }, /through a shell/],
+    ['a shell command', podWith({ command: ['sh', '-c', 'exec etcd --name=a'] }), { name: 'b' }, /through a shell/],
+    ['a shell command without flags', podWith({ command: ['sh', '-c', 'etcd'] }), { name: 'b' }, /through a shell/],
     [
       'a script',
       podWith({ command: ['sh', '-c', 'etcd --name=$(hostname)'] }, [], { component: 'etcd' }),
@@ -243,7 +243,7 @@ describe('refuses to edit', () => {
       /configuration file \/e\.yaml/,
     ],
     [
-      'a configuration file by a variable',
+      'a configuration file set by a variable',
       podWith({ command: ['etcd'], env: [{ name: 'ETCD_CONFIG_FILE', value: '/e.yaml' }] }),
       { name: 'b' },
       /configuration file/,
@@ -258,7 +258,7 @@ describe('refuses to edit', () => {
       /ETCD_NAME in its environment has no plain value/,
     ],
     [
-      'a variable that stays when the flag goes',
+      'a variable that would keep a removed option set',
       podWith({ command: ['etcd'], env: [{ name: 'ETCD_FORCE_NEW_CLUSTER', value: 'true' }] }),
       { 'force-new-cluster': undefined },
       /ETCD_FORCE_NEW_CLUSTER in its environment/,
@@ -283,12 +283,12 @@ describe('refuses to edit', () => {
       /spec\/containers\/1\/command\/1 would change/,
     ],
     [
-      'another pod',
+      'a pod that does not run etcd',
       'kind: Pod\nmetadata: {name: x}\nspec: {containers: [{name: x, command: [x]}]}',
       { name: 'b' },
       /does not run etcd/,
     ],
-  ])('%s', (_, text, flags, why) => {
+  ])('a manifest with %s', (_, text, flags, why) => {
     expect(() => set(text, flags)).toThrow(
       expect.objectContaining({ reason: 'manifest-not-editable', exit: 5, message: expect.stringMatching(why) }),
     );

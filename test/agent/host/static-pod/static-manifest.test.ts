@@ -16,12 +16,15 @@ const flagsOf = (container: EtcdContainer | undefined) =>
 
 describe('recognises etcd', () => {
   test.each([
-    ["kubeadm 1.20's", kubeadm120],
-    ["kubeadm 1.31's", kubeadm131],
-    ["kubeadm 1.36's", kubeadm136],
-    ['with comments and Windows line ends', `# ours\n${kubeadm120}`.replaceAll('\n', '\r\n')],
-    ['with a second document, which the kubelet ignores', `${kubeadm120}---\nkind: Pod\nmetadata: {name: x}\n`],
-  ])('in this manifest: %s', (_, text) => {
+    ["kubeadm 1.20's manifest", kubeadm120],
+    ["kubeadm 1.31's manifest", kubeadm131],
+    ["kubeadm 1.36's manifest", kubeadm136],
+    ['a manifest with comments and CRLF line endings', `# ours\n${kubeadm120}`.replaceAll('\n', '\r\n')],
+    [
+      'a manifest with a second document, which the kubelet ignores',
+      `${kubeadm120}---\nkind: Pod\nmetadata: {name: x}\n`,
+    ],
+  ])('in %s', (_, text) => {
     const found = read(text);
     expect(flagsOf(found)).toMatchObject({ name: 'cp1', 'data-dir': '/var/lib/etcd', 'client-cert-auth': 'true' });
     expect(found).toMatchObject({ podName: 'etcd', namespace: 'kube-system', name: 'etcd' });
@@ -29,10 +32,10 @@ describe('recognises etcd', () => {
 
   test.each([
     ['flags in args', podWith({ command: ['etcd'], args: ['--name', 'a'] }), { name: 'a' }],
-    ['no command, args alone', podWith({ args: ['--name=a'] }), { name: 'a' }],
-    ['a path', podWith({ command: ['/usr/local/bin/etcd', '--name=a'] }), { name: 'a' }],
-    ['a shell', podWith({ command: ['sh', '-c'], args: ['exec etcd --name=a'] }), { name: 'a' }],
-    ['another image', podWith({ image: 'mirror:5000/x@sha256:aa', command: ['etcd', '--name=a'] }), { name: 'a' }],
+    ['args but no command', podWith({ args: ['--name=a'] }), { name: 'a' }],
+    ['a full path to etcd', podWith({ command: ['/usr/local/bin/etcd', '--name=a'] }), { name: 'a' }],
+    ['a shell command', podWith({ command: ['sh', '-c'], args: ['exec etcd --name=a'] }), { name: 'a' }],
+    ['a custom image', podWith({ image: 'mirror:5000/x@sha256:aa', command: ['etcd', '--name=a'] }), { name: 'a' }],
     [
       'variables that the kubelet expands',
       podWith({
@@ -41,14 +44,14 @@ describe('recognises etcd', () => {
       }),
       { name: 'cp1', 'initial-cluster-token': '$(X)$(NOPE)' },
     ],
-  ])('and reads its options from %s', (_, text, flags) => {
+  ])('and reads its options from a pod with %s', (_, text, flags) => {
     expect(flagsOf(read(text))).toEqual(flags);
   });
 
   test.each([
-    ['another kind', 'kind: ConfigMap\nmetadata: {name: etcd}'],
+    ['an object that is not a pod', 'kind: ConfigMap\nmetadata: {name: etcd}'],
     ['an empty file', ''],
-    ['comments alone', '# nothing'],
+    ['a file with only comments', '# nothing'],
     ['a proxy', podWith({ command: ['etcd', 'grpc-proxy', 'start'] })],
     [
       'the API server behind a shell',
@@ -198,14 +201,14 @@ describe('parses quickly and throws only a Failure, given', () => {
     ['nested brackets', `kind: Pod\nspec: ${'['.repeat(100_000)}`],
     ['nested maps', `kind: Pod\nspec: ${'{a: '.repeat(40_000)}`],
     ['nested lists', `kind: Pod\nspec:\n  ${'- '.repeat(50_000)}x`],
-    ['more than a manifest', ' '.repeat(300_000)],
+    ['an oversized file', ' '.repeat(300_000)],
     ['many documents', '---\n'.repeat(60_000)],
     ['many quotes', `kind: Pod\na: ${'"\\'.repeat(60_000)}`],
     [
       'many anchors',
       `kind: Pod\n${Array.from({ length: 10_000 }, (_, index) => `k${index}: &a${index} *a${index - 1}`).join('\n')}`,
     ],
-    ['a repeated key', `kind: Pod\n${Array.from({ length: 20_000 }, (_, index) => `key${index}: 1`).join('\n')}`],
+    ['many keys', `kind: Pod\n${Array.from({ length: 20_000 }, (_, index) => `key${index}: 1`).join('\n')}`],
   ])('%s', (_, text) => {
     const cpuMs = cpuMsOf(() => {
       quiet(Buffer.from(text));

@@ -1,4 +1,6 @@
-/** Tests that a manifest that someone put back between two steps isn't mistaken for the operation's own. */
+/**
+ * Tests that if someone puts a manifest back between two steps, it isn't mistaken for the one that the operation wrote.
+ */
 import { expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

@@ -21,8 +21,8 @@ describe('an environment file', () => {
     ['ignores commented-out assignments', '#N=a\n;N=b\n', { N: 'c' }, '#N=a\n;N=b\nN=c\n'],
     ['keeps CRLF line endings', 'A=1\r\nN=\r\n', { N: 'b', M: 'c' }, 'A=1\r\nN=b\r\nM=c\r\n'],
     ['keeps a missing final line break', 'A=1', { N: 'b' }, 'A=1\nN=b'],
-    ['an empty file', '', { N: 'b' }, 'N=b\n'],
-    ['a value over two lines', 'N=a,\\\n b\nA=1\n', { N: 'c' }, 'N=c\nA=1\n'],
+    ['adds to an empty file', '', { N: 'b' }, 'N=b\n'],
+    ['replaces a value that spans two lines', 'N=a,\\\n b\nA=1\n', { N: 'c' }, 'N=c\nA=1\n'],
     ['keeps white space', '  N = a  \nA=1\n', { N: 'c' }, '  N = c  \nA=1\n'],
     ['ignores export lines', 'export N=a\n', { N: 'c' }, 'export N=a\nN=c\n'],
     ['removes every assignment of a variable', 'N=a\nA=1\nN=b\n', { N: undefined }, 'A=1\n'],
@@ -34,7 +34,7 @@ describe('an environment file', () => {
 
   test.each<[string, string, Record<string, string>]>([
     ['a comment that ends in a backslash', '# odd \\\n', { N: 'a' }],
-    ['a value with a line end', 'A=1\n', { N: 'a\nB=2' }],
+    ['a value with a line break', 'A=1\n', { N: 'a\nB=2' }],
     ['a value with quotes', 'A=1\n', { N: 'a"b' }],
     ['a value with a backslash', 'A=1\n', { A: 'a\\' }],
   ])('refuses %s', (_, text, variables) => {

@@ -40,14 +40,14 @@ describe('parsing ExecStart', () => {
   });
 
   test.each<[what: string, word: string, words: readonly string[]]>([
-    ['a braced variable into one word', '${LIST}', ['a "b c"']],
-    ['a standalone variable into several words', '$LIST', ['a', 'b c']],
-    ['a braced variable inside a word', '--x=${ONE},${ONE}', ['--x=1,1']],
-    ['an unbraced variable inside a word literally', '--x=$ONE', ['--x=$ONE']],
-    ['an unset variable to nothing', '${NONE} $NONE', ['']],
-    ['a doubled dollar sign', '$$ONE', ['$ONE']],
-    ['a command substitution literally', '"x=$(nproc) ${ONE}"', ['x=$(nproc) 1']],
-  ])('expands %s', (_, word, words) => {
+    ['a braced variable becomes one word', '${LIST}', ['a "b c"']],
+    ['a standalone variable becomes several words', '$LIST', ['a', 'b c']],
+    ['a braced variable inside a word is expanded', '--x=${ONE},${ONE}', ['--x=1,1']],
+    ['an unbraced variable inside a word stays literal', '--x=$ONE', ['--x=$ONE']],
+    ['an unset variable is empty', '${NONE} $NONE', ['']],
+    ['a doubled dollar sign becomes a single one', '$$ONE', ['$ONE']],
+    ['a command substitution stays literal', '"x=$(nproc) ${ONE}"', ['x=$(nproc) 1']],
+  ])('handles variables in ExecStart: %s', (_, word, words) => {
     expect(run(`ExecStart=/bin/etcd ${word}`, { LIST: 'a "b c"', ONE: '1' })?.slice(1)).toEqual(words);
   });
 

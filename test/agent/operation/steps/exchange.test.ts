@@ -146,7 +146,7 @@ beforeEach(() => {
   stop.after = Infinity;
 });
 
-describe.each(Object.entries(nodes))('%s', (_name, node) => {
+describe.each(Object.entries(nodes))('on a node with %s', (_name, node) => {
   test('apply and undo are idempotent', async () => {
     setUp(node);
     const before = files();

@@ -9,7 +9,7 @@ test.each([
   ['v1beta3', '', '    extraArgs:\n      snapshot-count: "500"\n'],
   ['v1beta4', '', list('500')],
   ['v1beta4', list('9'), list('500')],
-])('sets a flag as a string in %s with %j', (version, before, after) => {
+])('sets a flag as a string in a %s configuration whose existing arguments are %j', (version, before, after) => {
   const flags = { 'snapshot-count': '500', 'log-level': null };
   expect(withExtraArgs(config(version, before), flags)).toBe(config(version, after));
 });

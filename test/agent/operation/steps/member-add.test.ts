@@ -1,4 +1,4 @@
-/** The member list before an add is saved atomically, because undo depends on it. */
+/** Tests that the member list is saved atomically before a member is added, because undo depends on it. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';

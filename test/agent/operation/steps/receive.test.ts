@@ -131,9 +131,9 @@ describe('the receive step', () => {
   });
 
   test.each([
-    ['a bit flipped on disk', flipped(snapshot)],
+    ['one of its bits is flipped', flipped(snapshot)],
     ['a page is missing', snapshot.subarray(0, -4096)],
-  ])('deletes the file so that a retry fetches it again if %s', async (_what, stored) => {
+  ])('deletes the stored file if %s, so that a retry fetches it again', async (_what, stored) => {
     writeFileSync(join(folder, 'snapshot.db'), stored);
     await expect(receiveStep.apply(step, context())).rejects.toMatchObject({ reason: 'snapshot-damaged', node: 'n1' });
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);

@@ -67,7 +67,7 @@ describe("when etcd doesn't respond", () => {
     expect(readFileSync(join(folder, copy, 'wal/0.wal'), 'utf8')).toBe('the log');
   });
 
-  test("doesn't save again, because the data may have changed since", async () => {
+  test('keeps the first copy when repeated, because the data may have changed since', async () => {
     put('/etcd/member/snap/db', 'the database');
     expect(await safeguardStep.apply(stepWith(places), context())).toMatchObject({ file: copy });
     put('/etcd/member/snap/db', 'another');

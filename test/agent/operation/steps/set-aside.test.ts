@@ -103,7 +103,7 @@ class Scene {
   }
 }
 
-describe.each(nodes)('%s', (_, node) => {
+describe.each(nodes)('on a node with %s', (_, node) => {
   const oldFiles = new Scene(node).inPlace().length;
 
   test('moves the data aside and leaves its place empty', async () => {
