@@ -39,17 +39,19 @@ const table = {
   /** Members can join as non-voters, and are promoted once they have the data. */
   learners: { in: [['3.4.0']], source: '#10725' },
   /**
-   * After a promoted member has left, the others may fail to restart: they crash while replaying the promotion from
-   * their log.
+   * After a promoted member has left, the remaining members may fail to restart: they crash while replaying the
+   * promotion from their log.
    */
   failsAfterPromotion: { in: [['3.6.0', '3.6.4']], source: '#20340, fixed by #20387' },
-  /** The membership is kept in two stores, and one may still list removed members. etcd 3.6 trusts that one. */
+  /**
+   * The membership is kept in two stores. One of them may still list removed members, and etcd 3.6 trusts that store.
+   */
   keepsRemovedMembers: { in: [['3.5.0', '3.5.26']], source: '#20967, fixed by #20995' },
   /** etcd reads the membership from the database, not from the older v2 store. */
   believesDatabase: { in: [['3.6.0']], source: '#20967' },
   /**
-   * A member can be added while a voter is down, if there would be a quorum without both. Other versions require every
-   * voter to be connected.
+   * A member can be added while a voter is down, if the cluster would have quorum without that voter and the new
+   * member. Other versions require every voter to be connected.
    */
   addsWhileVoterIsDown: { in: [['3.5.30', '3.6.0'], ['3.6.11']], source: '#21640, fixed by #21669, #21667 and #21641' },
   /** A member that crashes during a defragmentation applies entries twice. */
@@ -61,9 +63,9 @@ const table = {
   deprecatesExperimentalFlags: { in: [['3.6.0', '3.7.0']], source: 'the guide to upgrading to 3.7' },
   /** --snapshot-count defaults to 10000 instead of 100000. */
   snapshotsMoreOften: { in: [['3.6.0']], source: '#15408' },
-  /** `etcdctl snapshot restore`. */
+  /** `etcdctl snapshot restore` exists. */
   etcdctlRestores: { in: [['3.0.0', '3.6.0']], source: '#13809' },
-  /** `etcdutl snapshot restore`. */
+  /** `etcdutl snapshot restore` exists. */
   etcdutlRestores: { in: [['3.5.0']], source: '#12971' },
   /** `snapshot restore` supports --bump-revision and --mark-compacted, in every tool that can restore. */
   restoreBumpsRevision: { in: [['3.4.27', '3.5.0'], ['3.5.10']], source: '#16193, #16165, #16029' },

@@ -1,6 +1,6 @@
 /**
- * One class for everything that can go wrong: what failed, on which node, why, and what to do next, with an exit code. A `reason` is a stable word
- * for scripts.
+ * One class for everything that can go wrong: what failed, on which node, why, and what to do next, with an exit code.
+ * A `reason` is a stable identifier that scripts can match on.
  */
 import { explainLibraryError } from './library-errors.ts';
 
@@ -18,7 +18,7 @@ export const exitCode = {
 export type ExitCode = (typeof exitCode)[keyof typeof exitCode];
 
 export interface FailureDetails {
-  /** A stable word in kebab-case, for scripts and tests: `etcd-not-found`, `forbidden`. */
+  /** A stable kebab-case identifier for scripts and tests: `etcd-not-found`, `forbidden`. */
   readonly reason: string;
   /** What failed, as a clause without a full stop: `cannot read the static manifest`. */
   readonly what: string;
@@ -55,17 +55,20 @@ export class Failure extends Error {
   }
 }
 
-/** Exit code 5: nothing was touched. */
+/** A failure with exit code 5: the command was refused, and nothing was changed. */
 export function refusal(details: Omit<FailureDetails, 'exit'>): Failure {
   return new Failure({ ...details, exit: exitCode.refused });
 }
 
-/** Exit code 2: the command line is wrong. */
+/** A failure with exit code 2: the command line is wrong. */
 export function wrongUsage(details: Omit<FailureDetails, 'exit'>): Failure {
   return new Failure({ ...details, exit: exitCode.usage });
 }
 
-/** A failure or its record on one line, without the node and the advice. Empty for undefined. */
+/**
+ * Formats a failure (or failure record) as one line, without the node and the advice. Returns an empty string for
+ * undefined.
+ */
 export function whatAndWhy(failure: Pick<FailureDetails, 'what' | 'why'> | undefined): string {
   return [failure?.what, failure?.why].filter(Boolean).join(': ');
 }

@@ -1,4 +1,4 @@
-/** The one HTTP/1 client, for everything that has no SDK. Agents speak HTTP/2: see the plugin's agent session. */
+/** The HTTP/1 client for every service that has no SDK. Agents use HTTP/2 instead: see the plugin's agent session. */
 import { request as requestPlain, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
 import { request as requestTls, type RequestOptions } from 'node:https';
 
@@ -17,8 +17,8 @@ const usualLimitBytes = 4 * 1024 * 1024;
 
 /**
  * Sends a request and resolves when the headers have arrived, whatever the status. The caller must read or destroy the
- * response. `timeout` ends a connection that is idle for so many milliseconds.
- * @throws the error of the connection or the signal.
+ * response. `timeout` is how many milliseconds the connection may stay idle.
+ * @throws the connection's error, or the signal's.
  */
 export function sendRequest(url: URL | string, { body, ...options }: HttpRequest): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {

@@ -26,7 +26,7 @@ const explanations: readonly (readonly [code: RegExp, explanation: string])[] = 
 
 /** Returns a plain explanation, or undefined if the error's own message should be shown. */
 export function explainLibraryError(code: string, message: string): string | undefined {
-  // Node also gives this code to errors of its own, such as "socket hang up".
+  // Node also uses this code for errors that don't come from the system, such as "socket hang up".
   if (code === 'ECONNRESET' && !message.includes(code))
     return message.includes('TLS') ? `${closed} during the TLS handshake` : `${closed} before the reply was complete`;
   const known = explanations.find(([pattern]) => pattern.test(code));

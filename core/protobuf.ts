@@ -1,4 +1,4 @@
-/** Reads protocol buffers field by field without a schema. Checks every length against the bytes at hand. */
+/** Reads protocol buffers field by field without a schema. Checks every length against the available bytes. */
 export const wire = { varint: 0, fixed64: 1, bytes: 2, startGroup: 3, endGroup: 4, fixed32: 5 } as const;
 
 export interface Field {

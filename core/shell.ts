@@ -1,4 +1,7 @@
-/** A command to paste. Every inserted value becomes one quoted word: names from other machines may contain spaces or semicolons. */
+/**
+ * Builds a command for the user to paste. Every inserted value becomes one quoted word, because names from other
+ * machines may contain spaces or semicolons.
+ */
 export function shell(
   texts: TemplateStringsArray,
   ...values: readonly (string | number | readonly string[])[]

@@ -101,7 +101,7 @@ function usableAuthority({ certificate, key }: Credentials, nowMs: number): X509
   try {
     matches = x509.checkPrivateKey(createPrivateKey(key));
   } catch (cause) {
-    // Pass on only the parser's message, never its input.
+    // Report only the parser's message, never the key or certificate that it was parsing.
     throw unusable(messageOf(cause));
   }
   if (!matches) throw unusable('the key beside it does not match');
@@ -126,7 +126,7 @@ function parsed(pem: string, failure: (why: string) => Failure): [X509Certificat
   }
 }
 
-/** The old certificate's lifetime, but at least two days, since backdating uses up the first. */
+/** The old certificate's lifetime, but at least two days, since backdating uses up one day. */
 function lifeMsOf({ validFromDate, validToDate }: X509Certificate): number {
   return Math.max(2 * backdatedMs, validToDate.getTime() - validFromDate.getTime());
 }

@@ -1,4 +1,7 @@
-/** Reads, edits and writes the kind of kubeconfig that kubeadm creates. Errors never quote the text, which holds keys. */
+/**
+ * Reads, edits and writes the kind of kubeconfig that kubeadm creates. Errors never quote the file's text, because it
+ * contains private keys.
+ */
 import * as v from 'valibot';
 import type { Credentials } from '../access/sign-certificate.ts';
 import { Failure } from '../failure.ts';
@@ -34,11 +37,11 @@ export interface Kubeconfig {
   readonly authority: string | undefined;
   /** The embedded client certificate and key. */
   readonly client: Credentials | undefined;
-  /** The paths as written, if the client certificate isn't embedded. */
+  /** The certificate and key paths as written in the kubeconfig, if the client certificate isn't embedded. */
   readonly clientFiles: { readonly certFile: string; readonly keyFile: string } | undefined;
 }
 
-/** @param file named in errors. @throws {Failure} `certificate-unreadable`. */
+/** @param file the name to show in errors. @throws {Failure} `certificate-unreadable`. */
 export function readKubeconfig(yaml: string, file: string): Kubeconfig {
   const { cluster, user } = currentIn(yaml, file);
   const [certificate, key] = [user?.['client-certificate-data'], user?.['client-key-data']].map(decoded);

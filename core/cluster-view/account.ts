@@ -1,12 +1,15 @@
-/** What is known about one node's etcd (its "account"). The cluster view is built from these. */
+/** An "account" is what is known about one node's etcd. The cluster view is built from the accounts of all nodes. */
 import type { MemberStatus } from '../protocol/messages.ts';
 
 export interface NodeAccount {
   readonly node: string;
   readonly etcd: EtcdAccount;
-  /** The node has no member of its own, and reports on a member of the external etcd. */
+  /** True if the node runs no member and reports on a member of the external etcd instead. */
   readonly isRemote?: boolean | undefined;
-  /** From etcd's configuration, if readable. Used to find the node of a listed member that doesn't respond. */
+  /**
+   * The member's name in etcd's configuration, if readable. Used to find the node of a listed member that doesn't
+   * respond.
+   */
   readonly name?: string | undefined;
   readonly peerUrls?: readonly string[] | undefined;
   /** IP addresses and host names of the node, as the cluster knows them. */
@@ -32,7 +35,7 @@ export type EtcdAccount =
 export interface Membership {
   readonly clusterId: string;
   readonly memberId: string;
-  /** The member's own member list. Empty if it returns none, as learners do. */
+  /** The member list that this member returned. Empty if it returned none, as learners do. */
   readonly members: readonly KnownMember[];
 }
 

@@ -8,8 +8,8 @@ export interface NodeAddresses {
 }
 
 /**
- * The only matching node, trying the most reliable criterion first: peer URL, etcd name, node name, address. Undefined
- * if none or several match.
+ * The node that matches the member, trying the most reliable criterion first: peer URL, etcd name, node name, address.
+ * Undefined if no node or several nodes match.
  */
 export function nodeOfMember(member: KnownMember, accounts: readonly NodeAccount[]): string | undefined {
   const fitting = (fits: (account: NodeAccount) => boolean) => onlyOne(accounts.filter(fits).map(({ node }) => node));

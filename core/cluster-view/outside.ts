@@ -21,7 +21,7 @@ export function whyOutside(view: ClusterView, node: string): string | undefined 
   }
 }
 
-/** `cp2, cp3 (revision 900); cp1 (revision 5)`, highest revision first. */
+/** Lists the nodes of the other clusters, highest revision first: `cp2, cp3 (revision 900); cp1 (revision 5)`. */
 export function inWords({ others }: Pick<ClusterView, 'others'>): string {
   return others
     .toSorted((one, other) => other.revision - one.revision)

@@ -65,14 +65,16 @@ function stateOf(voters: readonly Voter[], needed: number): QuorumState {
   if (count('voting') >= needed) return 'kept';
   const answering = count('voting') + count('leaderless');
   if (answering >= needed) return 'leaderless';
-  // An unresponsive member may just be slow, unless a responding member can't reach it either.
+  // The voters that could still form a quorum. A silent member may just be slow, so it counts as long as no voter
+  // responds. If a voter does respond and has no quorum, it can't reach the silent member either.
   const mayGoOn = count('voting') + count('unknown') + (answering > 0 ? 0 : count('silent'));
   if (mayGoOn < needed) return 'lost';
   return answering > 0 ? 'unseen' : 'unknown';
 }
 
 /**
- * The account of the node that runs a member: by the member's own response, or else by the node's etcd configuration.
+ * The account of the node that runs a member. Found by the member's response, or else by each node's etcd
+ * configuration.
  */
 function accountOf(member: KnownMember, cluster: Side, accounts: readonly NodeAccount[]): NodeAccount | undefined {
   const own = accounts.find(

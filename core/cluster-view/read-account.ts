@@ -6,7 +6,7 @@ import type { EtcdAccount, NodeAccount } from './account.ts';
 
 type Reason = Pick<FailureRecord, 'reason' | 'what' | 'why'>;
 
-/** From the response to GET /v1/members, or its failure. */
+/** Builds the account from the response to GET /v1/members, or from that request's failure. */
 export function fromMembers(node: string, reply: MembersReply | Failure): NodeAccount {
   if (reply instanceof Failure) return { node, etcd: unread(reply) };
   const { etcdClusterId: clusterId, memberId, members } = reply;
@@ -16,14 +16,14 @@ export function fromMembers(node: string, reply: MembersReply | Failure): NodeAc
   return { node, ...remote, etcd: { state: 'answering', clusterId, memberId, members, status: own.status } };
 }
 
-/** Builds the account from GET /v1/agent, for a node whose etcd didn't respond. `silence` is the reason. */
+/** Builds the account from GET /v1/agent, for a node whose etcd didn't respond. `silence` says why it didn't. */
 export function fromReport(node: string, report: AgentReport, silence: Reason): NodeAccount {
   const { etcd, noEtcd, process } = report;
   if (etcd === undefined) return { node, etcd: unread(noEtcd ?? silence) };
   return { node, ...setUp(etcd), etcd: notAnswering(process, silence, 'unread') };
 }
 
-/** From the response to GET /v1/examination, or its failure. */
+/** Builds the account from the response to GET /v1/examination, or from that request's failure. */
 export function fromDetails(node: string, details: NodeDetails | Failure): NodeAccount {
   if (details instanceof Failure) return { node, etcd: unread(details) };
   const { etcd, noEtcd, member, process, silent, disk, fencedBy, lockedBy } = details;
@@ -73,8 +73,8 @@ function isNoAnswer({ reason, why = '' }: Reason): boolean {
 }
 
 /**
- * Peers check certificates only when they connect, so an etcd that started with an expired certificate has reached no
- * peer. An etcd that started before the expiry keeps its connections.
+ * Whether an expired certificate has kept etcd from reaching any peer. Peers check certificates only when they connect,
+ * so an etcd that started before the expiry keeps its connections.
  */
 function isShutOut({ certificates, process }: NodeDetails): boolean {
   const startedAt = process?.state === 'running' ? process.startedAt : undefined;

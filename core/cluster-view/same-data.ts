@@ -1,4 +1,4 @@
-/** Detects from their statuses whether members of one cluster hold different data. Pure. */
+/** Compares the statuses of a cluster's members to detect whether they hold different data. Pure. */
 import type { MemberStatus } from '../protocol/messages.ts';
 
 export interface SeenStatus {

@@ -3,16 +3,19 @@ import { quorumOf } from '../operation/quorum.ts';
 import type { MemberStatus } from '../protocol/messages.ts';
 import type { KnownMember, Membership, NodeAccount } from './account.ts';
 
-/** Members that claim to belong to the same cluster. */
+/** A group of members that all claim to belong to the same cluster. */
 export interface Side {
   readonly clusterId: string;
   /** The nodes whose etcd responds as a member of this side. */
   readonly nodes: readonly string[];
-  /** The member list of the most up-to-date member, with each member's status from any agent. */
+  /** The member list of the most up-to-date member, with each member's status as reported by any agent. */
   readonly members: readonly KnownMember[];
   /** The highest revision among the members. */
   readonly revision: number;
-  /** How many voters support this list: those that respond as its members, or the quorum that confirmed a read. */
+  /**
+   * How many voters support this member list: the voters that respond as members of this side, or the quorum that
+   * confirmed a read.
+   */
   readonly backedBy: number;
 }
 
@@ -50,7 +53,7 @@ function together(claims: readonly Claim[]): Claim[][] {
 }
 
 function listEachOther(one: Claim, other: Claim): boolean {
-  // A learner returns no member list, so it is enough that the others list it.
+  // A learner returns no member list, so it only has to appear in the other member's list.
   const lists = ({ members }: Claim, { memberId }: Claim) =>
     members.length === 0 || members.some(({ id }) => id === memberId);
   return one.members.length + other.members.length > 0 && lists(one, other) && lists(other, one);
@@ -66,7 +69,8 @@ function sideOf(claims: readonly Claim[], ofOneId: readonly Claim[]): Side {
   const members = (newest(claims)?.members ?? []).map((member) => ({ ...member, status: statusOf(member.id) }));
   const voters = votersOf({ members });
   const answered = voters.flatMap(({ status }) => status ?? []);
-  // A confirmed read proves a quorum, but that can't include voters who claim to belong to another cluster.
+  // A confirmed read proves that a quorum exists, but voters that claim to belong to another cluster can't be part of
+  // it.
   const maybe = voters.filter(({ id, status }) => status !== undefined || !speaks(id)).length;
   const confirmed = answered.some(({ readMs }) => readMs !== undefined) ? Math.min(maybe, quorumOf(voters.length)) : 0;
   return {

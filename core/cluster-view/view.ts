@@ -42,7 +42,9 @@ export function clusterView(all: readonly NodeAccount[]): ClusterView {
   return { verdict: 'found', cluster, others, unknown, quorum: quorumView(cluster, accounts) };
 }
 
-/** Ignores reports from API server nodes if any agent on a member's node has responded. */
+/**
+ * Ignores second-hand reports (from nodes that run no member) if any member has responded to the agent on its own node.
+ */
 function firstHand(accounts: readonly NodeAccount[]): readonly NodeAccount[] {
   if (!accounts.some(({ isRemote, etcd }) => isRemote !== true && etcd.state === 'answering')) return accounts;
   return accounts.map((each) => (each.isRemote === true ? { ...each, etcd: { state: 'elsewhere' } } : each));
@@ -60,8 +62,8 @@ function choose(sides: readonly Side[], mayBeElsewhere: boolean): Side | Undecid
   const large = listed.filter(({ members }) => members.length > 1);
   const [most, next] = large.filter(hasMajority).toSorted((one, other) => other.backedBy - one.backedBy);
   if (most !== undefined) return most.backedBy === next?.backedBy ? 'divided' : most;
-  // No group has quorum, so pick the one with the most members and the most data. If those are different groups, the
-  // user must choose.
+  // No group has quorum, so pick the group with the most members and the most data. If one has more members and another
+  // has more data, the user must choose.
   const [largest] = large.toSorted(
     (one, other) => other.members.length - one.members.length || other.revision - one.revision,
   );
@@ -73,13 +75,17 @@ function choose(sides: readonly Side[], mayBeElsewhere: boolean): Side | Undecid
   return mayBeElsewhere ? 'unknown' : only;
 }
 
-/** Another group is a rival only if it has more data. The empty cluster of a wiped node has less. */
+/**
+ * Whether another group competes with the largest group, which is the case only if it has more data. The empty cluster
+ * of a wiped node has less.
+ */
 function isRival(side: Side, largest: Side): boolean {
   return side.revision > largest.revision;
 }
 
 /**
- * A member that lists only itself may have been wiped, and its real cluster may be on a node that we couldn't inspect.
+ * Whether the real cluster may be on this node, which we couldn't inspect. This matters when a member lists only
+ * itself, because that member may have been wiped.
  */
 function mayHoldTheCluster({ etcd }: NodeAccount): boolean {
   return etcd.state === 'unknown' || ('holds' in etcd && etcd.holds === 'unread');

@@ -1,8 +1,11 @@
 import { Composer, Parser, type Document } from 'yaml';
 
-/** A manifest or configuration has a few KiB. Parsing megabytes of YAML would block the agent. */
+/** A real manifest or configuration file is a few KiB. Parsing megabytes of YAML would block the agent. */
 export const yamlLimitBytes = 256 * 1024;
-/** The parser searches from the start for each alias's anchor. Handwritten manifests have a handful at most. */
+/**
+ * Aliases are slow to resolve: for each one, the parser searches the document from the start. Handwritten manifests
+ * have a handful at most.
+ */
 const mostAliases = 500;
 
 /**
@@ -17,7 +20,9 @@ export function parseBoundedYaml(text: string): unknown {
   });
 }
 
-/** Enough for a control plane's manifests and the kubelet's configuration, plus their previous versions. */
+/**
+ * The cache size: enough for a control plane's manifests and the kubelet's configuration, plus their previous versions.
+ */
 const mostRemembered = 10;
 const remembered = new Map<string, unknown>();
 
@@ -41,7 +46,7 @@ export function parseBoundedDocument(text: string): Document.Parsed | undefined 
 
 function firstDocument(text: string, keepSourceTokens: boolean): Document.Parsed | undefined {
   if (text.length > yamlLimitBytes) throw new Error(`it has more than ${yamlLimitBytes} bytes`);
-  // This also counts literal asterisks, but no real manifest has 500 of those either.
+  // This also counts asterisks that aren't aliases, but no real manifest has 500 of them.
   if ((text.match(/(?:^|[\s,[{:-])\*/gm)?.length ?? 0) > mostAliases)
     throw new Error(`it has more than ${mostAliases} aliases`);
   const composer = new Composer({ merge: true, uniqueKeys: false, logLevel: 'silent', keepSourceTokens });

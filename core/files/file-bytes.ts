@@ -10,7 +10,7 @@ export async function* fileBytes(path: string, signal?: AbortSignal): AsyncGener
   yield* createReadStream(path, { highWaterMark: 1024 * 1024, signal }) as AsyncIterable<Buffer>;
 }
 
-/** The content of a gzipped file. Errors of the file and of gzip both reach the reader, which `pipe` doesn't ensure. */
+/** The content of a gzipped file. Both read errors and gzip errors reach the caller, which `pipe` doesn't guarantee. */
 export async function* gunzippedBytes(path: string): AsyncGenerator<Buffer, void, undefined> {
   yield* pipeline(fileBytes(path), createGunzip(), () => undefined) as AsyncIterable<Buffer>;
 }

@@ -1,6 +1,9 @@
 const sizeUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB'] as const;
 
-/** `512 B`, `1.1 GiB`, `761 MiB`: binary units, one decimal below 100. Rounding never yields `1024 MiB`. */
+/**
+ * Formats a size in binary units, with one decimal below 100: `512 B`, `1.1 GiB`, `761 MiB`. Rounding never yields
+ * `1024 MiB`.
+ */
 export function formatSize(sizeBytes: number): string {
   let value = Math.max(0, sizeBytes);
   let unit = 0;

@@ -1,6 +1,8 @@
 import type { FileHandle } from 'node:fs/promises';
 
-/** Sync this often while writing. Otherwise the kernel starts writeback late, and the final sync takes long. */
+/**
+ * Sync after this many bytes have been written. Otherwise the kernel starts writeback late, and the final sync is slow.
+ */
 const syncedEveryBytes = 32 * 1024 ** 2;
 
 /**
@@ -12,7 +14,10 @@ export class GrowingFile {
   #writtenBytes = 0;
   #syncedBytes = 0;
   #syncing: Promise<void> | undefined;
-  /** A failed background sync. The kernel reports the error only once, so a later sync would falsely succeed. */
+  /**
+   * The error of a failed background sync. It is saved because the kernel reports it only once, so a later sync would
+   * falsely succeed.
+   */
   #syncFailure: { readonly cause: unknown } | undefined;
 
   /** @param handle an empty file; this object takes ownership of it. */

@@ -5,7 +5,7 @@ import { Failure, messageOf, systemCode } from '../failure.ts';
 /** The PATH for host programs. */
 export const hostSearchPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
-/** The kernel's limit before ELOOP (path_resolution(7)). */
+/** The most symlinks that the kernel follows before it fails with ELOOP (path_resolution(7)). */
 const mostLinks = 40;
 
 /**
@@ -15,9 +15,9 @@ const mostLinks = 40;
  */
 export async function pathOnHost(root: string, hostPath: string): Promise<string> {
   let ahead = hostPath.split('/').reverse();
-  // Fast path: most paths have no links, and one realpath call confirms that. A different result can't be used, because
-  // a link may resolve differently on the host. Paths with `..` take the slow path, since `..` after a link isn't the
-  // lexical parent.
+  // Fast path: most paths have no links, and one realpath call confirms that. If realpath does find a link, its result
+  // may be wrong, because the link may resolve differently on the host. Paths with `..` take the slow path, since `..`
+  // after a link isn't the lexical parent.
   if (!ahead.includes('..')) {
     const asNamed = posix.join('/', hostPath).replace(/(?<=.)\/$/, '');
     const real = await realpath(join(root, asNamed)).catch(() => undefined);

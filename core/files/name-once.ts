@@ -1,12 +1,14 @@
 import { link, lstat, rename, unlink } from 'node:fs/promises';
 import { systemCode } from '../failure.ts';
 
-/** The errors from file systems without hard links (CIFS, FAT), and from reaching the link limit. */
+/**
+ * The errors that `link` fails with on file systems without hard links (CIFS, FAT), or when the link limit is reached.
+ */
 const withoutLinks = ['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EMLINK'];
 
 /**
- * Renames a finished file only if the name is free, using a hard link, which never overwrites. Without hard links,
- * checks first and then renames.
+ * Renames a finished file only if the new name is free, using a hard link, which never overwrites. If hard links aren't
+ * supported, checks for the name first and then renames.
  * @returns `taken` if the name was in use.
  * @throws other system errors.
  */

@@ -53,8 +53,10 @@ export class PartFile implements AsyncDisposable {
   }
 
   /**
-   * Syncs the data, names the file, and syncs the directory. Without `replace`, an existing file is left alone.
-   * @returns `by-looking` if the file system has no hard links, so that a concurrent writer could not be ruled out.
+   * Syncs the data, gives the file its final name, and syncs the directory. Without `replace`, an existing file is left
+   * alone.
+   * @returns `by-looking` if the file system has no hard links, in which case a concurrent writer could not be ruled
+   * out.
    */
   async commit({
     replace,
@@ -67,7 +69,7 @@ export class PartFile implements AsyncDisposable {
     try {
       await this.#file.sync();
       await this.#file.close();
-      // The caller may have aborted during a long sync. The file must not appear then.
+      // The caller may have aborted during a long sync. In that case, the file must not get its final name.
       signal?.throwIfAborted();
       if (replace) await rename(partPath, path);
       const how = replace ? 'by-link' : await nameOnce(partPath, path);

@@ -5,8 +5,8 @@ const topLevel = /^(?:kubectl-etcd(?:-agent)?(?:\.cjs)?|package\.json|THIRD-PART
 const subfolders = ['modules', 'proto'];
 
 /**
- * Lists the files of the built program in `folder`: sorted, relative, with `/` on every system. Leaves out Node.js, shared libraries and whatever
- * else an archive or a node keeps in the same folder.
+ * Lists the files of the built program in `folder`, as sorted relative paths that use `/` on every system. Leaves out
+ * Node.js, shared libraries and any other files that share the folder in an archive or on a node.
  */
 export async function programFiles(folder: string): Promise<string[]> {
   const names = await readdir(folder);
@@ -16,7 +16,7 @@ export async function programFiles(folder: string): Promise<string[]> {
   return files.sort();
 }
 
-/** Where the build puts the loader and libraries for an architecture, which is named as in Node.js. */
+/** Where the build puts the loader and libraries for an architecture. @param architecture as Node.js names it. */
 export function libraryFolderFor(architecture: string): string {
   return `lib-linux-${architecture}`;
 }

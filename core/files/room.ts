@@ -23,7 +23,7 @@ export async function roomAt(folder: string): Promise<Room & Readonly<Record<'fr
   return { totalBytes: blocks * bsize, freeBytes: bavail * bsize, freeInodes: files > 0 ? ffree : undefined };
 }
 
-/** Why it doesn't fit, with both figures; undefined if it does. */
+/** Explains why there isn't enough room, with the needed and the free amount; undefined if there is enough. */
 export function whyNoRoom(
   { freeBytes = Infinity, freeInodes = Infinity }: Room,
   { bytes, inodes = 0, leaveFreeBytes = 0 }: RoomNeeded,

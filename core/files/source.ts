@@ -1,4 +1,4 @@
-/** Random access to a snapshot's bytes. Readers use ranges, never a path. */
+/** Random access to a snapshot's bytes. Readers request byte ranges and never open a path themselves. */
 import { readSync, type BigIntStats } from 'node:fs';
 import { open, stat, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -22,8 +22,8 @@ export interface RandomAccess {
    */
   readonly descriptor?: number;
   /**
-   * Exactly `lengthBytes` bytes from `offset`, at the beginning of `into` if given. @throws {Failure} `snapshot-changed`, `snapshot-unreadable`;
-   * {RangeError} beyond `sizeBytes`.
+   * Reads exactly `lengthBytes` bytes from `offset`, into the start of `into` if given.
+   * @throws {Failure} `snapshot-changed`, `snapshot-unreadable`; {RangeError} beyond `sizeBytes`.
    */
   read(offset: number, lengthBytes: number, into?: Buffer): Promise<Buffer>;
   /** @throws {Failure} `snapshot-changed` if it has grown, shrunk or been written to since it was opened. */
@@ -61,8 +61,10 @@ function assertInside({ sizeBytes }: { readonly sizeBytes: number }, offset: num
 const defaultSettledMs = 2_000;
 
 /**
- * Opens a file. @param options.settledMs a file changed more recently has no identity yet, as timestamps are coarse. @throws {Failure}
- * `snapshot-not-found`, `not-a-file`, `snapshot-unreadable`.
+ * Opens a file.
+ * @param options.settledMs a file that changed less than this long ago gets no `identity`, because timestamps are
+ * coarse.
+ * @throws {Failure} `snapshot-not-found`, `not-a-file`, `snapshot-unreadable`.
  */
 export async function openFile(
   path: string,
@@ -70,7 +72,7 @@ export async function openFile(
 ): Promise<RandomAccess> {
   let handle: FileHandle | undefined;
   try {
-    // Check first: opening a pipe would wait for a writer.
+    // Check the file type before opening, because opening a pipe would block until it has a writer.
     const kind = await stat(path);
     if (!kind.isFile())
       throw notAFile(
@@ -172,7 +174,7 @@ class FileAccess implements RandomAccess {
   }
 }
 
-/** The same file, but disposing of it leaves it open. */
+/** Wraps a source so that disposing of the wrapper leaves the source open. */
 export function borrowed(source: RandomAccess): RandomAccess {
   return {
     name: source.name,

@@ -6,7 +6,7 @@ import { createReadStream } from 'node:fs';
 
 /**
  * Reads a file or pipe as text, with line endings normalized to LF.
- * @param limitBytes reading stops there.
+ * @param limitBytes the most bytes to read.
  * @throws system errors, and an Error for a file that is too large or binary.
  */
 export async function readTextFile(path: string, limitBytes: number): Promise<string> {

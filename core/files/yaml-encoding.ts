@@ -6,7 +6,7 @@ export function decodeYaml(bytes: Buffer): string {
   return encoding === undefined ? bytes.toString('utf8') : new TextDecoder(encoding).decode(bytes);
 }
 
-/** Edited text in the encoding of the file that it was decoded from. */
+/** Encodes edited text in the same encoding as the original file. */
 export function encodeLike(original: Buffer, text: string): Buffer {
   const encoding = utf16Of(original);
   if (encoding === undefined) return Buffer.from(text);

@@ -1,4 +1,7 @@
-/** Finds a field that the API server's decoder would reject. That decoder ignores unknown fields, and takes null for any field. */
+/**
+ * Finds a field that the API server's decoder would reject. That decoder ignores unknown fields, and accepts null for
+ * any field.
+ */
 import { isObject } from './decode-message.ts';
 import { parseNumbersBy, type Json } from './exact-json.ts';
 import { messageShape, type FieldShape } from './schema.ts';
@@ -58,8 +61,10 @@ export function parseForCheck(text: string): Json {
 }
 
 /**
- * Returns `data.port is not a string` for the first field of the wrong type; undefined if all are right. It never quotes a value.
- * @param type a message of the table. @param form how the value was stored before it was decoded.
+ * Describes the first field that has the wrong type (`data.port is not a string`); undefined if there is none. Never
+ * quotes a value.
+ * @param type a message name from the message table.
+ * @param form how the value was stored before it was decoded.
  */
 export function wrongField(value: Json, type: string, form: Form, path = ''): string | undefined {
   if (value === null) return undefined;
@@ -72,7 +77,7 @@ export function wrongField(value: Json, type: string, form: Form, path = ''): st
   if (!isObject(value)) return `${path} is not an object`;
   for (const [number, field] of shape.fields) {
     const inner = path === '' ? field.name : `${path}.${field.name}`;
-    // Our decoder keeps a field under its number if its bytes don't fit its type.
+    // Our decoder stores a field as `unknownFieldN` if its bytes don't match its type.
     if (form === 'protobuf' && `unknownField${number}` in value) return `${inner} is damaged`;
     const wrong = field.inline
       ? wrongField(value, field.type, form, path)

@@ -11,8 +11,9 @@ const timestampKey = Buffer.from('"creationTimestamp":"');
 let at = 0;
 
 /**
- * The creation time of the object between `start` and `end`; undefined if it needs a full decode. Hardly allocates,
- * because a snapshot scan calls it for every object: looking up each value later is far slower.
+ * The creation time of the object between `start` and `end`; undefined if finding it takes a full decode. Avoids
+ * allocating, because a snapshot scan calls it for every object. Looking up each value after the scan would be far
+ * slower.
  */
 export function createdSecondsOf(bytes: Buffer, start: number, end: number): number | undefined {
   if (bytes[start] === openBrace) return createdInJson(bytes, start, end);
@@ -31,7 +32,9 @@ export function createdSecondsOf(bytes: Buffer, start: number, end: number): num
   return seconds > 0 && seconds < 2 ** 40 ? seconds : undefined;
 }
 
-/** Custom resources are stored as JSON. Only the top-level metadata counts, since templates have their own. */
+/**
+ * Custom resources are stored as JSON. Only the top-level metadata counts, since embedded templates have metadata too.
+ */
 function createdInJson(bytes: Buffer, start: number, end: number): number | undefined {
   if (bytes[bytes[end - 1] === newline ? end - 2 : end - 1] !== closeBrace) return undefined;
   let depth = 0;
@@ -59,7 +62,7 @@ function standsAt(bytes: Buffer, index: number, text: Buffer): boolean {
   return true;
 }
 
-/** The smallest value in which `createdSecondsOf` finds this time. */
+/** Builds a minimal object that holds only this creation time, in a form that `createdSecondsOf` can read. */
 export function onlyCreated(seconds: number): string {
   return `{"metadata":{"creationTimestamp":"${new Date(seconds * 1000).toISOString().slice(0, -5)}Z"}}`;
 }

@@ -3,7 +3,10 @@ import { exactInteger, type Json } from './exact-json.ts';
 import { messageShape, type FieldShape, type MessageShape } from './schema.ts';
 import { wellKnown } from './well-known.ts';
 
-/** Deeper nesting is garbage: Kubernetes' deepest objects (custom resource schemas) aren't stored as protobuf. */
+/**
+ * The nesting limit. Anything deeper is garbage: Kubernetes' deepest objects (custom resource schemas) aren't stored as
+ * protobuf.
+ */
 const deepest = 64;
 
 /**
@@ -24,7 +27,7 @@ interface Place {
 
 type JsonObject = Record<string, Json>;
 
-/** Without a prototype: a label may be called `__proto__`. */
+/** An object without a prototype, because a label may be called `__proto__`. */
 function emptyObject(): JsonObject {
   return Object.create(null) as JsonObject;
 }
@@ -180,7 +183,7 @@ function float(bits: bigint, sizeBytes: 4 | 8): Json {
   return Number.isFinite(value) ? value : String(value);
 }
 
-/** The values that Go's omitempty omits: zero scalars and empty lists, but never a struct. */
+/** Whether Go's omitempty would omit the value: true for zero scalars and empty lists, but never for a struct. */
 function isEmpty(value: Json): boolean {
   return value === '' || value === 0 || value === false || (Array.isArray(value) && value.length === 0);
 }

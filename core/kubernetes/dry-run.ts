@@ -1,14 +1,15 @@
 /**
- * Has an API server decode an object, by a dry-run create with a protobuf request and a JSON response. Used only for
- * the fields that we can't decode, because defaulting and admission may change the others.
+ * Asks an API server to decode an object, using a dry-run create with a protobuf request and a JSON response. The
+ * result is used only for the fields that we can't decode ourselves, because defaulting and admission may change the
+ * rest.
  */
 import { readFields } from '../protobuf.ts';
 import type { Json } from './exact-json.ts';
 import { protobufMagic, type StoredObject } from './object.ts';
 
 /**
- * Renames an object, because even a dry run can't create one that exists. Appends the new name, since the last value of
- * a protobuf field wins.
+ * Renames an object, because even a dry run can't create an object that already exists. Appends the new name, since the
+ * last value of a protobuf field wins.
  */
 export function renamed(value: Buffer, name: string): Buffer {
   const bytes = Buffer.from(name, 'utf8');
@@ -33,7 +34,10 @@ function lengthDelimited(number: number, bytes: Buffer): Buffer {
 /** The parts that must come from the snapshot, not from the server. */
 const ownParts = ['apiVersion', 'kind', 'metadata', 'status'];
 
-/** Completes the object with the server's answer. @returns what remains unknown: parts of metadata and status. */
+/**
+ * Fills in the parts that we couldn't decode from the server's response.
+ * @returns the object, and the paths that are still unknown (in metadata and status).
+ */
 export function completedBy(
   served: Readonly<Record<string, Json>>,
   stored: Extract<StoredObject, { form: 'protobuf' | 'json' }>,

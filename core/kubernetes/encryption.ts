@@ -1,4 +1,7 @@
-/** Encrypted values begin with `k8s:enc:PROVIDER:VERSION:KEY:` (apiserver's value/encrypt transformers). KEY is the key's name, for kms the plugin's. */
+/**
+ * Encrypted values begin with `k8s:enc:PROVIDER:VERSION:KEY:` (apiserver's value/encrypt transformers). KEY is the name
+ * of the key or, for kms, of the plugin.
+ */
 export interface Encryption {
   readonly provider: string;
   readonly version: string;

@@ -1,9 +1,9 @@
 /** JSON that keeps Kubernetes' values exact. Integers beyond 2^53 are bigints. */
 
-/** Node has these since version 21; TypeScript's library doesn't yet. */
+/** Node has had these functions since version 21, but TypeScript's library doesn't declare them yet. */
 const json = JSON as JSON & { readonly rawJSON: (text: string) => unknown };
 
-/** Parses JSON, and lets `convert` replace each number, given how it was written. @throws {SyntaxError} */
+/** Parses JSON, and replaces each number with what `convert` returns for its source text. @throws {SyntaxError} */
 export function parseNumbersBy(text: string, convert: (source: string, value: number) => unknown): unknown {
   return JSON.parse(text, (_name, value: unknown, { source = '' }: { readonly source?: string } = {}) =>
     typeof value === 'number' ? convert(source, value) : value,
@@ -12,7 +12,7 @@ export function parseNumbersBy(text: string, convert: (source: string, value: nu
 
 /** @throws {SyntaxError} */
 export function parseExactly(text: string): unknown {
-  // A reviver makes parsing several times slower.
+  // Use a reviver only if there may be a large integer, because it makes parsing several times slower.
   if (!/[:,[]\s*-?\d{16}/.test(text)) return JSON.parse(text);
   return parseNumbersBy(text, (source, value) => (/^-?\d+$/.test(source) ? exactInteger(BigInt(source)) : value));
 }

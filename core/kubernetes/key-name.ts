@@ -63,7 +63,7 @@ export function parseKeyName(key: string, prefix = defaultPrefix): KeyName | und
     if (path.startsWith(`${begin}/`)) return named(resource, path.slice(begin.length + 1).split('/'));
   const [first = '', second, ...rest] = path.split('/');
   if (second === undefined) return undefined;
-  // A group contains a dot, and no built-in resource does.
+  // An API group's name contains a dot, and a built-in resource's name never does.
   return first.includes('.') ? named(`${second}.${first}`, rest) : named(first, [second, ...rest]);
 }
 
@@ -94,7 +94,7 @@ function mayBeOfGroup(resource: string, typed: readonly string[]): boolean {
   return group === undefined || group.startsWith(wanted) || ['extensions', 'events.k8s.io'].includes(wanted);
 }
 
-/** All keys that the named object may have: each possible plural, with and without a namespace. */
+/** All keys that the named object could be stored under: one for each possible plural, with and without a namespace. */
 export function keysOf(of: {
   readonly typed: string;
   readonly name: string;

@@ -73,7 +73,10 @@ function decodeProtobuf(value: Buffer): StoredObject {
   }
 }
 
-/** Shows all fields by number except the first, which is the metadata in every Kubernetes object. */
+/**
+ * Decodes an object of an unknown kind. Fields are shown by number, except field 1, which is the metadata in every
+ * Kubernetes object.
+ */
 function ofUnknownKind(raw: Uint8Array, unknown: string[]): Json {
   const paths: string[] = [];
   const content = decodeMessage(raw, 'unknown kind', paths);
@@ -83,7 +86,7 @@ function ofUnknownKind(raw: Uint8Array, unknown: string[]): Json {
     for (const path of paths) unknown.push(path);
     return content;
   }
-  // No spread: a call takes at most about 120,000 arguments, and a value may have more fields.
+  // Don't use spread syntax: a call takes at most about 120,000 arguments, and a value may have more fields than that.
   for (const path of inMetadata) unknown.push(`metadata.${path}`);
   for (const path of paths) if (path !== 'unknownField1') unknown.push(path);
   delete content['unknownField1'];

@@ -21,7 +21,10 @@ export interface MessageShape {
 let shapes: ReadonlyMap<string, string> | undefined;
 const parsed = new Map<string, MessageShape>();
 
-/** Looks up a message in the table. Parsed lazily, because a command needs only a few of about a thousand. */
+/**
+ * Looks up a message in the table. Messages are parsed lazily, because a command needs only a few of the roughly one
+ * thousand.
+ */
 export function messageShape(name: string): MessageShape | undefined {
   const known = parsed.get(name);
   if (known !== undefined) return known;

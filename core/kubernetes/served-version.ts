@@ -1,6 +1,7 @@
 /**
- * The API server may store an object in a version that it doesn't serve: CustomResourceDefinitions always, and other kinds
- * for one release after they become stable. This converts such objects offline, where the result is certain. Pure.
+ * The API server may store an object in a version that it doesn't serve. It always does so for
+ * CustomResourceDefinitions, and for other kinds during one release after they become stable. This file converts such
+ * objects offline, but only if the result is certain. Pure.
  */
 import { isObject } from './decode-message.ts';
 import type { Json } from './exact-json.ts';

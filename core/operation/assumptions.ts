@@ -26,8 +26,8 @@ const serving = v.object({
 });
 
 /**
- * This member's cluster has no quorum; otherwise there is nothing to recover. A new cluster that a wiped node started
- * doesn't count.
+ * This member's cluster has no quorum; otherwise there is nothing to recover. The quorum of a new cluster started by a
+ * wiped node doesn't count.
  */
 const noQuorum = v.object({ that: v.literal('no-quorum'), memberId: hexId });
 
@@ -38,7 +38,9 @@ const data = v.object({
   walDir: v.optional(path),
   clusterId: hexId,
   memberId: hexId,
-  /** All members that this member knows of. One that joined later would keep running with the old data. */
+  /**
+   * All members that this member knows of. A member that joined after planning would keep running with the old data.
+   */
   members: v.optional(v.array(hexId)),
   /** The new cluster's revisions start above this one. */
   revisionAtMost: v.optional(count),
@@ -59,6 +61,6 @@ export const assumption = v.variant('that', [silent, members, serving, noQuorum,
 export type Assumption = v.InferOutput<typeof assumption>;
 export type AssumptionOf<That extends Assumption['that']> = Extract<Assumption, { that: That }>;
 
-/** Checked by the agent of `node`. */
+/** An assumption, and the node whose agent checks it. */
 export const placedAssumption = v.object({ node: shortText, assumes: assumption });
 export type PlacedAssumption = v.InferOutput<typeof placedAssumption>;

@@ -14,7 +14,9 @@ export const certificateProfile = v.object({
 });
 export type CertificateProfile = v.InferOutput<typeof certificateProfile>;
 
-/** For etcd's server and peer certificates. Members are also clients of each other and of themselves. */
+/**
+ * The profile of etcd's server and peer certificates. Members also connect as clients, to each other and to themselves.
+ */
 export function memberProfile(node: string, addresses: readonly string[]): CertificateProfile {
   return {
     commonName: node,
@@ -25,7 +27,7 @@ export function memberProfile(node: string, addresses: readonly string[]): Certi
   };
 }
 
-/** etcd has no users here: any certificate from its CA grants full access. */
+/** The profile of a client certificate. etcd has no users here, so any certificate from its CA grants full access. */
 export function clientProfile(commonName: string): CertificateProfile {
   return { commonName, organizations: [], dnsNames: [], ipAddresses: [], usages: ['client'] };
 }

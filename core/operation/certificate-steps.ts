@@ -1,4 +1,7 @@
-/** The schemas of the steps that replace certificates and kubeconfigs. New files are first staged, then exchanged. */
+/**
+ * The schemas of the steps that replace certificates and kubeconfigs. New files are first staged, then swapped with the
+ * old files.
+ */
 import * as v from 'valibot';
 import { nodeName } from '../protocol/names.ts';
 import { path, shortText } from '../protocol/values.ts';
@@ -7,7 +10,7 @@ import { apiServerPlace } from './places.ts';
 
 /** A certificate and its key, which may be in the same file. */
 const pairFiles = { certFile: path, keyFile: path };
-/** Issues and checks new key pairs from the node's CA, next to the old ones. */
+/** Issues new key pairs from the node's CA, checks them, and stages them next to the old pairs. */
 const issueCertificates = v.object({
   kind: v.literal('issue-certificates'),
   pairs: v.array(
@@ -16,9 +19,7 @@ const issueCertificates = v.object({
       authority: v.object(pairFiles),
       /** The node that has the CA's files, and issues the pair. Default: this node. */
       issuedOn: v.optional(nodeName),
-      /**
-       * Used if the old certificate is missing or unreadable. Otherwise the new one copies the old one's attributes.
-       */
+      /** Used if the old certificate is missing or unreadable. Otherwise the new certificate copies its attributes. */
       profile: certificateProfile,
       /**
        * Use the profile even if a certificate exists, because that certificate belongs to another node or lacks this
@@ -33,7 +34,7 @@ const issueCertificates = v.object({
 /** Keeps the old pairs and renames the new ones into place. */
 const exchangeCertificates = v.object({
   kind: v.literal('exchange-certificates'),
-  /** Records which files existed, so that undo removes the ones that didn't. */
+  /** Records which files existed, so that undo can remove the files that are new. */
   pairs: v.array(v.object({ ...pairFiles, hadCert: v.boolean(), hadKey: v.boolean() })),
 });
 /** Stages an edited copy of each kubeconfig. */
@@ -44,7 +45,7 @@ const issueKubeconfigs = v.object({
       file: path,
       /** The new URL of the API server. */
       server: v.optional(shortText),
-      /** Update the embedded CA if this file has an extended version of it. */
+      /** If this file holds the kubeconfig's CA with an extended validity, embed that version instead. */
       caFile: v.optional(path),
       /** Renew the embedded client certificate with this CA. */
       signedBy: v.optional(v.object(pairFiles)),
@@ -53,7 +54,7 @@ const issueKubeconfigs = v.object({
 });
 /** One certificate as PEM. It is public. */
 const certificate = v.pipe(v.string(), v.maxLength(16 * 1024));
-/** Stages CA files with an extended CA. Later steps issue from the staged version. */
+/** Stages CA files in which the CA's validity is extended. Later steps issue certificates from the staged CA. */
 const stageAuthorities = v.object({
   kind: v.literal('stage-authorities'),
   authorities: v.array(v.object({ file: path, certificate })),

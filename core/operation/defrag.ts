@@ -1,10 +1,10 @@
-/** What the plans of `kubectl etcd defrag` and of a scheduled defragmentation have in common. Pure. */
+/** Planning code shared by `kubectl etcd defrag` and scheduled defragmentation. Pure. */
 import type { Phase } from './plan.ts';
 import type { StepOf } from './steps.ts';
 
 type Endpoint = StepOf<'defragment'>['endpoints'][number];
 
-/** Freeing less than this is not worth an interruption, however large its share of the file. */
+/** Freeing fewer bytes than this is not worth interrupting a member, even if they make up most of the file. */
 export const worthwhileBytes = 16 * 1024 ** 2;
 
 /** @param leastShare the share of the file that must be free, from 0 to 1. */

@@ -10,8 +10,8 @@ export const clusterIdentity = v.object({ clusterId: hexId, members: v.array(mem
 export type ClusterIdentity = v.InferOutput<typeof clusterIdentity>;
 
 /**
- * The ids that `snapshot restore` will give to the cluster and its members. etcd computes them from peer URLs and token, so a plan can name them in
- * advance (etcd server/etcdserver/api/membership: computeMemberID, genID).
+ * The IDs that `snapshot restore` will give to the cluster and its members. etcd computes them from the peer URLs and
+ * the token, so a plan can name them in advance (etcd server/etcdserver/api/membership: computeMemberID, genID).
  */
 export function identityOf(
   members: readonly { readonly name: string; readonly peerUrls: readonly string[] }[],
@@ -38,7 +38,7 @@ export function initialClusterOf(
   return members.flatMap(({ name, peerUrls }) => peerUrls.map((url) => `${name}=${url}`)).join(',');
 }
 
-/** Without leading zeros, as etcdctl prints ids. */
+/** The hash's first eight bytes in hexadecimal, without leading zeros, as etcdctl prints IDs. */
 function firstEight(hash: ReturnType<typeof createHash>): string {
   return hash.digest().readBigUInt64BE(0).toString(16);
 }

@@ -28,8 +28,8 @@ export type JournalRecord = v.InferOutput<typeof journalRecord>;
 export type Outcome = Extract<JournalRecord, { event: 'closed' }>['outcome'];
 
 /**
- * Parses a journal, ignoring a last line cut off by a power failure; the node's state then shows whether the step
- * began.
+ * Parses a journal. Ignores a last line that was cut off by a power failure; in that case, the node's state shows
+ * whether the step began.
  * @throws {Error} if any other line is invalid.
  */
 export function parseJournal(text: string): JournalRecord[] {

@@ -1,5 +1,6 @@
 /**
- * Read-only requests made before planning a new member: what its node already has, and what another node can provide.
+ * Read-only requests made before planning a new member: what the new member's node already has, and what another node
+ * can provide.
  */
 import * as v from 'valibot';
 import { certificateReport } from '../protocol/inspection.ts';
@@ -13,25 +14,25 @@ const urls = v.pipe(v.array(v.pipe(v.string(), v.maxLength(300), v.url())), v.mi
 /** A file name without a directory; the agent knows the directory. */
 const fileName = v.pipe(v.string(), v.regex(/^[A-Za-z0-9][\w.@-]{0,99}$/));
 
-/** A proposed etcd configuration: a static manifest, or the local mode's description. */
+/** A proposed etcd configuration: a static manifest or, in local mode, a description of the process. */
 const configurationDraft = v.object({ host: v.picklist(['static-pod', 'process']), fileName, text: configurationText });
 export type ConfigurationDraft = v.InferOutput<typeof configurationDraft>;
 
-/** POST to memberPath.site. */
+/** POST to memberPath.host. */
 export const memberHostRequest = v.object({ draft: v.optional(configurationDraft) });
 
 /**
- * The node as a new member would find it, including files that earlier operations set aside, and treating the draft as
- * installed.
+ * The state of the node as a new member would find it. Includes files that earlier operations set aside, and treats the
+ * draft as installed.
  */
 export const memberHostReply = v.object({
-  /** The name is part of the protocol. */
+  /** The node's state. The field name can't change, because it is part of the protocol. */
   survey: nodeStateReply,
   /** The workloads that an earlier operation set aside. They aren't running. */
   parked: v.array(workload),
   /**
-   * The certificates of etcd and of the API server's etcd client, including missing ones. They aren't among the
-   * inspection's obstacles.
+   * The certificates of etcd and of the API server's etcd client, including missing ones. Problems with them aren't
+   * listed in `survey.obstacles`.
    */
   certificates: v.array(certificateReport),
 });
@@ -40,7 +41,7 @@ export type MemberHost = v.InferOutput<typeof memberHostReply>;
 /** POST to memberPath.template, on a node whose own member is healthy. */
 export const templateRequest = v.object({
   member: name,
-  /** The new member's URLs, if known. Otherwise they are derived from this node's. */
+  /** The new member's URLs, if known. Otherwise they are derived from this node's URLs. */
   peerUrls: v.optional(urls),
   clientUrls: v.optional(urls),
   /** The new member's address. Replaces this node's host in derived URLs. */

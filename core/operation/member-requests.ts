@@ -1,4 +1,7 @@
-/** Small member requests that need no operation. Changes are sent to an agent whose own member is healthy. */
+/**
+ * Small requests about members that don't need an operation. Requests that change something go to an agent whose own
+ * member is healthy.
+ */
 import * as v from 'valibot';
 import { hexId, shortText } from '../protocol/values.ts';
 

@@ -61,7 +61,7 @@ export const nodeStateReply = v.object({
   status: v.optional(memberStatus),
   /** Why etcd does not answer. */
   silent: v.optional(failureRecord),
-  /** This member's member list; read from its database on disk if it doesn't respond. */
+  /** The member list according to this member; read from its database on disk if it doesn't respond. */
   members: v.optional(
     v.array(
       v.object({ id: v.string(), name: v.string(), peerUrls: v.array(v.string()), learner: v.optional(v.boolean()) }),
@@ -81,19 +81,25 @@ export const nodeStateReply = v.object({
       entriesAboveCommit: v.optional(count),
       revision: count,
       source: v.picklist(['live', 'disk']),
-      /** When the database was last written. Without quorum, that is the member's last change or its last start. */
+      /**
+       * When the database was last written. For a member without quorum, that is the time of its last change or its
+       * last start.
+       */
       writtenAt: v.optional(v.string()),
     }),
   ),
   noRaft: v.optional(failureRecord),
-  /** With `noRaft`: the database if its pages are sound, and the end of the log if that can be read. */
+  /**
+   * What can still be read when `noRaft` is set: the database if its pages are intact, and the last log entry if it is
+   * readable.
+   */
   remains: v.optional(
     v.object({
       database: v.optional(v.object({ file: v.string(), revision: count })),
       log: v.optional(v.object({ clusterId: v.string(), last: v.object({ term: count, index: count }) })),
     }),
   ),
-  /** The owner of a stopped member's data directory, and the files in it that this user may not use. */
+  /** The owner of a stopped member's data directory, and the files in it that the owner lacks permission to use. */
   denied: v.optional(
     v.object({ uid: count, gid: count, files: v.array(v.object({ path: v.string(), uid: count, mode: count })) }),
   ),
@@ -139,7 +145,7 @@ export const nodeStateReply = v.object({
   /** The tool that would build the data directory. */
   tool: v.optional(v.object({ program: v.string(), version: v.string(), path: v.string(), canBump: v.boolean() })),
   noTool: v.optional(failureRecord),
-  /** The etcd binary that is available while its container isn't running. */
+  /** An etcd binary that can be run even while etcd's container is stopped. */
   etcdProgram: v.optional(v.object({ version: v.string(), path: v.string() })),
   noEtcdProgram: v.optional(failureRecord),
   /**
@@ -172,11 +178,11 @@ export const nodeStateReply = v.object({
   /** When `kubectl etcd install` created this installation, if known. */
   installedAt: v.optional(v.string()),
   /**
-   * Why this agent can't run on the host. It then ends with its pod, and a reboot won't restart it while the API server
-   * is down.
+   * Why this agent runs in its pod instead of on the host. Such an agent stops with its pod, and won't come back after
+   * a reboot while the API server is down.
    */
   inPod: v.optional(v.string()),
-  /** Whether this agent can reach the others. Without a CA, agents don't know about each other. */
+  /** Whether this agent can reach the other agents. Without a CA, agents don't know about each other. */
   enrolled: v.optional(v.boolean()),
 });
 export type NodeState = v.InferOutput<typeof nodeStateReply>;

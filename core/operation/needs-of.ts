@@ -147,7 +147,7 @@ function writableData({ dataDir, walDir, besideData, besideWal }: DataPlaces): N
   return folders.map((folder) => ({ need: 'writable', folder }));
 }
 
-/** A manifest is renamed out of the kubelet's folder and back. */
+/** What stopping and starting a static pod needs: its manifest is renamed out of the kubelet's folder and back. */
 function movable(workload: Workload): Need[] {
   if (workload.by !== 'static-pod') return [];
   return [workload.file, workload.aside].map((file) => ({ need: 'replaceable', file }));

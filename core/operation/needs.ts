@@ -9,7 +9,7 @@ import { addressMoves } from './address-moves.ts';
 import { configurationText } from './steps.ts';
 import { workload } from './workload.ts';
 
-/** The etcd that will be started, with its configuration if the operation hasn't written that yet. */
+/** The etcd that will be started. `draft` is its configuration, if the operation hasn't written it yet. */
 const nextEtcd = v.object({
   workload,
   draft: v.optional(configurationText),
@@ -18,7 +18,7 @@ const nextEtcd = v.object({
 });
 export type NextEtcd = v.InferOutput<typeof nextEtcd>;
 
-/** Needs on the same file system add up. */
+/** Free disk space. Needs on the same file system are added up. */
 const space = v.object({
   need: v.literal('space'),
   /** Absent for the agent's state directory. */
@@ -36,25 +36,34 @@ const spaceToDefragment = v.object({
   compactsFirst: v.boolean(),
 });
 
-/** bbolt never overwrites a page, so even deleting needs free pages in the file, or room for the file to grow. */
+/**
+ * Room to compact. bbolt never overwrites a page, so even deleting needs free pages in the file, or room for the file
+ * to grow.
+ */
 const spaceToCompact = v.object({ need: v.literal('space-to-compact') });
 
 /** Room for etcd's next log file, and for what the kubelet and the runtime write when they start a pod. */
 const spaceToStart = v.object({ need: v.literal('space-to-start'), etcd: nextEtcd });
 
-/** Files can be created in this folder, or in its nearest parent that exists. Absent for the agent's state directory. */
+/**
+ * Files can be created in this folder, or in its nearest parent that exists. Without `folder`, this means the agent's
+ * state directory.
+ */
 const writable = v.object({ need: v.literal('writable'), folder: v.optional(path) });
 
 /** This file can be renamed, replaced or created. */
 const replaceable = v.object({ need: v.literal('replaceable'), file: path });
 
-/** Enough memory to run one more of etcd's programs beside what is running. */
+/** Enough memory to run one of etcd's programs in addition to what is already running. */
 const memory = v.object({ need: v.literal('memory') });
 
 /** The node has the addresses that etcd listens on, and nothing else holds its ports. */
 const listeners = v.object({ need: v.literal('listeners'), etcd: nextEtcd });
 
-/** etcd's user can use its data. `existing`: the files in `member`, or new ones with the same owner. `empty`: etcd creates `member` itself. */
+/**
+ * The user that etcd runs as has access to the data. `existing`: to the files in `member`, or to new files with the
+ * same owner. `empty`: etcd will create `member` itself.
+ */
 const ownership = v.object({ need: v.literal('ownership'), etcd: nextEtcd, data: v.picklist(['existing', 'empty']) });
 
 /**
@@ -88,7 +97,7 @@ export const needsPath = '/v1/needs';
 export const needsRequest = v.object({
   /** The operation's name in messages, such as `the restore`. */
   purpose: shortText,
-  /** Same as the plan's field. */
+  /** See `Plan.etcd`. */
   etcd: v.optional(shortText),
   /** A need that this version doesn't know is decoded as undefined. */
   needs: v.pipe(v.array(v.fallback(v.optional(need), undefined)), v.maxLength(1000)),

@@ -1,4 +1,4 @@
-/** The operation requests. All are served on both the socket and the port. */
+/** The paths of the requests about operations. All are served on both the socket and the port. */
 export const operationPath = {
   /** GET: a NodeState. */
   nodeState: '/v1/survey',
@@ -30,7 +30,7 @@ export const turnPath = (id: string) => `${operationsPrefix}${id}/turn`;
 export const planPath = (id: string) => `${operationsPrefix}${id}/plan`;
 /** POST with a closeRequest. */
 export const closePath = (id: string) => `${operationsPrefix}${id}/close`;
-/** POST, only by the agent of another node: the CAs that a fetch-authority step copies from here. */
+/** POST, from another node's agent only: returns the CAs that a fetch-authority step copies from this node. */
 export const authorityPath = (id: string) => `${operationsPrefix}${id}/authority`;
 /**
  * POST with a pairRequest, from another node's agent only: issues the certificate and key that the plan assigns to that
@@ -39,7 +39,7 @@ export const authorityPath = (id: string) => `${operationsPrefix}${id}/authority
 export const pairPath = (id: string) => `${operationsPrefix}${id}/pair`;
 
 /**
- * During a rebuild, the control-plane manifests wait here until etcd has its data. Until then, the node has nothing
+ * During a rebuild, the control-plane manifests are kept here until etcd has its data. Until then, the node has nothing
  * worth backing up.
  */
 export const parkedFolder = '/etc/kubernetes/kubectl-etcd/rebuild';

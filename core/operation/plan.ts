@@ -38,9 +38,11 @@ export const phase = v.object({
    * Restoring the old data then takes a new operation.
    */
   servesNewData: v.optional(v.boolean()),
-  /** This phase stops something that was running. Earlier phases touch nothing. */
+  /** This phase stops something that was running. Earlier phases don't affect anything that is running. */
   touches: v.optional(v.boolean()),
-  /** Checked right before the phase starts or resumes. If any fails, none of its steps run. */
+  /**
+   * Assumptions that are checked right before the phase starts or resumes. If one fails, none of the phase's steps run.
+   */
   assumes: v.optional(v.array(placedAssumption)),
 });
 export type Phase = v.InferOutput<typeof phase>;
@@ -69,7 +71,7 @@ export const plan = v.object({
   /** Shown by `operation list`: `restore demo-20261121T081500Z.db`. */
   title: shortText,
   cluster: v.object({ name: shortText, uid: v.optional(shortText) }),
-  /** The address, unit or manifest of the etcd that the steps act on, if it isn't the API server's. */
+  /** The address, unit or manifest of the etcd that the steps act on, if it isn't the etcd that the API server uses. */
   etcd: v.optional(shortText),
   createdAt: time,
   /** Who started the operation, such as `anna@laptop`. */
@@ -86,7 +88,7 @@ export const plan = v.object({
 });
 export type Plan = v.InferOutput<typeof plan>;
 
-/** Of two plans with the same ID, the newer one wins. */
+/** Whether `one` is a later version of the same plan, and so replaces `other`. */
 export function isNewer(one: Plan, other: Plan): boolean {
   return (one.version ?? 0) > (other.version ?? 0);
 }

@@ -14,8 +14,8 @@ export function staysQuorate(
 }
 
 /**
- * Whether etcd accepts a new member while some voters are down. It counts the new member as down too.
- * @param version of the member that receives the request.
+ * Whether etcd accepts a new member while some voters are down. etcd counts the new member as down too.
+ * @param version the etcd version of the member that receives the request.
  */
 export function canAddWhileDown({
   voters,

@@ -17,7 +17,7 @@ export interface OperationState {
   readonly undoing: boolean;
 }
 
-/** @param journals from the reachable nodes. The steps of an unreachable node count as open. */
+/** @param journals the journals of the reachable nodes. The steps of an unreachable node count as open. */
 export function stateOf(plan: Plan, journals: ReadonlyMap<string, readonly JournalRecord[]>): OperationState {
   const steps = new Map<string, StepState>();
   const closed = new Map<string, Outcome>();

@@ -62,8 +62,8 @@ const forceNewCluster = v.object({
   commitAtLeast: count,
   revisionAtLeast: count,
   /**
-   * Raises the copy's revisions, because watchers may have seen higher ones from lost members. This also makes it a new
-   * cluster. Absent if unnecessary or impossible.
+   * Raises the copy's revisions, because watchers may have seen higher revisions from the lost members. This also turns
+   * the copy into a new cluster. Absent if unnecessary or impossible.
    */
   raised: v.optional(v.object({ by: count, token: v.string(), identity: clusterIdentity })),
 });
@@ -94,7 +94,10 @@ const start = v.object({
   workloads: v.array(workload),
   etcdFlags: v.optional(etcdFlags),
   etcdServers: v.optional(etcdServers),
-  /** etcd must first copy a large database, so relax the startup probe. `list-members` restores the probe. */
+  /**
+   * Set if etcd must copy a large database before it serves, so its startup probe is relaxed. `list-members` restores
+   * the probe.
+   */
   copiesFirst: v.optional(v.boolean()),
   /** Wait for this metrics URL, which responds as soon as etcd serves its peers. */
   servesAt: v.optional(v.string()),
@@ -112,7 +115,7 @@ const check = v.object({
   /** The snapshot's key count, if known. */
   liveKeys: v.optional(count),
 });
-/** Tests, while everything still runs, that the planned moves and edits will work. */
+/** Tests that the planned moves and edits will work, before anything is stopped. */
 const rehearse = v.object({
   kind: v.literal('rehearse'),
   places: dataPlaces,
@@ -130,20 +133,20 @@ const defragment = v.object({
   /** In a restore: the snapshot's live data, which is what each member will copy. */
   liveBytes: v.optional(count),
 });
-/** Disarms NOSPACE alarms, which block all writes. With `all`, also every alarm of members that are gone. */
+/** Disarms NOSPACE alarms, which block all writes. With `all`, also disarms every alarm of members that are gone. */
 const disarm = v.object({ kind: v.literal('disarm'), all: v.optional(v.boolean()) });
 /** Tests that etcd accepts a write. */
 const write = v.object({ kind: v.literal('write') });
 /**
  * Fences the nodes that are left out: if they return, their agents keep etcd and the API server stopped. One agent runs
- * this and tells the others.
+ * this step and tells the other agents.
  */
 const fence = v.object({ kind: v.literal('fence'), nodes: v.array(v.string()), by: v.string() });
 /** Records the new kube-system UID in the register, after a restore from another cluster's snapshot. */
 const recordCluster = v.object({ kind: v.literal('record-cluster'), uid: v.string(), before: v.optional(v.string()) });
 /** Lifts this node's fence so that it can rejoin. Undo sets a new fence under this operation's ID. */
 const liftFence = v.object({ kind: v.literal('lift-fence'), by: v.string() });
-/** Renames a stopped member's data aside without replacing it. */
+/** Moves a stopped member's data aside, without putting new data in its place. */
 const setAside = v.object({
   kind: v.literal('set-aside'),
   places: dataPlaces,
@@ -182,7 +185,7 @@ const memberPromote = v.object({
   name: v.string(),
   peerUrls: v.pipe(v.array(v.string()), v.minLength(1)),
 });
-/** A manifest, or the local mode's description: a few KiB. */
+/** The text of a manifest or, in local mode, of a process description. Usually a few KiB. */
 export const configurationText = v.pipe(v.string(), v.minLength(1), v.maxLength(256 * 1024));
 /** Writes etcd's configuration on a node that has none, in the place where `start` will find it. */
 const draftConfiguration = v.object({ kind: v.literal('draft-configuration'), workload, text: configurationText });
@@ -211,8 +214,8 @@ const restartKubelet = v.object({
 const canary = v.object({ kind: v.literal('canary'), apiServer: apiServerPlace });
 const text = v.pipe(v.string(), v.maxLength(1000));
 /**
- * Updates the cluster's records to name exactly its current machines. Goes through the API server, once all machines
- * run.
+ * Updates the Nodes, kubeadm's ConfigMaps and the API server endpoints to name exactly the cluster's current machines.
+ * Uses the API server, once all machines are running.
  */
 const updateRecords = v.object({
   kind: v.literal('update-records'),
@@ -235,7 +238,7 @@ const updateRecords = v.object({
 const settle = v.object({
   kind: v.literal('settle'),
   endpoints: v.array(endpoint),
-  /** Undo waits too, with a timeout. Set if a rollback stops the members one at a time. */
+  /** If true, undoing this step also waits, with a timeout. Set if a rollback stops the members one at a time. */
   whenUndone: v.optional(v.boolean()),
   /** Undo fails unless these members are serving, because undoing the earlier steps stops another member. */
   neededToUndo: v.optional(v.array(endpoint)),

@@ -3,7 +3,7 @@ import { refusal, type Failure } from '../failure.ts';
 import { whyNoRoom, type Room } from '../files/room.ts';
 import { shell } from '../shell.ts';
 
-/** One need for space, measured on its node. */
+/** One space requirement, measured on the node that it applies to. */
 export interface SpaceUse {
   /** Undefined for the agent's state directory. */
   readonly folder: string | undefined;

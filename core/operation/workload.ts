@@ -32,14 +32,14 @@ export const workload = v.variant('by', [
     component: v.string(),
     unit: v.string(),
     /**
-     * The file with the unit's membership settings: etcd's environment or configuration file, or the file with an API
-     * server's etcd servers.
+     * The file with the unit's membership settings: etcd's environment or configuration file, or the file that lists an
+     * API server's etcd servers.
      */
     configuration: v.optional(configuration),
-    /** In a rebuild: a file that exists until the unit is started. */
+    /** In a rebuild: a marker file that is deleted when the unit is started. */
     mark: v.optional(path),
   }),
-  /** The local mode. */
+  /** Local mode, in which all nodes are processes on one machine. */
   v.object({ by: v.literal('process'), component: v.string() }),
 ]);
 export type Workload = v.InferOutput<typeof workload>;

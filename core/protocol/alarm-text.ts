@@ -15,7 +15,7 @@ export function alarmIn(error: string): RaisedAlarm | undefined {
   return alarm === undefined ? undefined : { memberId: BigInt(decimal).toString(16), alarm };
 }
 
-/** The distinct alarms. Every member reports all of them. */
+/** The distinct alarms in these errors. Every member reports all of the cluster's alarms. */
 export function alarmsIn(errors: readonly string[]): RaisedAlarm[] {
   const raised = errors.flatMap((error) => alarmIn(error) ?? []);
   return [...new Map(raised.map((each) => [`${each.memberId} ${each.alarm}`, each])).values()];

@@ -16,7 +16,7 @@ interface Outcome {
  * immediately.
  */
 export class Arriving implements AsyncIterableIterator<Buffer, undefined, undefined> {
-  /** Rejects on failure, for callers that are waiting for some other event of the stream. */
+  /** Rejects if the stream fails. For callers that aren't reading, but waiting for another event of the stream. */
   readonly failed: Promise<never>;
   readonly #stream: Readable;
   readonly #leave: () => void;

@@ -2,7 +2,7 @@ import { open } from 'node:fs/promises';
 import { types } from 'node:util';
 
 /**
- * A ring of reusable buffers that spares the garbage collector on gigabyte streams. A buffer is valid until `next` has
+ * A ring of reusable buffers, which reduces garbage collection on gigabyte streams. A buffer is valid until `next` has
  * been called `count` more times.
  */
 export class BlockBuffers {
@@ -38,10 +38,13 @@ export class BlockBuffers {
 /** Buffers up to this size aren't worth freeing. */
 const littleBytes = 8 * 1024;
 
-/** Frees the memory immediately. V8 would let about 60 one-megabyte blocks pile up first. */
+/**
+ * Frees a buffer's memory immediately. Otherwise V8 would let about 60 one-megabyte blocks pile up before collecting
+ * them.
+ */
 export function freeBuffer({ buffer, length }: Buffer): void {
-  // Node's shared pool hands out slices of less than half its size. A socket chunk may be as large as the pool but
-  // isn't shared.
+  // Detect slices of Node's shared pool, which are always smaller than half the pool. A socket chunk may be as large as
+  // the pool but isn't shared.
   const isShared = buffer.byteLength === Buffer.poolSize && length < Buffer.poolSize / 2;
   if (buffer.byteLength > littleBytes && !isShared) detach(buffer);
 }
@@ -50,13 +53,14 @@ function detach(buffer: ArrayBufferLike): void {
   try {
     if (types.isArrayBuffer(buffer)) buffer.transfer(0);
   } catch {
-    // Node's shared pool can't be detached. A stream's iterator copies small buffered chunks into it.
+    // Node's shared pool can't be detached. We may still be given part of it, because a stream's iterator copies small
+    // buffered chunks into the pool.
   }
 }
 
 /**
- * Yields an HTTP/2 stream's chunks, freeing each when the next is requested. The stream must be alone on its
- * connection, because Node slices chunks from larger reads.
+ * Yields an HTTP/2 stream's chunks, freeing each when the next is requested. No other stream may share the connection,
+ * because Node slices chunks from larger reads.
  */
 export async function* givingBack(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
   let before: Buffer | undefined;

@@ -75,7 +75,8 @@ function storedBytesOf(head: Buffer, from: From): number {
 
 async function unpack(stored: Buffer, plainBytes: number, from: From) {
   try {
-    // One output chunk with a little slack. Without the slack, zlib allocates another just to find the end.
+    // Decompress into a single chunk that is slightly too large. Without the slack, zlib allocates a second chunk just
+    // to find the end.
     return await decompress(stored, { maxOutputLength: Math.max(1, plainBytes), chunkSize: plainBytes + 64 });
   } catch (cause) {
     throw damaged(from, 'cannot decompress a block', cause);

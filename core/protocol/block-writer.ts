@@ -3,32 +3,37 @@ import { BlockBuffers, freeBuffer } from './block-buffers.ts';
 import { blockBytes, blockKind, headBytes, type Compression } from './block-format.ts';
 import type { FailureRecord, StreamEnd } from './messages.ts';
 
-/** A block that compresses to more than this share of its size is sent plain, to save the reader's time. */
+/**
+ * A block is sent uncompressed if compression leaves more than this share of its size. That saves the reader's time.
+ */
 const worthwhileShare = 0.9;
 /**
- * After an incompressible block, some blocks are sent without trying. That number doubles each time, up to this limit.
+ * After an incompressible block, a number of blocks are sent without trying to compress them. That number doubles each
+ * time, up to this limit.
  */
 const longestPause = 32;
 /** Compression pays off on links slower than this, which is under two thirds of a gigabit network. */
 const slowBytesPerMs = 70_000;
-/** The link's speed is measured over this much data and time: a reader's disk may stall for a second. */
+/**
+ * The link's speed is measured over at least this much data and time, because a reader's disk may stall for a second.
+ */
 const judgedAfterBytes = 8 * blockBytes;
 const judgedAfterMs = 2_000;
-/** Concurrent compressions. They run on the thread pool while the event loop reads from etcd. */
+/** How many blocks are compressed at once. They use the thread pool while the event loop reads from etcd. */
 const inFlight = 2;
-/** Exceeds the largest compressed block: incompressible data grows by 1/256 (ZSTD_compressBound). */
+/** Enough for the largest compressed block: incompressible data grows by 1/256 (ZSTD_compressBound). */
 const roomBytes = blockBytes + blockBytes / 128;
 
 /**
- * Yields `bytes` as blocks, then the end block with what `end` returns. If the source fails, sends the failure as the last block. A block is valid
- * until the next is requested.
+ * Yields `bytes` as blocks, followed by an end block that holds the result of `end`. If the source fails, the last
+ * block holds the failure instead. A block is valid until the next is requested.
  */
 export async function* writeBlocks(
   bytes: AsyncIterable<Buffer>,
   options: {
     /**
-     * `when-slow` compresses only if the reader is the bottleneck. `none` also sends each chunk immediately, for live
-     * output.
+     * `when-slow` compresses only if the reader is the bottleneck. `none` doesn't compress, and sends each chunk
+     * immediately, for live output.
      */
     readonly compression: Compression;
     readonly end: () => StreamEnd;
@@ -91,8 +96,8 @@ async function* joinIntoBlocks(bytes: AsyncIterable<Buffer>): AsyncGenerator<Buf
 }
 
 /**
- * Decides whether compression is worth the CPU: only if the link, not the source, is the bottleneck. A link judged slow
- * stays slow.
+ * Decides whether compression is worth the CPU time, which it is only if the link is slower than the source. Once a
+ * link is judged slow, it isn't measured again.
  */
 class Way {
   #slow: boolean;

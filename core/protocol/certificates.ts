@@ -16,7 +16,9 @@ export const certificatesPath = {
 export const authorityRequest = v.object({ file: path, extend: v.boolean() });
 export const authorityReply = v.object({ certificate: v.string() });
 
-/** Requests new API server credentials: for a node's kubelet, or for the same user as admin.conf. */
+/**
+ * Requests new credentials for connecting to the API server: for a node's kubelet, or for the same user as admin.conf.
+ */
 export const clientRequest = v.object({ kubeletOf: v.optional(nodeName) });
 /** Contains a private key. */
 export const clientReply = v.object({

@@ -1,13 +1,16 @@
 import * as v from 'valibot';
 import { Failure } from '../failure.ts';
 
-/** Names the data and its source node in failures. */
+/** Describes the data and the node that it came from, for error messages. */
 export interface From {
   readonly what: string;
   readonly node?: string | undefined;
 }
 
-/** Decodes outside data once, at the edge. Unknown fields are dropped. @throws {Failure} `protocol-mismatch`, naming the wrong field. */
+/**
+ * Validates and decodes external data, once, where it enters the program. Unknown fields are dropped.
+ * @throws {Failure} `protocol-mismatch`, naming the wrong field.
+ */
 export function decode<Schema extends v.GenericSchema>(
   schema: Schema,
   value: unknown,

@@ -10,17 +10,20 @@ import { count, sha256 } from './values.ts';
 /** GET: a DistributionNode; PUT with `fileQuery`: a snapshot, in blocks. */
 export const handoverPath = '/v1/handover';
 
-/** GET /v1/handover: the parts of this node's installer setup that its restore depends on. */
+/** GET /v1/handover: the details of this node's setup that the installer's restore procedure depends on. */
 export const distributionNode = v.object({
   node: nodeName,
   installer,
   /** The installer's own folder: `/var/lib/rancher/rke2`. */
   dataDir: v.string(),
-  /** The directory that its restore reads snapshots from. Absent if that isn't on a node (kOps uses object storage). */
+  /**
+   * The directory that the installer's restore reads snapshots from. Absent if it isn't on a node (kOps uses object
+   * storage).
+   */
   folder: v.optional(v.string()),
   /** Free space on the file system of `folder`. */
   freeBytes: v.optional(count),
-  /** k3s and RKE2: the server that this one joins at startup, and the file that configures it. */
+  /** k3s and RKE2: the server that this node joins at startup, and the file with that setting. */
   joins: v.optional(v.object({ url: v.string(), file: v.string() })),
   /** k3s and RKE2: the name of their bootstrap data in etcd. It identifies the server token without revealing it. */
   tokenHash: v.optional(v.string()),

@@ -21,7 +21,7 @@ export const certificateRole = v.picklist([
   'etcd-ca',
   'etcd-peer-ca',
   'apiserver-etcd-ca',
-  // The remaining roles appear only in `controlPlane`, because older plugins reject unknown roles.
+  // The roles below appear only in `controlPlane`, because older plugins reject unknown roles.
   'apiserver',
   'apiserver-kubelet-client',
   'front-proxy-client',
@@ -42,7 +42,10 @@ export const certificateReport = v.object({
   keyFile: v.optional(v.string()),
   /** Whether `keyFile` exists. */
   hasKey: v.optional(v.boolean()),
-  /** The kubeconfig that uses this certificate. If both have the same path, the certificate is embedded. */
+  /**
+   * The kubeconfig that uses this certificate. If its path is also the certificate's path, the certificate is embedded
+   * in it.
+   */
   kubeconfig: v.optional(
     v.object({
       file: v.string(),
@@ -63,7 +66,7 @@ export const certificateReport = v.object({
       notAfter: time,
       /** Lower-case hexadecimal sha256. */
       fingerprint: v.string(),
-      /** For a CA: a hash of its subject and public key, which stays the same when it is extended. */
+      /** For a CA: a hash of its subject and public key. The hash stays the same when the CA's validity is extended. */
       identity: v.optional(v.string()),
       /** The allowed usages. Absent if the certificate doesn't restrict them. */
       usages: v.optional(v.array(v.picklist(['server', 'client', 'other']))),
@@ -100,7 +103,10 @@ export type OwnMember = v.InferOutput<typeof ownMember>;
 
 export const nodeDetails = v.object({
   node: nodeName,
-  /** The requested etcd, if it isn't the API server's. Absent from agents that support only the API server's. */
+  /**
+   * The etcd that was requested, if it isn't the one that the API server uses. Absent from agents that can't inspect
+   * any other etcd.
+   */
   otherEtcd: v.optional(v.string()),
   /** When the request arrived and the response was sent, by the node's clock. */
   receivedAt: time,
@@ -125,7 +131,7 @@ export const nodeDetails = v.object({
   lostAddresses: v.optional(
     v.object({
       missing: v.array(v.string()),
-      /** The machine's outgoing addresses that etcd doesn't use yet. */
+      /** The machine's source addresses for outgoing traffic that etcd doesn't use yet. */
       unused: v.array(v.string()),
       /** True if etcd also listens on a missing address, which rules out NAT. */
       isListenedOn: v.optional(v.boolean()),
@@ -137,17 +143,17 @@ export const nodeDetails = v.object({
     v.object({
       dataDir: v.string(),
       totalBytes: count,
-      /** Non-root users can use less than this. */
+      /** The free space, including the part that only root can use. */
       freeBytes: count,
       hasMember: v.boolean(),
       leftovers: v.optional(v.array(defragLeftover)),
     }),
   ),
-  /** Since etcd started. Absent if its metrics are unavailable. */
+  /** Latency histograms since etcd started. Absent if its metrics are unavailable. */
   durations: v.optional(v.object({ walFsync: v.optional(histogram), backendCommit: v.optional(histogram) })),
   /**
-   * Whether the leader is sending this member the whole database, because the member is too far behind for the log.
-   * Absent if unknown.
+   * Whether the leader is sending this member the whole database, because the member is too far behind to catch up from
+   * the log. Absent if unknown.
    */
   receivesSnapshot: v.optional(v.boolean()),
   certificates: v.array(certificateReport),
@@ -184,7 +190,7 @@ export const nodeDetails = v.object({
     }),
   ),
   fencedBy: v.optional(v.string()),
-  /** Why the agent keeps etcd from starting, other than a fence. */
+  /** Why the agent keeps etcd from starting, if the reason isn't a fence. */
   keptStopped: v.optional(failureRecord),
   setBack: v.optional(setBack),
   /** Snapshots that operations have left on this node. */

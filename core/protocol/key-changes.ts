@@ -2,7 +2,7 @@
 import * as v from 'valibot';
 import { count } from './values.ts';
 
-/** POST keyChange, returns keyChanged. Changes one key, if it is unchanged since it was read. */
+/** POST keyChange, returns keyChanged. Changes one key, unless the key was modified after it was read. */
 export const keyChangePath = '/v1/key';
 /** GET with one or more `prefix` (latin1): streams keyWrite JSON lines until the caller disconnects. */
 export const writesPath = '/v1/writes';
@@ -16,7 +16,7 @@ export const keyChange = v.object({
   value: v.optional(v.string()),
   /** Whether the key has a lease that it should keep. */
   keepsLease: v.optional(v.boolean()),
-  /** The lease to attach the key to, in hexadecimal. Agents without `keyFactsPath` ignore it. */
+  /** The lease to attach the key to, in hexadecimal. Older agents, which don't serve `keyFactsPath`, ignore it. */
   lease: v.optional(v.pipe(v.string(), v.regex(/^[\da-f]{1,16}$/))),
 });
 export type KeyChange = v.InferOutput<typeof keyChange>;
@@ -33,7 +33,7 @@ export const rangeDeletion = v.object({
     v.array(v.object({ first: keyChange.entries.key, last: keyChange.entries.key })),
     v.maxLength(mostRanges),
   ),
-  /** Keys that were written after this revision stay. */
+  /** Keys that were written after this revision aren't deleted. */
   revision: count,
 });
 export type RangeDeletion = v.InferOutput<typeof rangeDeletion>;

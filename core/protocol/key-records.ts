@@ -1,6 +1,7 @@
 /**
- * The encodings of a running etcd's keys in a block stream, in ascending key order. Without values: length, key, create
- * revision and mod revision, with the numbers in LEB128. With values: length, then etcd's KeyValue message.
+ * How a running etcd's keys are encoded in a block stream, in ascending key order. A record without a value has the
+ * length, key, create revision and mod revision, with the numbers in LEB128. A record with a value has the length, then
+ * etcd's KeyValue message.
  */
 import { createHash } from 'node:crypto';
 import { Failure } from '../failure.ts';

@@ -39,7 +39,7 @@ const raisedAlarm = v.object({
   alarm: v.picklist(['NOSPACE', 'CORRUPT']),
 });
 export const disarmRequest = v.object({ alarms: v.pipe(v.array(raisedAlarm), v.maxLength(100)) });
-/** A short run of writes, at the rate of the smallest load of `etcdctl check perf`. */
+/** The result of a short run of writes, at the same rate as the smallest load of `etcdctl check perf`. */
 export const writeTest = v.object({
   writes: count,
   perSecond: amount,

@@ -30,7 +30,7 @@ export const foundEtcd = v.object({
   host: v.picklist(['static-pod', 'systemd', 'process', 'container', 'embedded-process']),
   /** Absent if the user or kubeadm owns the configuration. */
   managedBy: v.optional(installer),
-  /** The manifest, unit or local-mode description that this was read from. */
+  /** The manifest, unit or (in local mode) process description that these settings were read from. */
   source: v.string(),
   name: v.string(),
   dataDir: v.string(),
@@ -39,7 +39,7 @@ export const foundEtcd = v.object({
   clientUrl: v.string(),
   advertisedClientUrls: v.array(v.string()),
   peerUrls: v.array(v.string()),
-  /** etcd's default if the flag is absent or zero. */
+  /** The database quota; etcd's default if the flag is absent or zero. */
   quotaBytes: count,
   /** From --listen-metrics-urls, or else the client URL. */
   metricsUrl: v.optional(v.string()),
@@ -58,7 +58,7 @@ export const foundEtcd = v.object({
   environmentFile: v.optional(v.string()),
   /** The --config-file. If set, etcd ignores all other options. */
   configFile: v.optional(v.string()),
-  /** Other etcd instances on this node. They have their own data and are left alone. */
+  /** Other etcd instances on this node. They have separate data, and we never change them. */
   others: v.optional(v.array(v.object({ source: v.string(), name: v.string(), clientUrl: v.string() }))),
 });
 export type FoundEtcd = v.InferOutput<typeof foundEtcd>;
@@ -80,14 +80,16 @@ const openOperation = v.object({ id: operationId, title: v.string(), by: v.strin
 export type OpenOperation = v.InferOutput<typeof openOperation>;
 
 /**
- * A voter that restarted with less data than it had, because its disk was lost, replaced or reverted. It may since have
- * voted for a leader that also lacks data.
+ * Describes a voter that restarted with less data than it had before, because its disk was lost, replaced or reverted.
+ * Since then, it may have voted for a leader that also lacks data.
  */
 export const setBack = v.object({
   foundAt: v.string(),
   /** The newest entry known to be committed when the agent last saw the member. */
   had: v.object({ at: v.string(), term: count, index: count, revision: v.optional(count) }),
-  /** Whether the cluster is missing that entry or any before it; `unknown` if its log doesn't reach back that far. */
+  /**
+   * Whether the cluster is missing that entry or any earlier entry; `unknown` if the log doesn't reach back that far.
+   */
   missing: v.picklist(['nothing', 'something', 'unknown']),
 });
 export type SetBack = v.InferOutput<typeof setBack>;
@@ -133,7 +135,7 @@ export const memberStatus = v.object({
   errors: v.array(v.string()),
   /** How long a linearizable read took. Absent if it timed out, or on a learner. */
   readMs: v.optional(v.number()),
-  /** etcd's error if it confirmed the read but denied the agent access, because authentication is enabled. */
+  /** etcd's error message, if it confirmed the read but denied the agent access because authentication is enabled. */
   wantsUser: v.optional(v.string()),
 });
 export type MemberStatus = v.InferOutput<typeof memberStatus>;
@@ -157,22 +159,22 @@ const memberAnswer = v.object({
   /** The connection error, if there is no status. */
   error: v.optional(v.string()),
   /**
-   * The cluster ID, if the etcd at that URL belongs to another cluster. Most likely the member was wiped and started
-   * its own.
+   * The other cluster's ID, if the etcd at that URL belongs to another cluster. Most likely the member was wiped and
+   * started a new cluster.
    */
   otherCluster: v.optional(hexId),
 });
 export type MemberAnswer = v.InferOutput<typeof memberAnswer>;
 
-/** GET /v1/members: the local member's member list, with each member's own status. */
+/** GET /v1/members: the member list according to this node's member, with the status that each member reports. */
 export const membersReply = v.object({
-  /** On the responding node. */
+  /** The operation that is open on the responding node. */
   openOperation: v.optional(openOperation),
   node: nodeName,
   etcdClusterId: hexId,
   /** The ID of the member on the responding node. */
   memberId: hexId,
-  /** The node has no member. `memberId` is the member of the external etcd that its agent asked. */
+  /** True if the node runs no member. `memberId` is then the member of the external etcd that the agent queried. */
   isRemote: v.optional(v.boolean()),
   members: v.array(memberAnswer),
   /** `NOSPACE` and `CORRUPT` by member ID. Read from Status.errors, which works without quorum. */
@@ -196,8 +198,8 @@ export const snapshotSource = v.object({
   /** The size without free pages; absent from older agents. */
   dbInUseBytes: v.optional(count),
   /**
-   * The revision of the linearizable read right before: the snapshot holds at least everything acknowledged by then. Absent if the member could not
-   * confirm it: see `unconfirmed`.
+   * The revision of a linearizable read made right before the snapshot, which therefore holds every write acknowledged
+   * by then. Absent if the member could not confirm the read: see `unconfirmed`.
    */
   confirmedRevision: v.optional(count),
   unconfirmed: v.optional(v.string()),
@@ -217,12 +219,18 @@ export const keysSource = v.object({
    * Why the member couldn't confirm that it has every acknowledged write (no quorum, or a learner). Absent if it could.
    */
   unconfirmed: v.optional(v.string()),
-  /** The number of voters, according to the majority. Absent from older agents, or if there is no majority. */
+  /**
+   * The number of voters, from a member list that a quorum has confirmed. Absent from older agents, or if there is no
+   * quorum.
+   */
   members: v.optional(count),
 });
 export type KeysSource = v.InferOutput<typeof keysSource>;
 
-/** The live keys without a lease, and the bytes of their names and values. Estimated from a sample if there are very many. */
+/**
+ * The number of live keys without a lease, and the total size of their names and values. Estimated from a sample if
+ * there are too many to read.
+ */
 export const unleased = v.object({ keys: count, bytes: count });
 export type Unleased = v.InferOutput<typeof unleased>;
 
@@ -234,10 +242,11 @@ export type MemberDamage = v.InferOutput<typeof memberDamage>;
 export const streamEnd = v.object({
   lengthBytes: count,
   /**
-   * The hash of everything sent. For a snapshot, it excludes the last 32 bytes and so equals etcd's trailing checksum.
+   * The hash of everything sent. For a snapshot, the hash excludes the last 32 bytes, so it equals etcd's trailing
+   * checksum.
    */
   sha256,
-  /** The result of a snapshot's page check. Absent if the agent is older, or could not check it. */
+  /** The result of a snapshot's page check. Absent from older agents, or if the check couldn't run. */
   pages: v.optional(v.union([v.object({ damage: v.string() }), v.object({ unleased })])),
 });
 export type StreamEnd = v.InferOutput<typeof streamEnd>;

@@ -11,7 +11,7 @@ export const clusterName = v.pipe(v.string(), v.regex(/^[a-z0-9][-\w.]{0,252}$/i
 /** UID of the namespace kube-system. */
 export const clusterUid = v.pipe(v.string(), v.regex(/^[-\w]{1,100}$/, 'it is not a UID'));
 
-/** `r-7kq2m`: short enough to be typed at three in the morning. */
+/** An operation's ID, such as `r-7kq2m`: short enough to type at three in the morning. */
 export const operationId = v.pipe(v.string(), v.regex(/^[a-z]-[0-9a-z]{4,16}$/, 'it is not an operation ID'));
 
 /** A file name without a directory. */

@@ -1,4 +1,7 @@
-/** The agent's requests. Paths start with the protocol version, so an agent of another major version returns 404. */
+/**
+ * The paths that an agent serves. They start with the protocol version, so an agent of another major version returns
+ * 404.
+ */
 export const protocolVersion = 1;
 
 export const path = {
@@ -19,19 +22,22 @@ export const path = {
 export const snapshotSourceHeader = 'x-snapshot-source';
 /** Response header of a key listing: a KeysSource as JSON. */
 export const keysSourceHeader = 'x-keys-source';
-/** Query of both snapshot requests: `zstd`, `when-slow` or `none`. */
+/** Query parameter of both snapshot requests: `zstd`, `when-slow` or `none`. */
 export const compressionQuery = 'compression';
-/** Query of a snapshot: `true` asks for a damaged database too. The end of the stream then reports the damage. */
+/**
+ * Query parameter of a snapshot request: `true` accepts a damaged database. The end of the stream then reports the
+ * damage.
+ */
 export const allowDamagedQuery = 'allow-damaged';
 
 /**
- * Query parameter for the member list: lets a node without etcd respond for the external etcd. Older plugins don't send
- * it, because they would mistake the member for that node's own.
+ * Query parameter of the member list request: lets a node without etcd report on the external etcd. Older plugins don't
+ * send it, because they would assume that the reported member runs on that node.
  */
 export const remoteQuery = 'remote';
 export const anyMembersPath = `${path.members}?${remoteQuery}=true`;
 
-/** Query that selects an etcd other than the API server's, by address, unit or manifest. */
+/** Query parameter that selects an etcd by address, unit or manifest, instead of the etcd that the API server uses. */
 export const etcdQuery = 'etcd';
 
 /** Where the agent listens on its node, and where `bridge` finds it. */
@@ -54,7 +60,7 @@ export interface KeysQuery {
   /** Read as of this revision; defaults to the latest. */
   readonly revision?: number | undefined;
   readonly values?: boolean;
-  /** With `values`: the agent may cut an object down to its creation time, which is far faster for many keys. */
+  /** With `values`: the agent may reduce each object to just its creation time, which is far faster for many keys. */
   readonly timesOnly?: boolean;
 }
 
@@ -67,7 +73,7 @@ export function rangePath({ prefixes = [], keys = [], revision, values = false, 
   return `${path.range}?${query.toString()}`;
 }
 
-/** The agent's side of rangePath. */
+/** Parses the query that `rangePath` builds. */
 export function readKeysQuery(query: URLSearchParams): KeysQuery {
   const revision = Number(query.get('revision') ?? '0');
   return {
@@ -85,7 +91,10 @@ export function logsPath({ previous, follow, tailLines }: LogsQuery): string {
   return `${path.logs}?${query.toString()}`;
 }
 
-/** The agent's side of logsPath. Invalid values are ignored, so more is shown rather than less. */
+/**
+ * Parses the query that `logsPath` builds. Invalid values are ignored, so a mistake shows more of the log rather than
+ * less.
+ */
 export function readLogsQuery(query: URLSearchParams): LogsQuery {
   const tail = query.get('tail');
   return {

@@ -1,8 +1,8 @@
 import type { Http2Stream } from 'node:http2';
 
 /**
- * The size of each HTTP/2 write. Node copies and encrypts every write; larger ones miss the CPU cache, which costs two
- * thirds of the sender's CPU time.
+ * The size of each HTTP/2 write. Node copies and encrypts every write. Larger writes don't fit in the CPU cache, and
+ * the cache misses then take two thirds of the sender's CPU time.
  */
 const atOnceBytes = 64 * 1024;
 

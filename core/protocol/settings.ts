@@ -16,7 +16,10 @@ export type SettingName = (typeof settingNames)[number];
 export const memberSettings = v.object({
   /** As written in etcd's configuration. A setting that isn't there has etcd's default. */
   values: v.record(v.string(), v.string()),
-  /** The settings that must be changed by hand, even though etcd's configuration is editable, each with the reason. */
+  /**
+   * Maps each setting that must be changed by hand to the reason. This can happen even if the rest of etcd's
+   * configuration is editable.
+   */
   fixed: v.record(v.string(), v.string()),
 });
 export type MemberSettings = v.InferOutput<typeof memberSettings>;

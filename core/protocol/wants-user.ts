@@ -1,7 +1,8 @@
 import type { FailureDetails } from '../failure.ts';
 
 /**
- * The hint for when etcd's authentication is enabled. API servers and agents present a certificate but no user name.
+ * The hint to show when etcd's authentication is enabled. API servers and agents present a certificate but no user
+ * name.
  */
 export const howToLetIn =
   "etcdctl --user root auth disable; or create an etcd user with role root, named as in the agent's certificate";

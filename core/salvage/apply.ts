@@ -67,7 +67,7 @@ export class Applier {
     if (request.kind === 'compact') {
       if (request.revision <= state.revision) state.compacted = Math.max(state.compacted, request.revision);
     } else if (request.kind === 'revoke') {
-      // The lease may have had keys that we don't know.
+      // The lease may have had keys that we don't know about.
       this.guessed = !state.isWhole || this.unsettled.size > 0;
       this.#delete(state.keysOf(request.lease));
     } else if (request.kind === 'put' || request.kind === 'delete' || request.kind === 'transaction') {
@@ -79,7 +79,7 @@ export class Applier {
           if (operation.kind === 'put') this.#put(operation, locate);
           else if (operation.kind === 'delete') this.#delete(this.#keysIn(operation));
     }
-    // etcd checks permissions when it applies an entry, so the log has denied requests too.
+    // etcd checks permissions only when it applies an entry, so the log also contains requests that were denied.
     if (this.isAuthEnabled && request.user !== 'root' && this.#changes > 0) this.guessed = true;
     const { last } = state.history;
     if (this.#changes > 0 && last !== undefined) {
@@ -149,7 +149,7 @@ export class Applier {
 
   /**
    * Guesses the result of a revision comparison. Clients compare against a revision that they have read, so assume a
-   * match unless we know of a later revision.
+   * match unless we know that the key changed later.
    */
   #probablyHasRevision(key: number, revision: number): boolean {
     this.guessed = true;

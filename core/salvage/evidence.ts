@@ -25,7 +25,10 @@ export interface Evidence {
   readonly donors: readonly DonorUse[];
 }
 
-/** Each file takes two of the 16 bits in `Change.trees`. */
+/**
+ * The most donors (backups and other members' databases) that can be used. Each file takes two of the 16 bits in
+ * `Change.trees`.
+ */
 export const mostDonors = 7;
 const doubts = flag.suspect | flag.broken;
 
@@ -59,7 +62,8 @@ export async function gatherEvidence(options: {
     }
     changes = merged(records, changes);
   }
-  // The last change on a page doesn't end its revision if the next page, readable or not, continues that revision.
+  // The last change on a page isn't the last change of its revision if that revision continues on the next page, even
+  // if that page is unreadable.
   const cuts = new Map(trees.flatMap(({ gaps }) => gaps.map(({ from }) => [from?.main, from?.sub ?? 0] as const)));
   for (let at = 0; at < changes.length; at++) {
     const id = changes.get(at) ?? 0;
@@ -101,8 +105,8 @@ function merged(records: Records, ids: Numbers): Numbers {
 }
 
 /**
- * Decides whether a donor shares this history. A restore reuses revisions, so even a backup of the same cluster may
- * not.
+ * Decides whether a donor (a backup or another member's database) has the same history as the damaged database. A
+ * restore reuses revisions, so even a backup of the same cluster may have a different history.
  */
 function useOf(
   records: Records,

@@ -12,7 +12,10 @@ export interface InspectedLog {
   readonly term: number;
   /** The highest index known to have existed, even if that entry is unreadable. */
   readonly reached: number;
-  /** Whether it starts with the creation of an empty cluster. A restored cluster's log starts at 1 too. */
+  /**
+   * Whether the log starts with the creation of an empty cluster. The index alone can't tell, because a restored
+   * cluster's log also starts at 1.
+   */
   readonly isFromCreation: boolean;
   /** The kind of damage after the last entry, if any. */
   readonly end: 'sound' | 'torn' | 'damaged';
@@ -46,7 +49,8 @@ export async function inspectLog(folder: WalFolder, onBytes: (count: number) => 
       onBytes(event.data.length);
       found.first ||= event.index;
       [found.last, found.term] = [event.index, event.term];
-      // Entries are yielded once they are committed, which may be after the damage that follows them.
+      // Entries are yielded once they are committed, so an entry may be yielded after damage that comes later in the
+      // file. Only an entry located past the damage counts.
       if (event.file > damage.file || (event.file === damage.file && event.offset > damage.offset)) end = 'sound';
       if (event.membership !== undefined) found.membershipChanges += 1;
       for (const write of possibleWrites(requestOf(event)))

@@ -74,7 +74,7 @@ function verdictOn(key: number, replay: Replay): Verdict | undefined {
   return replay.isDoubted(key) || change.flags & flag.suspect ? 'possibly-stale' : 'exact';
 }
 
-/** Why no key can be trusted, if that is the case: any of them may have changed without leaving a trace. */
+/** Why no key can be trusted, if any key may have changed without leaving a trace. Otherwise undefined. */
 function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): string | undefined {
   if (remains.doubt !== undefined) return remains.doubt;
   const { own } = evidence;

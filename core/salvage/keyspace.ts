@@ -22,7 +22,9 @@ export class Keyspace {
   readonly #replaced: Numbers;
   /** For each lease, the position in `#attachments` of the last key that was attached to it. */
   readonly #attached = new Map<bigint, number>();
-  /** Pairs of a key and the position of the previous pair of the same lease, or -1. */
+  /**
+   * A linked list of keys for each lease. Each pair holds a key and the position of the lease's previous pair, or -1.
+   */
   readonly #attachments: Numbers;
 
   constructor(records: Records, trees: readonly Tree[]) {
@@ -71,13 +73,16 @@ export class Keyspace {
     return [...keys].filter((key) => this.live(key)?.lease === lease);
   }
 
-  /** Whether this change is certain not to have been replaced by a lost change. */
+  /** Whether we are certain that no lost change has replaced this change. */
   isCurrent({ main, trees }: Change): boolean {
     const { completeFrom } = this;
     return main >= completeFrom || this.#trees.some(({ bit, vouchedTo }) => trees & bit && vouchedTo >= completeFrom);
   }
 
-  /** Whether a compaction removed this change from a readable page, which proves that its key changed again. */
+  /**
+   * Whether a compaction removed this change from a page that is still readable. That proves that the key changed again
+   * later.
+   */
   isOutdated(change: Change): boolean {
     const { main, trees } = change;
     if (this.isCurrent(change)) return false;
@@ -135,7 +140,7 @@ export class Keyspace {
   }
 }
 
-/** A binary search: the gaps are in order, and a large database may have a great many. */
+/** Uses binary search, because the gaps are sorted and a large database may have a great many. */
 function isInGap(main: number, gaps: readonly Gap[]): boolean {
   let [low, high] = [0, gaps.length];
   while (low < high) {

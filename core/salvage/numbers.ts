@@ -56,7 +56,9 @@ export class Numbers implements Iterable<number> {
     for (let at = 0; at < this.length; at++) yield this.get(at) ?? 0;
   }
 
-  /** A stable merge sort, which takes a single pass if the list is sorted already. This list may be overwritten. */
+  /**
+   * A stable merge sort, which takes a single pass if the list is already sorted. It may overwrite the original list.
+   */
   sorted(compare: (one: number, other: number) => number): Numbers {
     let [from, into]: [Numbers, Numbers] = [this, new Numbers(this.#scratch)];
     const { length } = this;

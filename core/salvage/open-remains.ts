@@ -15,7 +15,7 @@ export async function openRemains(places: {
   readonly name: string;
   readonly snap: string;
   readonly wal: string;
-  /** Read instead of `db`. */
+  /** A database file to read instead of `db`. */
   readonly database?: string | undefined;
 }): Promise<Remains & AsyncDisposable> {
   await using files = new AsyncDisposableStack();

@@ -43,8 +43,8 @@ export class PageFile {
   }
 
   /**
-   * Reads a branch or leaf page, plus those of its overflow pages that haven't been reused. Undefined if the page has
-   * no valid header.
+   * Reads a branch or leaf page, along with any of its overflow pages that haven't been reused. Undefined if the page
+   * has no valid header.
    * @returns bytes that are valid until the next call.
    */
   async bytesOf(id: number): Promise<Buffer | undefined> {
@@ -80,7 +80,7 @@ function isHead(bytes: Buffer, at: number, id: number): boolean {
   return flags === pageFlag.leaf || flags === pageFlag.branch;
 }
 
-/** The elements that a leaf's table claims to have; undefined for those outside the page. */
+/** The elements listed in a leaf's element table. An element that points outside the page is undefined. */
 export function elementsOf(bytes: Buffer): (Element | undefined)[] {
   if (bytes.readUInt16LE(8) !== pageFlag.leaf) return [];
   const count = Math.min(bytes.readUInt16LE(10), Math.floor((bytes.length - pageHeadBytes) / elementBytes));

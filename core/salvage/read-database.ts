@@ -26,9 +26,9 @@ export interface Tree {
   /** The index of the last log entry applied to this tree; 0 if unknown. */
   readonly index: number;
   readonly revision: number;
-  /** The compaction revision. The tree held every later revision. */
+  /** The compacted revision. Before any damage, the tree held every later revision. */
   readonly compacted: number;
-  /** Up to this revision, no change in the tree has been replaced by a change that is now missing. */
+  /** Up to this revision, the tree's changes can be trusted: none was superseded by a change that is now missing. */
   readonly vouchedTo: number;
   readonly gaps: readonly Gap[];
   /** The readable buckets other than `key`. */
@@ -46,7 +46,7 @@ export interface DatabaseRemains {
 
 export interface ReadOptions {
   readonly records: Records;
-  /** The bit for the first tree; a second tree takes the next one. */
+  /** The bit in `Change.trees` for the first tree. A second tree takes the next bit. */
   readonly bit: number;
   /** Called for each page. It may throw to stop the reading. */
   readonly onBytes: (count: number) => void;
@@ -117,7 +117,7 @@ class Reader {
       leaf: (page) => {
         const { changes, isSound } = readLeaf(records, page.bytes, this.#place(page.place.offset, compacted, bit));
         if (!isSound) return page.count === 0;
-        // Compaction removes deletions, so this is an old page whose replacement never reached the disk.
+        // Compaction would have removed this deletion, so this is an old page whose replacement never reached the disk.
         if (changes.some(({ main, version }) => version === 0 && main < finished)) return false;
         for (const change of changes) records.add(change);
         revision = Math.max(revision, changes.at(-1)?.main ?? 0);

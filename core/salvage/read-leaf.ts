@@ -27,7 +27,7 @@ export function readLeaf(
   const elements = elementsOf(bytes);
   const found = elements.map((element) => element && changeAt(records, bytes, element, place));
   const isSound = found.length > 0 && !found.includes(undefined);
-  // bbolt writes into zeroed pages. Other bytes after the last element are the old content of a torn page.
+  // bbolt writes into zeroed pages, so non-zero bytes after the last element are old content left by a torn write.
   const isTorn = !isZero(bytes.subarray(elements.at(-1)?.end ?? 0));
   const changes = found.flatMap((change, index) => {
     if (change === undefined) return [];
@@ -78,13 +78,16 @@ function isZero(bytes: Buffer): boolean {
 function hasZeroSector(bytes: Buffer, start: number, end: number): boolean {
   for (let at = Math.ceil(start / sectorBytes) * sectorBytes; at < end; at += sectorBytes) {
     if (bytes[at] !== 0 || !isZero(bytes.subarray(at, at + sectorBytes))) continue;
-    // Every Kubernetes protobuf ends in one zero byte, the length of an empty field.
+    // A single zero byte at the end isn't damage: every Kubernetes protobuf ends in one (the length of an empty field).
     if (at < end - 1 || bytes[at - 1] !== 0x22) return true;
   }
   return false;
 }
 
-/** Whether the value starts like a Kubernetes object but isn't one. The API server could not list its resource. */
+/**
+ * Whether the value starts like a Kubernetes object but can't be decoded. Such a value would keep the API server from
+ * listing its resource.
+ */
 function isBroken(value: Buffer, isSuspect: boolean): boolean {
   if (value.subarray(0, protobufMagic.length).equals(protobufMagic))
     return isSuspect

@@ -17,7 +17,7 @@ export class Replay {
   readonly state: Keyspace;
   /** Keys that may have changed since the last unconfirmed guess. */
   readonly #atStake = new Set<number>();
-  /** Whether log entries are missing that no database has applied. They could have changed any key. */
+  /** Whether log entries are missing whose effects aren't in any database. They could have changed any key. */
   hasLostEntries = false;
   /** The number of entries applied after the end of the newest database. */
   replayed = 0;
@@ -92,7 +92,7 @@ export class Replay {
     if (index > this.#index && !this.hasLostEntries) this.#fallOutOfStep();
   }
 
-  /** Synchronizes with a tree, which maps its consistent index to a revision. */
+  /** Synchronizes the replay with a tree. The tree shows which revision belongs to its consistent index. */
   async #meet(tree: Tree): Promise<void> {
     const { state } = this;
     const isUsable = !hasLostEnd(tree);
@@ -169,8 +169,8 @@ export class Replay {
   }
 
   /**
-   * Whether the databases contain the changes that the replay made. Also copies the details that only the databases
-   * have.
+   * Whether the changes that the replay made match the changes found in the databases. Also copies the details that
+   * only the databases have.
    */
   #compare(made: readonly number[], found: readonly number[]): boolean {
     const records = this.#records;
@@ -192,7 +192,7 @@ export class Replay {
     this.repaired += this.#disputes;
     this.#disputes = 0;
     this.#isShaky = false;
-    // Two wrong guesses may cancel out, so agreement afterwards doesn't prove the changes in between.
+    // Two wrong guesses may cancel out, so a later match doesn't prove that the changes in between were right.
     if (this.#isUnchecked) for (const key of this.#atStake) this.#applier.unsettled.add(key);
     this.#isUnchecked = false;
     if (this.#atStake.size > 0) this.#atStake.clear();
@@ -244,8 +244,8 @@ export class Replay {
   }
 
   /**
-   * Tries to resynchronize. A put that occurs exactly once in the log and once in the databases links an index to a
-   * revision.
+   * Tries to resynchronize. A put that occurs exactly once in the log and once in the databases shows which revision
+   * belongs to a log index.
    */
   #search(request: Request): void {
     this.#applier.observe(request);
@@ -264,7 +264,7 @@ export class Replay {
       this.#getInStep();
       return;
     }
-    // The values would take too much memory, and only the keys matter.
+    // Skip requests with large values, which would take too much memory. Only their keys matter.
     const isSmall = writes.every((write) => write.kind !== 'put' || write.value.length < 32 * 1024);
     if (writes.length > 0 && isSmall && this.#unexplained.push(request) > mostUnexplained) this.#unexplained.shift();
   }

@@ -1,4 +1,4 @@
-/** Builds the best possible snapshot from a damaged database, its log and older copies. Only reads them. */
+/** Builds the best possible snapshot from a damaged database, its log and older copies. Never modifies those files. */
 import { Failure } from '../failure.ts';
 import type { RandomAccess } from '../files/source.ts';
 import { hasTrailer, SnapshotHash } from '../snapshot/file/checksum.ts';
@@ -15,7 +15,7 @@ import { Scratch } from './scratch.ts';
 import { inspectLog } from './inspect-log.ts';
 import { writeSnapshot } from './write-snapshot.ts';
 
-/** The caller keeps the files open until the snapshot has been read. */
+/** The files to salvage from. The caller must keep them open until the resulting snapshot has been read. */
 export interface Remains {
   readonly name: string;
   readonly database: RandomAccess | undefined;
@@ -35,7 +35,7 @@ export interface Remains {
 
 export interface SalvageOptions {
   readonly signal?: AbortSignal | undefined;
-  /** Called often, with the bytes that the current phase has read. */
+  /** Called often, with the number of bytes that the current phase has read. */
   readonly onProgress?: ((phase: string, doneBytes: number) => void) | undefined;
   /** How much of the index of changes stays in memory. The rest goes to a temporary file. */
   readonly residentBytes?: number | undefined;

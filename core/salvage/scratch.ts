@@ -1,4 +1,4 @@
-/** Memory that stays within a limit: what doesn't fit goes to a temporary file. It holds names of keys, but no values. */
+/** Working memory with a size limit: what doesn't fit goes to a temporary file. It holds key names, but no values. */
 import { randomUUID } from 'node:crypto';
 import { closeSync, openSync, readSync, unlinkSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -86,7 +86,7 @@ export class Scratch implements Disposable {
       if (this.#descriptor === undefined) {
         const path = join(tmpdir(), `kubectl-etcd-${randomUUID()}`);
         this.#descriptor = openSync(path, 'wx+', 0o600);
-        // Without a name, the file goes away even if we are killed.
+        // Unlink the file right away, so that it disappears even if we are killed.
         unlinkSync(path);
       }
       if (move(this.#descriptor) !== blockBytes) throw new Error('the disk is full');
@@ -114,7 +114,7 @@ export class Region {
     this.#scratch = scratch;
   }
 
-  /** The block that has this offset. It is valid until any other block is asked for. */
+  /** The block that contains this offset. It is valid until any other block is requested. */
   blockAt(offset: number, isChanged = false): Block {
     const at = Math.floor(offset / blockBytes);
     while (this.#blocks.length <= at) this.#blocks.push(this.#scratch.allocate());

@@ -33,7 +33,9 @@ const bucketNames = [
 /** The TTL for a lease whose record is lost. Kubernetes keeps events for this long. */
 const defaultTtlSeconds = 3600n;
 
-/** Takes two passes, because the meta pages come first but hold the page count. Only the second reads the values. */
+/**
+ * Takes two passes, because the meta pages come first but hold the page count. Only the second pass reads the values.
+ */
 export async function writeSnapshot(content: SnapshotContent): Promise<WrittenDatabase> {
   const kept = keptChanges(content.state);
   const measuring = pages(content, kept, false);
@@ -53,7 +55,10 @@ export async function writeSnapshot(content: SnapshotContent): Promise<WrittenDa
   return { sizeBytes: sizeBytes + metas.length, bytes: bytes() };
 }
 
-/** The changes that etcd's compaction would have kept, without the keys that are gone or whose value is destroyed. Newest first. */
+/**
+ * The changes that etcd's compaction would have kept, newest first. Leaves out keys that are gone or whose value is
+ * destroyed.
+ */
 function keptChanges(state: Keyspace): Numbers {
   const { records, compacted } = state;
   const isSettled = records.newList();
@@ -120,7 +125,7 @@ function field(tag: number, value: number | bigint): number[] {
 }
 
 function smallBucket(name: string, { state, trees, index }: SnapshotContent): Entries {
-  // etcd raises an alarm again if its cause is still there.
+  // Alarms are dropped: etcd raises an alarm again if its cause is still there.
   if (name === 'key' || name === 'alarm') return new Map();
   if (name === 'lease') return leaseBucket(state);
   const entries = new Map(trees.map(({ buckets }) => buckets.get(name)).find((bucket) => bucket !== undefined));
@@ -132,7 +137,7 @@ function smallBucket(name: string, { state, trees, index }: SnapshotContent): En
   return entries;
 }
 
-/** A key whose lease is missing would never expire. */
+/** Builds the `lease` bucket, recreating any lost leases. A key whose lease is missing would never expire. */
 function leaseBucket(state: Keyspace): Entries {
   const leases = new Map(state.leases);
   for (let key = 0; key < state.records.keyCount; key++) {

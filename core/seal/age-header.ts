@@ -1,4 +1,4 @@
-/** The header of an age file (age-encryption.org/v1). DESIGN.md says why the payload has its own code. */
+/** The header of an age file (age-encryption.org/v1). DESIGN.md explains why we handle the payload ourselves. */
 import type { Decrypter } from 'age-encryption';
 import { Failure, messageOf, wrongUsage } from '../failure.ts';
 import type { ByteReader } from './byte-reader.ts';
@@ -7,7 +7,10 @@ import { sealDamaged } from './damage.ts';
 /** Loaded lazily, because its elliptic curve code would slow the startup of every command. */
 const age = async () => await import('age-encryption');
 
-/** Checks public keys (`age1…`). @throws {Failure} `bad-recipient`, which never shows a possible private key. */
+/**
+ * Checks public keys (`age1…`).
+ * @throws {Failure} `bad-recipient`, whose message never quotes anything that could be a private key.
+ */
 export async function checkRecipients(recipients: readonly string[]): Promise<void> {
   const { Encrypter } = await age();
   for (const recipient of recipients) {
@@ -21,7 +24,8 @@ export async function checkRecipients(recipients: readonly string[]): Promise<vo
   }
   const [first] = recipients;
   const other = recipients.find((recipient) => isPostQuantum(recipient) !== isPostQuantum(first ?? recipient));
-  // Like age, refuse the mix: anyone who eventually breaks the classic key could decrypt the file.
+  // Like age, refuse to mix post-quantum and classic keys: anyone who eventually breaks the classic key could decrypt
+  // the file.
   if (other !== undefined)
     throw wrongUsage({
       reason: 'bad-recipient',
@@ -102,7 +106,10 @@ export async function readAgeHeader(reader: ByteReader): Promise<Buffer> {
   }
 }
 
-/** Adding an identity costs as much as opening a header, and a chain has up to thousands of headers. */
+/**
+ * Decrypters are cached, because adding an identity costs as much as opening a header, and a chain can have thousands
+ * of headers.
+ */
 const decrypters = new WeakMap<readonly string[], Decrypter>();
 
 /**

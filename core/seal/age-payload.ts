@@ -1,6 +1,6 @@
 /**
- * The payload of an age file (age-encryption.org/v1): chunks of 64 KiB under ChaCha20-Poly1305, numbered so that none can be removed, moved or added.
- * A chunk is checked before it is used.
+ * The payload of an age file (age-encryption.org/v1): chunks of 64 KiB encrypted with ChaCha20-Poly1305, numbered so
+ * that none can be removed, moved or added. Each chunk is authenticated before it is used.
  */
 import { createCipheriv, createDecipheriv, createSecretKey, hkdfSync, randomBytes, type KeyObject } from 'node:crypto';
 import { freeBuffer } from '../protocol/block-buffers.ts';
@@ -52,7 +52,7 @@ export async function* decryptPayload(
     const next = chunk.length < chunkBytes + tagBytes ? undefined : await reader.take(chunkBytes + tagBytes);
     const last = next === undefined || next.length === 0;
     const plain = chunks.decrypt(chunk, last);
-    // Otherwise a file could be extended with bytes that decrypt to nothing.
+    // Reject an empty chunk after the first. Otherwise a file could be extended with bytes that decrypt to nothing.
     if (plain.length === 0 && !first) throw sealDamaged('an empty chunk follows the last age chunk');
     if (plain.length > 0) yield plain;
     if (last) return;
@@ -62,7 +62,9 @@ export async function* decryptPayload(
 }
 
 class Chunks {
-  /** A KeyObject, because with raw bytes node:crypto throws and catches an error for every chunk. */
+  /**
+   * A KeyObject instead of raw bytes, which would make node:crypto throw and catch an internal error for every chunk.
+   */
   readonly #key: KeyObject;
   /** An eleven-byte counter, then one byte that marks the last chunk. */
   readonly #nonce = Buffer.alloc(12);

@@ -27,8 +27,8 @@ const blockBytes = 4 * 1024 * 1024;
 const blocks = 3;
 
 /**
- * Compresses on other threads. `meanwhile` sees each input chunk before the next is requested. Each yielded buffer is
- * valid until the next is requested.
+ * Compresses on other threads. `meanwhile` is called with each input chunk before the next is requested. Each yielded
+ * buffer is valid until the next is requested.
  */
 export async function* compress(
   plain: AsyncIterable<Buffer>,
@@ -156,7 +156,9 @@ async function feedUntilEnd(reader: ByteReader, transform: Gunzip | ZstdDecompre
   transform.end();
 }
 
-/** Yields the transform's output while `feed` writes its input. Both stop if either fails or the reader leaves. */
+/**
+ * Yields the transform's output while `feed` writes its input. Both stop if either fails or the caller stops reading.
+ */
 async function* throughTransform(
   transform: Transform,
   feed: () => Promise<void>,

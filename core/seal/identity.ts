@@ -5,12 +5,13 @@ import { othersMayRead } from '../files/owner.ts';
 import { textFrom } from '../files/text-file.ts';
 import { shell } from '../shell.ts';
 
-/** Hundreds of identities with their comments. */
+/** Enough for hundreds of identities with their comments. */
 const mostBytes = 64 * 1024;
 
 /**
- * Reads identities from a file of age-keygen, also one encrypted with `age -p`. @param askPassphrase for such a file. @throws {Failure}
- * `identity-unreadable`, `identity-exposed`, `bad-identity`; never shows the content.
+ * Reads identities from a file written by age-keygen, which may be encrypted with `age -p`.
+ * @param askPassphrase called if the file is encrypted.
+ * @throws {Failure} `identity-unreadable`, `identity-exposed`, `bad-identity`; never shows the content.
  */
 export async function readIdentityFile(
   path: string,
@@ -52,7 +53,10 @@ function textOf(bytes: Buffer, path: string): string {
   }
 }
 
-/** Whether the file was encrypted with `age -p`. An armored file hides its recipients, so assume that it was. */
+/**
+ * Whether the file was encrypted with `age -p`. An armored file hides its recipients, so assume that it uses a
+ * passphrase.
+ */
 function isLocked(text: string): boolean {
   return (
     (text.startsWith(binaryBeginning) && /^-> scrypt /m.test(text)) || text.trimStart().startsWith(armoredBeginning)
@@ -80,7 +84,7 @@ async function readBounded(stream: AsyncIterable<Buffer>, path: string): Promise
   return bytes;
 }
 
-/** @param from names the text in a failure. @throws {Failure} `bad-identity`. */
+/** @param from the name of the text's source, for error messages. @throws {Failure} `bad-identity`. */
 export async function parseIdentities(text: string, from: string): Promise<readonly string[]> {
   const lines = text.split(/\r?\n/).map((line, index) => ({ line: line.trim(), number: index + 1 }));
   const identities = lines.filter(({ line }) => line !== '' && !line.startsWith('#'));

@@ -1,4 +1,7 @@
-/** Hashes, compresses, encrypts and hashes plain bytes in one pass. The programs zstd, gzip and age can open the result. */
+/**
+ * Compresses and encrypts bytes in one pass, hashing both the input and the output. The programs zstd, gzip and age can
+ * open the result.
+ */
 import { createHash } from 'node:crypto';
 import { SnapshotHash, type FileHashes } from '../snapshot/file/checksum.ts';
 import { newAgeKey } from './age-header.ts';
@@ -28,12 +31,12 @@ export interface SealedEnd {
 export interface Sealed {
   /** Can be read only once. Each chunk is valid until the next is requested. */
   readonly bytes: AsyncIterable<Buffer>;
-  /** Valid once the bytes have ended. */
+  /** Call only after `bytes` is fully consumed. */
   end(): SealedEnd;
 }
 
 /**
- * Uses bounded memory and back-pressure. Errors from `plain` are passed on; to abort, use its signal.
+ * Uses bounded memory and back-pressure. Errors from `plain` are passed on; to abort, abort the source of `plain`.
  * @param plainHash receives each chunk of `plain` before the next is requested.
  * @throws {Failure} `bad-recipient` when the bytes are requested.
  */

@@ -17,7 +17,7 @@ export function signManifest(manifest: SnapshotManifest, by: Credentials, nowMs 
 }
 
 export interface Signer {
-  /** The node's name, or that of the access file's holder. */
+  /** The signer: a node's name, or the name of the access file's holder. */
   readonly by: string;
   readonly kind: 'node' | 'access file';
   /**
@@ -28,7 +28,8 @@ export interface Signer {
 }
 
 /**
- * Verifies the signature and returns the signer. The certificate must have been valid at signing time, not now.
+ * Verifies the signature and returns the signer. The certificate must have been valid at signing time, but may have
+ * expired since.
  * @param authorities PEM, from the installation and never from the store.
  * @throws {Failure} `manifest-unsigned`; `manifest-foreign-authority`; `manifest-forged`.
  */
@@ -63,7 +64,10 @@ interface Chain extends CertificateFacts {
   readonly authority: X509Certificate;
 }
 
-/** A store has thousands of manifests but few signers, and a certificate costs more to check than a signature. */
+/**
+ * Caches checked certificates. A store has thousands of manifests but few signers, and a certificate costs more to
+ * check than a signature.
+ */
 const knownChains = new Map<string, Chain>();
 
 function chainOf(pem: string, authorities: readonly string[]): Chain {
@@ -84,7 +88,7 @@ function chainOf(pem: string, authorities: readonly string[]): Chain {
   return chain;
 }
 
-/** The first line keeps the signature from being valid for anything else that these keys sign. */
+/** The bytes to sign. The first line keeps the signature from being valid for anything else that these keys sign. */
 function signedBytes(
   manifest: SnapshotManifest,
   signature: Omit<NonNullable<SnapshotManifest['signature']>, 'value'>,
@@ -93,8 +97,8 @@ function signedBytes(
 }
 
 /**
- * Must come before any other use of the certificate: Node 24 crashes in `toLegacyObject` if the public key is damaged. One that our CA has signed is
- * intact.
+ * Call this before any other use of the certificate: Node 24 crashes in `toLegacyObject` if the public key is damaged.
+ * A valid signature from our CA proves that the certificate is intact.
  */
 function issuedBy(certificate: X509Certificate, authority: X509Certificate): boolean {
   return authority.ca && certificate.verify(authority.publicKey) && certificate.checkIssued(authority);

@@ -15,14 +15,14 @@ export interface Unsealed {
   readonly bytes: AsyncIterable<Buffer>;
   /** The layers that were removed, outermost first. Valid once the first bytes have been read. */
   layers(): readonly Layer[];
-  /** The digest of the stored bytes. Valid after `bytes` has ended. */
+  /** The digest of the stored bytes. Call only after `bytes` is fully consumed. */
   stored(): Digest;
 }
 
 /** age private keys, or a callback that provides them when the data turns out to be encrypted. */
 export type Identities = readonly string[] | ((header?: Buffer) => Promise<readonly string[]>);
 
-/** No real snapshot has more layers. The limit stops a crafted file that unpacks forever. */
+/** No real snapshot has more layers than this. The limit stops a crafted file that unpacks forever. */
 const mostLayers = 3;
 
 /**

@@ -1,4 +1,7 @@
-/** The snapshots in a store. The manifest is written last: a file without one is incomplete, or not ours. */
+/**
+ * The snapshots in a store. The manifest is written last, so a file without a manifest is either incomplete or wasn't
+ * written by us.
+ */
 import { Failure, messageOf } from '../failure.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from './manifest.ts';
 import { bundleSuffix, damageSuffix, parseStoredName, readmeName } from './store-names.ts';
@@ -25,12 +28,18 @@ export type CatalogEntry =
       readonly sizeBytes: number;
       readonly modifiedAt: Date;
       readonly manifest: SnapshotManifest;
-      /** The file is newer than its manifest, which is written last, so it was copied or modified. */
+      /**
+       * Set if the file is newer than its manifest. The manifest is written last, so the file must have been copied or
+       * modified.
+       */
       readonly isTouched?: true;
     }
   | (Incomplete & {
       readonly kind: 'incomplete';
-      /** `both`: the file is damaged, or this version cannot read the manifest. A newer one may have written it, so the file must not be deleted. */
+      /**
+       * Which parts exist. `both` means that the file is damaged or this version cannot read the manifest. A newer
+       * version may have written it, so the file must not be deleted.
+       */
       readonly there: 'file' | 'manifest' | 'both' | 'bundle';
     })
   /** A file that we didn't write. It can be imported. */
@@ -43,9 +52,9 @@ interface Incomplete {
   readonly why: string;
 }
 
-/** Even a cluster of a thousand members has a smaller manifest. */
+/** Even the manifest of a cluster with a thousand members is smaller than this. */
 const mostManifestBytes = 1024 * 1024;
-/** Concurrent reads, since a remote store takes tenths of a second for each. */
+/** How many manifests are read at once. A remote store takes tenths of a second for each read. */
 const readAtOnce = 8;
 const manifestEnd = manifestPath('');
 
@@ -90,7 +99,7 @@ export async function* eachSnapshot(
     if (reading.length === readAtOnce) yield* await next();
   }
   while (reading.length > 0) yield* await next();
-  // These bundles belong to snapshots that were interrupted, or deleted without them.
+  // The remaining bundles have no snapshot: it was either interrupted, or deleted without its bundle.
   for (const name of bundles)
     yield { kind: 'incomplete', there: 'bundle', why: 'a recovery bundle without a snapshot', ...factsOf(files, name) };
 }
@@ -151,7 +160,7 @@ export async function entryOf({
   if (file === undefined) return incomplete('manifest', 'it has a manifest, but the file is missing');
   const wrong = contradiction(manifest, file);
   if (wrong !== undefined) return incomplete('both', wrong);
-  // A note that is older than the file is out of date: somebody has replaced the file since.
+  // Ignore a damage note that is older than the file, because the file has been replaced since.
   const note = files.get(`${name}${damageSuffix}`);
   if (note !== undefined && note.modifiedAt >= file.modifiedAt) return incomplete('both', whyDamaged);
   return { kind: 'snapshot', ...file, manifest, ...(file.modifiedAt > listed.modifiedAt ? { isTouched: true } : {}) };
@@ -159,7 +168,7 @@ export async function entryOf({
 
 export const whyDamaged = 'it is damaged: its content has changed since it was saved';
 
-/** Each manifest takes about 3 KB. */
+/** The size of the manifest cache. Each manifest takes about 3 KB. */
 const mostKnown = 5_000;
 const known = new Map<string, SnapshotManifest>();
 

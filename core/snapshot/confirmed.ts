@@ -10,12 +10,12 @@ export function isConfirmed({ confirmed }: Pick<Taken, 'confirmed'>): boolean {
   return 'revision' in confirmed;
 }
 
-/** The `etcdClusterId` of a snapshot from another tool, since the database doesn't record it. */
+/** The `etcdClusterId` given to a snapshot from another tool, since the database doesn't record the real ID. */
 export const unknownEtcd = '0';
 
 /**
- * Whether `one` came from a lagging member: `other` has newer data from the same cluster, regardless of which was taken
- * later. An imported snapshot's cluster is unknown, so it matches any.
+ * Whether `one` came from a lagging member, meaning that `other` has newer data from the same cluster, regardless of
+ * which was taken later. An imported snapshot's cluster is unknown, so it matches any cluster.
  */
 export function isSupersededBy(one: Taken, other: Taken): boolean {
   return (

@@ -3,15 +3,15 @@ import type { SnapshotManifest } from './manifest.ts';
 /** How much data a snapshot holds, according to its manifest. */
 export type Holding = Pick<SnapshotManifest, 'revision' | 'sizeBytes' | 'keys' | 'inUseBytes' | 'unleased'>;
 
-/** Warn if a snapshot has less than these shares of the previous one's data. */
+/** Warn if a snapshot has less than these fractions of the previous snapshot's keys or bytes. */
 const keysShare = 1 / 2;
 const bytesShare = 1 / 4;
 const mebibyte = 1024 * 1024;
 
 /**
- * Describes how a snapshot holds far less than an earlier one (`3 keys instead of 1023`); the earlier one may then be
- * the only copy of the missing data. Uses the best measure that both manifests have. Size on disk is the last resort,
- * because it includes history that compaction drops without any loss.
+ * Describes the difference if a snapshot holds far less than an earlier one (`3 keys instead of 1023`). The earlier
+ * snapshot may then be the only copy of the missing data. Uses the best measure that both manifests have. Size on disk
+ * is the last resort, because it includes history that compaction drops without any loss.
  */
 export function farLess(one: Holding, before: Holding): string | undefined {
   if (one.revision < before.revision) return `revision ${one.revision} instead of ${before.revision}`;

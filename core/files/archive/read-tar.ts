@@ -10,11 +10,11 @@ export interface TarEntry {
   readonly sizeBytes: number;
   /** The permission bits. */
   readonly mode: number;
-  /** Read these before requesting the next entry; unread bytes are skipped. */
+  /** The entry's content. Read it before requesting the next entry; unread bytes are skipped. */
   readonly bytes: AsyncIterable<Buffer>;
 }
 
-/** Stops an endless archive of empty entries. */
+/** Limits the number of entries, so that an endless archive of empty entries is rejected. */
 export const mostEntries = 100_000;
 /** Limits extended headers (long names), which are held in memory. */
 const mostHeadBytes = 64 * 1024;

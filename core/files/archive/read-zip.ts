@@ -12,7 +12,11 @@ export function isZip(beginning: Buffer): boolean {
   return beginning.toString('latin1', 0, 4) === 'PK\x03\x04';
 }
 
-/** Each file must be read before the next. @param mostBytes limits the archive, not its unpacked files. @throws {Failure} `archive-damaged`, `disk-full`. */
+/**
+ * Yields the archive's files. Read each one before requesting the next.
+ * @param mostBytes limits the size of the archive, not of its unpacked files.
+ * @throws {Failure} `archive-damaged`, `disk-full`.
+ */
 export async function* readZip(
   archive: AsyncIterable<Buffer>,
   { mostBytes }: { readonly mostBytes: number },
@@ -54,8 +58,8 @@ export async function* readZip(
 }
 
 /**
- * Copies the archive to an unlinked file. It holds all of a cluster's Secrets, so no one else may open it, and it must
- * vanish however the process ends.
+ * Copies the archive to an unlinked file. The archive holds all of a cluster's Secrets, so no one else may open the
+ * copy, and it must vanish no matter how the process ends.
  */
 async function onDisk(archive: AsyncIterable<Buffer>, mostBytes: number): Promise<FileHandle> {
   const folder = await mkdtemp(join(tmpdir(), 'kubectl-etcd-zip-'));

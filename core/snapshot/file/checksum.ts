@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 
-/** etcd appends the sha256 of everything before it: 32 bytes. */
+/** etcd ends a snapshot with the sha256 of all preceding bytes. */
 export const trailerBytes = 32;
-/** A file has a checksum if its size is a multiple of this plus 32, by the same rule as etcdutl. */
+/** A file has a checksum if its size is a multiple of this number, plus 32. etcdutl uses the same rule. */
 const sectorBytes = 512;
 
 /** Whether a file of this size ends in etcd's checksum, by etcd's own rule. */
@@ -12,9 +12,11 @@ export function hasTrailer(sizeBytes: number): boolean {
 
 export interface FileHashes {
   readonly sizeBytes: number;
-  /** Hexadecimal, of the whole file, trailing checksum included. */
+  /** The hash of the whole file, including the trailing checksum, in hexadecimal. */
   readonly sha256: string;
-  /** Hexadecimal, of all but the last 32 bytes. In an intact snapshot it equals etcd's trailing checksum. */
+  /**
+   * The hash of all but the last 32 bytes, in hexadecimal. In an intact snapshot it equals etcd's trailing checksum.
+   */
   readonly contentSha256: string;
   /** `absent`: judging by the size, the file has no checksum (a member's own database, or a truncated snapshot). */
   readonly trailer: 'matches' | 'differs' | 'absent';

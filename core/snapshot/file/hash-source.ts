@@ -37,7 +37,10 @@ export async function hashSource(options: {
   return hash.finish();
 }
 
-/** A thread costs about 30 ms and 15 MB. Smaller files are hashed before it would have started. */
+/**
+ * Starting a thread costs about 30 ms and 15 MB. A file smaller than this can be hashed before the thread would be
+ * ready.
+ */
 export const worthAThreadBytes = 64 * 1024 * 1024;
 /** The thread reports progress after this many bytes. */
 const toldBytes = 4 * 1024 * 1024;
@@ -98,7 +101,7 @@ export async function hashInThread(options: {
       else return fileHashes({ sizeBytes, ...said });
     }
   } catch {
-    // The undefined result reports the failure.
+    // Ignore the error: returning undefined tells the caller that the thread failed.
   } finally {
     await worker?.terminate();
   }

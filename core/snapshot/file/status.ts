@@ -1,4 +1,4 @@
-/** Computes the exact figures of `etcdutl snapshot status`, and some more, in one scan of all used pages. */
+/** Computes the same figures as `etcdutl snapshot status`, plus a few more, in one scan of all used pages. */
 import { checkDatabase, type CheckedDatabase } from '../../bbolt/check.ts';
 import type { Page } from '../../bbolt/page.ts';
 import { crc32c } from '../../crc32c.ts';
@@ -133,5 +133,5 @@ class Tally {
   }
 }
 
-/** Bounds memory for a crafted file. No real cluster has this many. */
+/** Limits the memory that a crafted file can use. No real cluster has this many encryption providers. */
 const mostProviders = 1000;

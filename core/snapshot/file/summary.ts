@@ -134,8 +134,8 @@ async function all<T>(bucket: Bucket | undefined, decode: (page: Page, index: nu
 }
 
 /**
- * Members, removed members and alarms are loaded into memory. etcd has a handful, so a bucket with this many is
- * damaged.
+ * Limits the members, removed members and alarms that are loaded into memory. etcd has only a handful, so a bucket with
+ * this many records is damaged.
  */
 const mostRecords = 100_000;
 

@@ -13,7 +13,7 @@ import { RecordCheck } from './record-check.ts';
 import { summarize, type SnapshotSummary } from './summary.ts';
 
 export interface SnapshotProblem {
-  /** A stable word for scripts. */
+  /** A stable identifier for scripts. */
   readonly reason:
     | 'empty'
     | 'not-a-database'
@@ -73,7 +73,8 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
     database &&
     (await summarize(database).catch((thrown: unknown) => {
       if (!(thrown instanceof Damage)) throw thrown;
-      // Usually the page check has already reported this, and in a truncated file it is expected.
+      // Report this only if nothing else was found. The page check has usually reported the same damage, and in a
+      // truncated file it is expected.
       if (found.length === 0) found.push(damageProblem(thrown));
       return undefined;
     }));
@@ -94,7 +95,10 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
   };
 }
 
-/** Hashes the file and checks its pages: in parallel if the file is worth a thread, otherwise in sequence. */
+/**
+ * Hashes the file and checks its pages: in parallel if the file is large enough to justify a thread, otherwise in
+ * sequence.
+ */
 async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: FileHashes; readonly walk: Walk }> {
   const { source, onProgress, onPages, leastBytesBeside = worthAThreadBytes } = options;
   const { descriptor, sizeBytes } = source;

@@ -10,7 +10,7 @@ const pattern = v.object({
   /** Empty for objects that have no namespace. */
   namespace: v.optional(v.string()),
   name: v.optional(v.string()),
-  /** Only deletions, each with the version before it. */
+  /** Selects only deletions, each with the key's last version before the deletion. */
   deleted: v.optional(v.boolean()),
 });
 export type Pattern = v.InferOutput<typeof pattern>;
@@ -27,7 +27,7 @@ const change = v.object({
   revision: count,
   /** Set for a range deletion, which covers [`key`, `end`). Only logs report these. */
   end: v.optional(v.string()),
-  /** The revision of the version that it replaced: 0 if there was none, absent if unknown. */
+  /** The revision of the version that this change replaced: 0 if there was none, absent if unknown. */
   previous: v.optional(count),
   /** The revision was inferred from a log and may be slightly too low. */
   isEstimate: v.optional(v.boolean()),
@@ -35,8 +35,8 @@ const change = v.object({
 export type Change = v.InferOutput<typeof change>;
 
 /**
- * A source has every change after `from`, up to and including `to`. With `isWhole`, it also has the full state at
- * `from`.
+ * The revisions that a source covers: every change after `from`, up to and including `to`. With `isWhole`, the source
+ * also has the full state at `from`.
  */
 const span = v.object({ from: count, to: count, isWhole: v.boolean() });
 export type Span = v.InferOutput<typeof span>;
@@ -66,6 +66,6 @@ export type IsWanted = (key: string, isDeletion: boolean) => boolean;
 
 export interface Changes {
   readonly span: Span;
-  /** May skip the changes that aren't wanted, which are nearly all. Can be called only once. */
+  /** Yields the changes, and may skip unwanted ones (usually nearly all of them). Can be called only once. */
   readonly newestFirst: (isWanted: IsWanted) => AsyncIterable<ReadableChange> | Iterable<ReadableChange>;
 }

@@ -5,7 +5,11 @@ import { KeyValueParser } from '../keys/key-value.ts';
 import { mainRevision, plainBytes } from '../revision.ts';
 import type { Changes, IsWanted, Span } from './changes.ts';
 
-/** The revisions in a database. @param increment its span, if the database is an increment. @throws {Failure} `snapshot-damaged`. */
+/**
+ * The changes in a database.
+ * @param increment the revisions that the database covers, if it is an increment.
+ * @throws {Failure} `snapshot-damaged`.
+ */
 export async function changesInDatabase(database: Database, increment?: Span): Promise<Changes> {
   return { span: increment ?? (await spanOf(database)), newestFirst: (isWanted) => revisionsIn(database, isWanted) };
 }

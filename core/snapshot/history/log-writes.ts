@@ -72,7 +72,7 @@ export class LogWrites<Place> {
     const exists = state && state.last.place !== undefined;
     if (state !== undefined && expected !== undefined) {
       if (expected === 0 ? exists === true : expected <= state.expected) return;
-      // After a deletion that surely happened, only a creation can succeed.
+      // After a deletion that is known to have succeeded, only a write that creates the key can succeed.
       if (expected > 0 && exists === false && state.last.outcome === 'done') return;
       if (expected > 0 && exists === false && state.last.expected === undefined) return;
       if (expected > 0 && exists === false) state.last.outcome = 'failed';

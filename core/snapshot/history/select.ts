@@ -9,8 +9,8 @@ interface Lease {
 }
 
 /**
- * Yields the changes that a query selects, then the span. Also yields the nearest ticks before and after each change,
- * and the source's first and last ticks.
+ * Yields the changes that a query selects, then the span. Also yields ticks (revisions with a known time): the nearest
+ * before and after each change, and the source's first and last.
  * @param awaited deleted keys whose last version has not been found yet. Pass the same set for each older source.
  */
 export async function* selectChanges(

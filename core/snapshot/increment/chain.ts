@@ -1,4 +1,4 @@
-/** Finds the chain needed to restore an increment: a full snapshot, and the increments that lead from it. */
+/** Finds the chain needed to restore an increment: a full snapshot, and the increments that follow it. */
 import { isConfirmed } from '../confirmed.ts';
 import type { FileHashes } from '../file/checksum.ts';
 import { manifestFormat, type SnapshotManifest } from '../manifest.ts';
@@ -15,20 +15,23 @@ export const lacksBase = 'there is no full snapshot to begin with';
 
 /** Why an increment cannot be restored. */
 export interface Break {
-  /** The file that is missing or unusable; undefined if the chain only lacks its full snapshot, which may be under way. */
+  /**
+   * The file that is missing or unusable. Undefined if the chain only lacks its full snapshot, which may still be in
+   * progress.
+   */
   readonly file: string | undefined;
   readonly why: string;
 }
 
 /**
- * Increments continue while full snapshots are taken. Each follows the previous increment, and any full snapshot that
- * its schedule took along the way can serve as the base.
+ * Finds chains among a set of backups. Taking a full snapshot doesn't interrupt the increments: each one follows the
+ * previous increment, and any full snapshot that the same schedule took along the way can serve as the base.
  */
 export class Chains<Entry extends Link> {
   readonly #named: ReadonlyMap<string, Entry>;
   readonly #whole: readonly Entry[];
   readonly #unusable: ReadonlyMap<string, string>;
-  /** Cached: the chains of a day's increments share nearly all their links. */
+  /** Caches each increment's base snapshot, because the chains of a day's increments share nearly all their links. */
   readonly #bases = new Map<SnapshotManifest, Entry | undefined>();
   readonly #givenUpAtMs = new Map<Entry, number>();
 
@@ -77,7 +80,10 @@ export class Chains<Entry extends Link> {
     return [...links].reverse();
   }
 
-  /** Prefers a snapshot that the increment's own key opens. Older agents left chains that need two keys, and those must still open. */
+  /**
+   * The full snapshot that an increment can be applied to. Prefers one that is encrypted to the same keys as the
+   * increment. Older agents left chains that need two keys, and those chains must still work.
+   */
   #baseOf(increment: SnapshotManifest): Entry | undefined {
     if (this.#bases.has(increment)) return this.#bases.get(increment);
     const fitting = this.#whole.filter(
@@ -89,8 +95,8 @@ export class Chains<Entry extends Link> {
   }
 
   /**
-   * The time of the first later backup that shows etcd no longer has this snapshot's history; Infinity if there is
-   * none.
+   * The time of the first later backup that shows etcd's history has diverged from this snapshot; Infinity if there is
+   * no such backup.
    */
   #givenUpAt(whole: Entry): number {
     let atMs = this.#givenUpAtMs.get(whole);
@@ -110,8 +116,9 @@ export function isEncryptedTo({ stored }: SnapshotManifest, recipients: readonly
 }
 
 /**
- * Detects a change of history. `recover` keeps etcd's cluster ID and reuses revisions, so a full snapshot from just
- * before it can seem to match the increments after it.
+ * Whether a later backup shows that etcd's history has diverged from the full snapshot. `recover` keeps etcd's cluster
+ * ID and reuses revisions, so a full snapshot taken just before a recovery can seem to match the increments taken after
+ * it.
  */
 function leavesHistoryOf(later: SnapshotManifest, whole: SnapshotManifest): boolean {
   if (later.revision > whole.revision || later.cluster.etcdClusterId !== whole.cluster.etcdClusterId) return false;
@@ -125,8 +132,8 @@ function msOf({ time }: SnapshotManifest): number {
 }
 
 /**
- * Whether the increment has every write since that snapshot. A snapshot taken before the increment's start may belong
- * to another history, even if the revisions fit.
+ * Whether the increment has every write since the full snapshot. A snapshot taken before the increment's start may
+ * belong to another history, even if the revisions match.
  */
 function isBeginningOf({ increment, ...it }: SnapshotManifest, whole: SnapshotManifest): boolean {
   if (increment === undefined || whole.schedule?.name !== it.schedule?.name) return false;

@@ -48,7 +48,8 @@ export async function readIncrement(database: Database, since: number): Promise<
 }
 
 /**
- * Writes a database in two passes and discards the first, because the leading meta pages are known only at the end.
+ * Writes a database in two passes and discards the first pass's output, because the meta pages come first but are known
+ * only at the end.
  * @param newest provides every bucket except `key`.
  * @param revisions provides the contents of `key`.
  * @param head is written before the database.
@@ -83,8 +84,8 @@ export async function writeTwice(
 }
 
 /**
- * A short hash of the last value written at `revision`, used to check that a database still has a backup's history.
- * Ignores deletions, which compaction may remove; undefined if the revision has nothing else.
+ * A short hash of the last value written at `revision`, used to check that a database still has the same history as a
+ * backup. Ignores deletions, which compaction may remove. Undefined if the revision has only deletions.
  */
 export async function lastRecordAt(database: Database, revision: number): Promise<string | undefined> {
   let last: Buffer | undefined;

@@ -38,8 +38,9 @@ export function behindHead(source: RandomAccess): RandomAccess {
 }
 
 /**
- * Omits the revisions that etcd had compacted by then, so the result is as large as the member's database was. Keeps in
- * memory the keys that changed since the snapshot's own compaction.
+ * Joins the links, omitting the revisions that etcd had compacted by the time of the last link. The result is therefore
+ * the same size as the member's database was. Keeps in memory the keys that changed since the full snapshot's compacted
+ * revision.
  */
 async function joinLinks(links: readonly [Database, ...Database[]]): Promise<WrittenDatabase> {
   const last = links.at(-1) ?? links[0];

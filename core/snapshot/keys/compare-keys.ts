@@ -25,8 +25,8 @@ export interface KeyComparison {
 }
 
 /**
- * Merge-joins the sorted keys of a running etcd and a snapshot, holding one of each in memory. Reads from the snapshot
- * first, since that may start with a long scan.
+ * Merge-joins the sorted keys of a running etcd and a snapshot, holding one key from each in memory. Reads from the
+ * snapshot first, since that may start with a long scan.
  * @throws either source's error.
  */
 export async function compareKeys(options: {

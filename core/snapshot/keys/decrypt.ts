@@ -13,7 +13,9 @@ const configuration = v.object({
   ),
 });
 
-/** `key` is the etcd key, which aesgcm binds the value to. */
+/**
+ * Encrypts and decrypts values. `secret` is the encryption key; `key` is the etcd key, which aesgcm binds the value to.
+ */
 interface Cipher {
   readonly open: (secret: Buffer, sealed: Buffer, key: Buffer) => Uint8Array;
   readonly seal: (secret: Buffer, plain: Buffer, key: Buffer) => Uint8Array[];
@@ -74,7 +76,10 @@ export class KeysAtRest {
     }
   }
 
-  /** Undefined if the value is plain, damaged, or encrypted by a KMS or with a key that isn't here. */
+  /**
+   * Undefined if the value is unencrypted, damaged, or encrypted by a KMS or with a key that isn't in this
+   * configuration.
+   */
   decrypt(key: Buffer, value: Buffer): Buffer | undefined {
     const { provider = '', keyName, sealedBytes = 0 } = encryptionOf(value) ?? {};
     if (!isLocal(provider)) return undefined;
@@ -83,7 +88,7 @@ export class KeysAtRest {
         if (name !== keyName) continue;
         return Buffer.from(ciphers[provider].open(Buffer.from(secret, 'base64'), value.subarray(-sealedBytes), key));
       } catch {
-        // Another resource may have another key of this name.
+        // Try the next key: another resource may have a different key with the same name.
       }
     return undefined;
   }
@@ -103,7 +108,10 @@ export class KeysAtRest {
   }
 }
 
-/** Returns a function that decrypts the value in a KeyValue message, and leaves the message as it is if it cannot. */
+/**
+ * Returns a function that decrypts the value in a KeyValue message. If decryption fails, the function returns the
+ * message unchanged.
+ */
 export function decrypter(configurationText: string): (keyValue: Buffer) => Buffer {
   const keys = new KeysAtRest(configurationText);
   const parser = new KeyValueParser();

@@ -27,7 +27,7 @@ const mostExamples = 3;
 const mostNamespaces = 1_000;
 const mostPermissions = 1_000;
 const permissionKinds: ReadonlySet<string> = new Set(['clusterrolebindings', 'clusterroles', 'rolebindings', 'roles']);
-/** Limits the groups. Once there are too many, further keys are counted by resource only. */
+/** Limits the number of groups. Beyond the limit, further keys are counted by resource only. */
 const usualMostGroups = 10_000;
 
 interface Count {
@@ -45,7 +45,7 @@ export class DifferenceCounter {
   readonly #permissions: string[] = [];
   #keys = 0;
 
-  /** @param options.mostGroups tests lower it. */
+  /** @param options.mostGroups lowered in tests. */
   constructor({ etcdPrefix = defaultPrefix, mostGroups = usualMostGroups } = {}) {
     this.#etcdPrefix = etcdPrefix;
     this.#mostGroups = mostGroups;

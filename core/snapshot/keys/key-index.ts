@@ -21,7 +21,7 @@ const suffix = '.keys';
 const partSuffix = '.part';
 /** How many indexes to keep, newest first. */
 const mostKept = 8;
-/** A part file older than this is no longer being written. */
+/** A partial file older than this is assumed to be abandoned. */
 const abandonedMs = 24 * 3_600_000;
 /** CRC-32 and length of the directory. */
 const tailBytes = 8;
@@ -109,8 +109,10 @@ function parsedJson(text: Buffer): unknown {
 }
 
 /**
- * Writes the index of a snapshot, mode 0600, completely or not at all, and deletes the oldest others. @param runs as from `readRuns`. @param
- * assertValid throws if the snapshot has changed. @returns whether it was written.
+ * Writes a snapshot's index atomically with mode 0600, and deletes the oldest indexes.
+ * @param runs as from `readRuns`.
+ * @param assertValid throws if the snapshot has changed.
+ * @returns whether the index was written.
  */
 export async function writeKeyIndex(
   directory: string,
@@ -157,7 +159,7 @@ async function forgetOldest(directory: string): Promise<void> {
   await Promise.all([...old, ...left].map(async ({ file }) => await rm(file, { force: true })));
 }
 
-/** Hashed, because the identity is not meant to be a file name. */
+/** The index's path. The identity is hashed, because it may not be a valid file name. */
 function fileOf(directory: string, identity: string): string {
   return path.join(directory, `${createHash('sha256').update(identity).digest('hex').slice(0, 32)}${suffix}`);
 }

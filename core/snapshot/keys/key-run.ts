@@ -7,7 +7,7 @@ const headBytes = 4 + 6 * 8 + 8;
 const blockBytes = 32 * 1024;
 
 export interface KeyBlock {
-  /** Whole entries, ascending. Valid until the next block is asked for. */
+  /** Complete entries in ascending key order. Valid until the next block is requested. */
   readonly bytes: Buffer;
   readonly firstKey: string;
 }

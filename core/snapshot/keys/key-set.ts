@@ -76,7 +76,7 @@ export class KeySet {
   }
 }
 
-/** Tombstone. Hashes are forced to be at least 2, and 0 is an empty slot. */
+/** Marks a deleted slot (a tombstone). Real hashes are forced to be at least 2, and 0 marks an empty slot. */
 const removed = 1;
 let hashLow = 0;
 let hashHigh = 0;

@@ -1,6 +1,6 @@
 /**
- * The keys of etcd at a revision. The file is sorted by revision, so every read scans it, newest first. Keeps keys without values in memory, and
- * sorted runs in a temporary file once there are too many.
+ * Reads etcd's keys as of a revision. The file is sorted by revision, so every read scans it, newest first. Keys are
+ * held in memory without their values. If there are too many, they spill to a temporary file as sorted runs.
  */
 import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';

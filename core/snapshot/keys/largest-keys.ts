@@ -19,8 +19,8 @@ export class LargestKeys {
   #revisions = new Float64Array(1024);
   readonly #names = new Map<number, string>();
   /**
-   * Keys up to this size aren't among the largest so far. No key is missed: sizes only grow, and each revision rechecks
-   * its key.
+   * Keys of this size or less aren't among the largest so far. This can't miss a key, because a key's size only grows
+   * and is checked again at each of its revisions.
    */
   #leastBytes = 0;
 

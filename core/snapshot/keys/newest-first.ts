@@ -19,13 +19,16 @@ export interface MetRevision {
   readonly index: number;
   /** Parsed in place: its offsets refer to the page's bytes. */
   readonly record: KeyValueParser;
-  /** This is the key's last revision, and not a deletion. */
+  /** True if this is the key's last revision and isn't a deletion. */
   readonly isLive: boolean;
   /** The key's ordinal in scan order, starting at 0. */
   readonly number: number;
 }
 
-/** Calls `onRevision` with every revision, whose data is valid until it returns. Needs 24 bytes per key. @throws {Failure} `snapshot-damaged`. */
+/**
+ * Calls `onRevision` for every revision. The data is valid only during that call. Needs 24 bytes per key.
+ * @throws {Failure} `snapshot-damaged`.
+ */
 export async function eachNewestFirst(
   database: Database,
   options: {
