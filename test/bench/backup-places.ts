@@ -20,7 +20,7 @@ export interface BackupPlace {
   readonly upload:
     | { readonly tool: string; readonly argv: (file: string) => readonly string[]; readonly env: NodeJS.ProcessEnv }
     | undefined;
-  /** CPU time that the server has used for finished work. Undefined if there is no server. */
+  /** Returns the CPU time that the server has used for finished work. Undefined if there is no server. */
   readonly serverSeconds: (() => Promise<number | undefined>) | undefined;
   /** Deletes all backups, to free space for the next run. */
   readonly empty: () => Promise<void>;
@@ -29,7 +29,10 @@ export interface BackupPlace {
 const bucket = 'bench';
 const inMemory = '/dev/shm';
 
-/** Installs the packages it needs. Disposing of the result stops the servers and deletes their files. */
+/**
+ * Starts the destinations' servers, installing any packages they need. Disposing of the result stops the servers and
+ * deletes their files.
+ */
 export async function startPlaces(directory: string): Promise<AsyncDisposable & { readonly all: BackupPlace[] }> {
   await installPackages(['zstd', 'age', 'rclone', 'openssh-client']);
   await using starting = new AsyncDisposableStack();

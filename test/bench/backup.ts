@@ -92,7 +92,7 @@ async function besideTheMember<Run>(options: Comparing, work: (options: Comparin
   const servedBefore = await place.serverSeconds?.();
   const run = await work(options);
   const after = await diskTimes(clientUrl);
-  // The server's per-connection process exits shortly after its last response.
+  // Wait for the server's per-connection process, which exits shortly after its last response.
   await sleep(500);
   const served = await place.serverSeconds?.();
   await place.empty();

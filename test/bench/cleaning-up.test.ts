@@ -12,7 +12,7 @@ test('cleans up whether the work succeeds or fails', async () => {
   expect(done).toEqual(['cleaned', 'cleaned']);
 });
 
-test('reports the error of the work before the error of the cleanup', async () => {
+test("reports the work's error if both the work and the cleanup fail", async () => {
   await expect(cleaningUp(fine, failing('no room'))).rejects.toThrow(/^no room$/);
   await expect(cleaningUp(failing('disk full'), failing('no room'))).rejects.toThrow(
     /^disk full\nand something was left behind: no room$/,

@@ -1,4 +1,7 @@
-/** Fills a store with a full backup and one increment a minute, taken from a real etcd and sealed as an agent seals them. */
+/**
+ * Fills a store with a full backup and one increment per minute, taken from a real etcd and sealed the way an agent
+ * would.
+ */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { openIncrement, type Before } from '../../agent/etcd/increment.ts';
@@ -19,10 +22,10 @@ const put = (key: string, value: Buffer) => ({ requestPut: { key: btoa(key), val
 const json = (object: object) => Buffer.from(JSON.stringify(object));
 
 /**
- * The Deployment shop/cart is created before the full backup, scaled in the minutes 5 and 10, and deleted in minute 15.
- * shop/quiet is scaled in minute 3 and stays.
- * Every minute also has about 120 writes of a busy cluster, and deletes a pod. etcd ends up compacted.
- * @param cluster has one member, and `tls`.
+ * Writes a cluster's history to etcd and backs it up. The Deployment shop/cart is created before the full backup,
+ * scaled in minutes 5 and 10, and deleted in minute 15. shop/quiet is scaled in minute 3 and never deleted. Each minute
+ * also has about 120 writes typical of a busy cluster, and one pod deletion. etcd is compacted at the end.
+ * @param cluster must have one member, with `tls` enabled.
  */
 export async function writeIncrements(
   cluster: LocalCluster,

@@ -58,7 +58,7 @@ async function timed(flood: Flood, flags: readonly string[], expected: number) {
   }
 }
 
-/** The names are hashes, as generated names are, so the order of the keys says nothing about their age. */
+/** Writes the custom resources. Their names are hashes, like generated names, so key order says nothing about age. */
 async function fill(url: string, { keys, signal }: Flood): Promise<void> {
   using etcd = new RawEtcd({ url, credentials: {} });
   const body = new ProtobufWriter();

@@ -1,4 +1,7 @@
-/** Shows why `status` uses one exec: compares one agent querying all members with a parallel exec to every node. */
+/**
+ * Shows why `status` uses a single exec. Compares two approaches: one agent queries all members, or the plugin execs
+ * into every node in parallel.
+ */
 import { agentReport, membersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { openSession } from '../../plugin/connect/agent/reach.ts';

@@ -139,7 +139,7 @@ export class RawEtcd implements Disposable {
   }
 }
 
-/** ResponseHeader header = 1, in it int64 revision = 3. */
+/** Reads the revision from a reply: field 3 (int64 revision) of field 1 (ResponseHeader). */
 function revisionOf(reply: Buffer): number {
   for (const header of readFields(reply))
     if (header.number === 1)

@@ -1,4 +1,7 @@
-/** Times `history` and its memory on a day of increments, one for each minute: compressed, encrypted and signed. */
+/**
+ * Measures the time and memory that `history` needs for a day of increments, one per minute, each compressed, encrypted
+ * and signed.
+ */
 import { mkdir, readdir, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { generateIdentity, identityToRecipient } from 'age-encryption';

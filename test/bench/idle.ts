@@ -1,4 +1,4 @@
-/** Measures the memory and CPU that each node's agent and keeper use while idle. */
+/** Measures the memory and CPU that each node's agent and its keeper pod use while idle. */
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Lab } from '../lab/cluster.ts';

@@ -16,7 +16,7 @@ import { median, runTimed } from './run-timed.ts';
 
 const anHour = 12;
 const writesAtOnce = 100;
-/** etcd reads all keys before it starts serving. */
+/** A long timeout, because etcd reads all keys before it starts serving. */
 const readyWithinMs = 1_200_000;
 
 export async function measureIncrements(options: {

@@ -47,7 +47,7 @@ export interface Workload {
 }
 
 const magic = Buffer.from('k8s\0');
-/** Shared, because only one object is written at a time. */
+/** One shared writer is enough, because only one object is written at a time. */
 const writer = new ProtobufWriter();
 
 /** Encodes an object for storage. `write` adds the fields that follow the metadata. */

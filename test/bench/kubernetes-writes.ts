@@ -268,7 +268,7 @@ export function configMapWrite(at: Moment, { workload }: Application): Write {
   return { key: `/configmaps/${workload.namespace}/${workload.name}-config`, value };
 }
 
-/** Releases, keys and tokens: the part of a database that does not compress. */
+/** Builds a Secret write. Releases, keys and tokens are the part of a database that does not compress. */
 export function secretWrite(at: Moment, { workload, generation }: Application): Write {
   const name = `sh.helm.release.v1.${workload.name}.v${generation}`;
   const value = stored(

@@ -1,6 +1,6 @@
 /**
- * Compares a save through the lab's API server with etcdctl on the node plus a copy through `kubectl exec`. The two
- * alternate within one run.
+ * Compares two ways to save a snapshot: the plugin through the lab's API server, and etcdctl on the node followed by a
+ * copy through `kubectl exec`. The two alternate within one run.
  */
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';

@@ -12,7 +12,10 @@ import { kubernetesHistory } from './kubernetes-history.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
 
 const pageBytes = 4096;
-/** These writes are reused under different keys, because generating 8 GB takes longer than writing it. */
+/**
+ * How many distinct writes to generate. They are reused under different keys, because generating 8 GB takes longer than
+ * writing it.
+ */
 const differentWrites = 20_000;
 
 /**

@@ -10,7 +10,7 @@ const page = (...counts: readonly number[]) =>
   ].join('\n');
 const read = (...counts: readonly number[]) => readHistogram(page(...counts), 'commit_seconds');
 
-test('computes a quantile from the increases over all intervals', () => {
+test('computes a quantile from the bucket increases, summed over all intervals', () => {
   const came = between([
     [read(1000, 1000, 1000, 1000), read(1050, 1080, 1090, 1090)],
     [read(2000, 2000, 2000, 2000), read(2000, 2000, 2010, 2010)],

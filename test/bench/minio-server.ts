@@ -1,6 +1,6 @@
 /**
- * Runs MinIO, which uses less CPU than the backups it receives. Swift, which the tests use, would need four times as
- * much CPU as the agent.
+ * Runs MinIO as the benchmark's S3 server, because it needs less CPU to receive a backup than the agent needs to send
+ * it. Swift, which the tests use, would need four times as much CPU as the agent.
  */
 import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';

@@ -22,7 +22,7 @@ describe('filler data', () => {
     ]);
   });
 
-  test('the history depends only on the seed, and every object has the Kubernetes envelope', () => {
+  test('the generated writes depend only on the seed, and every object has the Kubernetes envelope', () => {
     const text = (seed: string) => first(500, seed).map(({ key, value }) => `${key} ${value.toString('hex')}`);
     expect(text('a')).toEqual(text('a'));
     expect(text('a')).not.toEqual(text('b'));

@@ -54,8 +54,8 @@ export class ProtobufWriter {
   }
 
   /**
-   * The length precedes the content but isn't known yet, so this reserves one byte and shifts the content if the length
-   * needs more.
+   * Writes a nested message. Its length comes first but isn't known yet, so this reserves one byte and shifts the
+   * content if the length needs more.
    */
   message(field: number, write: (content: this) => unknown): this {
     this.#room(20);

@@ -22,7 +22,10 @@ export function configurationFor({ name, address }: Node, cluster: string, kubel
 
 const phase = (what: string) => `kubeadm init phase ${what} --config ${given.configuration}`;
 
-/** Run on all machines in parallel. Each restores its member of the new cluster before it starts anything. */
+/**
+ * The commands for one machine. Run them on all machines in parallel: each restores its member of the new cluster
+ * before it starts anything.
+ */
 export function rebuildByHand(node: Node, nodes: readonly Node[]): string {
   const peer = ({ address }: Node) => `https://${address}:2380`;
   const initialCluster = nodes.map((each) => `${each.name}=${peer(each)}`).join(',');

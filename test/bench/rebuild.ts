@@ -27,7 +27,7 @@ interface Round {
   readonly last: number;
 }
 
-/** Afterwards the lab has the same cluster on freshly set up machines. */
+/** Runs the comparison. Afterwards the lab runs the same cluster, but on freshly set up machines. */
 export async function measureRebuild({ lab, directory, rounds, say, signal }: LabMeasurement): Promise<Table> {
   await using undo = new AsyncDisposableStack();
   const ssh = undo.use(await sshToNodes({ lab, work: directory }));

@@ -1,4 +1,4 @@
-/** Tests the commands that edit a manifest against a manifest written by kubeadm. */
+/** Runs the manifest-editing commands on a manifest written by kubeadm. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -21,7 +21,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-/** Runs a command in the test directory, without its wait for etcd. */
+/** Runs a command in the test directory, leaving out the part that waits for etcd. */
 function typed(what: string): void {
   const here = what
     .replaceAll('/etc/kubernetes/manifests', folder)
@@ -30,7 +30,7 @@ function typed(what: string): void {
 }
 const manifest = () => readFileSync(join(folder, 'etcd.yaml'), 'utf8');
 
-test('adds the flag right after the program name, removes it again, and leaves no extra files', () => {
+test('adds --force-new-cluster right after the program name, removes it again, and leaves no extra files', () => {
   typed(line.forceNewCluster);
   expect(manifest()).toBe(kubeadms.replace('- etcd\n', '- etcd\n    - --force-new-cluster\n'));
   expect(readdirSync(folder)).toEqual(['etcd.yaml']);

@@ -6,7 +6,7 @@ import { etcdctlOnNode } from '../lab/health.ts';
 import { ownMember } from './lab-parts.ts';
 
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
-/** The kubelet ignores files whose names start with a dot. */
+/** A temporary file for the edited manifest. The kubelet ignores files whose names start with a dot. */
 const part = '/etc/kubernetes/manifests/.etcd.yaml.part';
 const parked = '/root/etcd.yaml.bench';
 const oldData = '/var/lib/etcd-member.bench';
@@ -15,7 +15,7 @@ const etcdctl = [...etcdctlOnNode, ownMember, '--command-timeout=2s'].join(' ');
 const runsWith = `tr '\\0' ' ' < /proc/$(pgrep -x etcd)/cmdline 2>/dev/null | grep -qF -- ${flag}`;
 const healthy = `${etcdctl} endpoint health >/dev/null 2>&1`;
 
-/** Adds the flag to the survivor's manifest and waits for the single-member cluster. */
+/** Adds --force-new-cluster to the survivor's manifest and waits for the single-member cluster. */
 export const forceNewCluster = [
   `sed 's#^\\( *\\)- etcd$#&\\n\\1- ${flag}#' ${manifest} > ${part}`,
   `grep -qF -- ${flag} ${part}`,
@@ -23,7 +23,9 @@ export const forceNewCluster = [
   `until ${runsWith} && ${healthy}; do sleep 0.2; done`,
 ].join(' && ');
 
-/** Removes the flag. Do this immediately: restarting etcd with the flag drops any members that have joined. */
+/**
+ * Removes --force-new-cluster. Do this immediately: restarting etcd with the flag drops any members that have joined.
+ */
 export const flagOut = [
   `grep -vF -- ${flag} ${manifest} > ${part}`,
   `mv ${part} ${manifest}`,
@@ -44,7 +46,7 @@ export const memberId = (name: string): string => `${etcdctl} member list | grep
 export const removeMember = (name: string): string => `${etcdctl} member remove $(${memberId(name)})`;
 export const addLearner = (name: string, peerUrl: string): string =>
   `until ${etcdctl} member add ${name} --learner --peer-urls=${peerUrl} 2>/dev/null; do sleep 0.2; done`;
-/** Retries, because etcd refuses the promotion until the learner has caught up. */
+/** Promotes a learner. Retries, because etcd refuses the promotion until the learner has caught up. */
 export const promoted = (name: string): string =>
   `until ${etcdctl} member promote $(${memberId(name)}) >/dev/null 2>&1; do sleep 0.1; done`;
 

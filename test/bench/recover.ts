@@ -18,7 +18,7 @@ import { median } from './run-timed.ts';
 import { withAccess } from './straight-access.ts';
 import type { Straight } from './straight-access.ts';
 
-/** Target, as a fraction of the time that the manual procedure needs to remove the flag and serve again. */
+/** Target, as a fraction of the time that the manual procedure needs to remove --force-new-cluster and serve again. */
 const recoverAim = 0.8;
 const doctorAimSeconds = 2;
 const withinMs = 180_000;
@@ -31,8 +31,8 @@ interface Round {
   /** The API server first reports ready. */
   readonly first: number;
   /**
-   * The API server is ready and the work on the survivor is done. For the manual procedure, that includes removing the
-   * flag.
+   * The API server is ready and the work on the survivor is done. For the manual procedure, that includes removing
+   * --force-new-cluster.
    */
   readonly serving: number;
 }
@@ -93,7 +93,7 @@ async function whileLost(
   );
 }
 
-/** An API server keeps reporting ready for a while after it loses etcd. */
+/** Waits until the API server is no longer ready. It keeps reporting ready for a while after it loses etcd. */
 async function untilNotReady(lab: Lab): Promise<void> {
   let quiet = 0;
   const look = async () => {
@@ -131,8 +131,8 @@ async function untilReady(lab: Lab): Promise<number> {
 }
 
 /**
- * Boots the two lost nodes unplugged, because they would form a quorum with the old data and must not reach the new
- * cluster. Then empties them, plugs them in and rejoins them.
+ * Boots the two lost nodes without a network, because they would form a quorum with the old data and must not reach the
+ * new cluster. Then deletes their data, reconnects them and rejoins them.
  */
 async function rejoinEmpty(lab: Lab, straight: Straight, confirmed: readonly string[]): Promise<void> {
   await lab.happens('unplug', ...lost);
@@ -149,7 +149,7 @@ async function rejoinEmpty(lab: Lab, straight: Straight, confirmed: readonly str
   await straight(['kept', 'delete', '--all', ...confirmed]);
 }
 
-/** Retries, because the agent of a freshly booted node may not respond yet. */
+/** Rejoins a node. Retries, because the agent of a freshly booted node may not respond yet. */
 async function rejoined(straight: Straight, node: string, confirmed: readonly string[]): Promise<void> {
   const attempt = () =>
     straight(['member', 'rejoin', node, ...confirmed]).then(

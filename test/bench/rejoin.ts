@@ -1,6 +1,6 @@
 /**
- * Compares `kubectl etcd member rejoin` on a large database with a manually started etcd catch-up, in alternating
- * rounds.
+ * Compares `kubectl etcd member rejoin` on a large database with starting an empty member by hand and letting it catch
+ * up. The two run in alternating rounds.
  */
 import { readFile } from 'node:fs/promises';
 import * as v from 'valibot';

@@ -53,7 +53,7 @@ function row(databaseBytes: number, who: string, rounds: readonly Milestones[]):
   ];
 }
 
-/** The product's own timings, including the phases before the first stop. */
+/** Renders the timings that the product itself reports, including the phases before the first stop. */
 function phaseTable(compared: readonly Compared[]): Table {
   const names = [...new Set(compared.flatMap(({ product }) => product.flatMap(({ phases }) => [...phases.keys()])))];
   const line = (name: string, of: (round: ProductRound) => number) => [

@@ -67,7 +67,9 @@ export const untilEtcd = `until ${[...etcdctlOnNode, ownMember].join(' ')} --com
 /** Moves all parked manifests back. */
 export const unpark = ({ parked, manifests }: RunbookPlaces): string => `mv ${parked}/*.yaml ${manifests}/`;
 
-/** Parks any manifests that are still or again in place, so that nothing runs. */
+/**
+ * Parks any manifests that are in place, whether they were never moved or were already put back, so that nothing runs.
+ */
 export const parkRest = ({ parked, manifests }: RunbookPlaces): string =>
   `mkdir -p ${parked} && for each in ${manifests}/*.yaml; do [ ! -e "$each" ] || mv "$each" ${parked}/ || exit 1; done`;
 

@@ -1,6 +1,6 @@
 /**
- * Times the built `salvage` on a large database that is behind its 320 MB of log:
- * hack/node test/bench/salvage-large.ts FOLDER [GIGABYTES]. The folder is filled once, and reused by later runs.
+ * Times the built `salvage` on a large database that lags behind its 320 MB write-ahead log. Usage: hack/node
+ * test/bench/salvage-large.ts FOLDER [GIGABYTES]. The folder is filled once, and reused by later runs.
  */
 import { randomBytes } from 'node:crypto';
 import { existsSync, readdirSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs';
@@ -15,7 +15,7 @@ const [dataDirectory = '', gigabytes = '1'] = process.argv.slice(2);
 if (dataDirectory === '' || !(Number(gigabytes) > 0)) throw new Error('usage: salvage-large.ts FOLDER [GIGABYTES]');
 const inFolder = (path: string) => join(dataDirectory, path);
 const keyCount = Math.round(2450 * Number(gigabytes)) * 100;
-/** About four of the five log files are newer than the database. */
+/** Enough writes that about four of the five log files are newer than the database. */
 const laterWrites = Math.min(600, keyCount / 100) * 100;
 
 const put = (number: number) => ({
@@ -39,7 +39,7 @@ async function fill(): Promise<void> {
   for (let first = 0; first < keyCount; first += 100)
     await client.kv.txn({ compare: [], success: hundredFrom(first).map(put), failure: [] });
   etcd.ctl('--command-timeout=30m', 'snapshot', 'save', inFolder('older.db'));
-  // One update for each entry, with a comparison, as the API server writes them.
+  // Each log entry is one compare-and-put transaction, like an update from the API server.
   const update = (number: number) => {
     const { key } = put(number).request_put;
     const compare = [{ key, target: 'Mod', result: 'Equal', mod_revision: 2 + Math.floor(number / 100) } as const];

@@ -27,7 +27,10 @@ export class SeededRandom {
     return item;
   }
 
-  /** Uses the alphabet of Kubernetes' generated names, which has no vowels or look-alike characters. */
+  /**
+   * Returns a random name suffix in the alphabet of Kubernetes' generated names, which has no vowels or look-alike
+   * characters.
+   */
   suffix(length: number): string {
     let text = '';
     while (text.length < length) text += 'bcdfghjklmnpqrstvwxz2456789'.charAt(this.below(27));

@@ -1,6 +1,6 @@
 /**
- * Measures direct access to the nodes: `status`, also with one node unplugged, and a save compared with etcdctl on the
- * node.
+ * Measures direct access to the nodes. Times `status`, with all nodes up and with one unplugged, and compares a save
+ * with etcdctl on the node.
  */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -27,6 +27,6 @@ test.each([
   ['3.5.30', '3.5.0', false],
   ['3.4', '3.6.14', false],
   ['unknown', '3.5.0', false],
-])('%s has a newer minor version than %s: %s', (one, other, newer) => {
+])('whether %s has a newer minor version than %s: %s', (one, other, newer) => {
   expect(isNewerMinor(one, other)).toBe(newer);
 });

@@ -50,7 +50,7 @@ test.each([
   ['truncated gzip', () => gunzipSync(gzipSync('text').subarray(0, 12)), 'the compressed data is truncated'],
   ['invalid gzip', () => gunzipSync('plain text'), 'the compressed data is damaged'],
   ['invalid zstd', () => zstdDecompressSync('plain text'), 'the compressed data is damaged'],
-])('explains %s', async (_, decompress, expected) => {
+])('explains the error for %s', async (_, decompress, expected) => {
   expect(await Promise.resolve().then(decompress).catch(messageOf)).toBe(expected);
 });
 

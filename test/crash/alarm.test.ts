@@ -1,5 +1,5 @@
 /**
- * Runs a real etcd into its quota and repairs it, then restores a snapshot of the full database under the same quota.
+ * Fills a real etcd to its quota and repairs it, then restores a snapshot of the full database under the same quota.
  * The cluster must accept writes after both.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';

@@ -59,7 +59,7 @@ describe('a cluster of three', () => {
   afterAll(() => scene.close());
 
   testEach(['rejoin', 'remove'], ['rejoin'])(
-    'refuses member %s if a colleague rejoins the member before the confirmation',
+    'refuses `member %s` if a colleague rejoins the member before the confirmation',
     async (verb) => {
       await scene.cluster.loseData('n3');
       let back: string[] | undefined;
@@ -77,7 +77,7 @@ describe('a cluster of three', () => {
   );
 
   testAll(
-    'refuses to resume a removal that had not started after another member dies, and keeps quorum',
+    'after another member dies, refuses to resume a removal that had not started, and keeps quorum',
     async () => {
       const id = await scene.killPluginAt('settle', ['member', 'remove', 'n3', ...consent]);
       await scene.cluster.killEtcd('n2');
@@ -92,7 +92,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'refuses to resume a half-done removal after another member dies; rollback restores quorum',
+    'after another member dies, refuses to resume a half-done removal; rollback restores quorum',
     async () => {
       const id = await scene.killPluginAt('stop', ['member', 'remove', 'n3', ...consent], 'done');
       await scene.cluster.killEtcd('n2');
@@ -131,7 +131,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'refuses to resume a recovery that had stopped nothing once the cluster has healed',
+    'once the cluster has healed, refuses to resume a recovery that had not stopped anything',
     async () => {
       await Promise.all(['n2', 'n3'].map(async (name) => scene.cluster.killEtcd(name)));
       await sleep(3_500);
@@ -211,7 +211,7 @@ async function beginAnew(scene: Scene, name: string): Promise<void> {
 }
 
 testAll(
-  "refuses to rejoin the members with the last copies of the data to a wiped node's empty cluster",
+  "refuses to rejoin members to a wiped node's empty cluster if they hold the last copies of the data",
   async () => {
     const scene = await Scene.open();
     try {
@@ -256,7 +256,7 @@ testAll(
 );
 
 testAll(
-  'recovering from a lagging member bumps the revision past those that watchers saw, and accepts writes',
+  'recovering from a lagging member raises the revision above any that watchers saw, and the cluster accepts writes',
   async () => {
     const scene = await Scene.open();
     try {

@@ -7,7 +7,7 @@ import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { describeEach, testAll } from '../local/tier.ts';
 
-describeEach(['1', '5'], ['1'])('%s members', (count) => {
+describeEach(['1', '5'], ['1'])('a %s-member cluster', (count) => {
   const members = Number(count);
   const last = `exchange.n${members}.exchange`;
   let scene: Scene;
@@ -25,7 +25,7 @@ describeEach(['1', '5'], ['1'])('%s members', (count) => {
   }, 120_000);
 
   testAll(
-    "resumes after the plugin is killed during the last member's exchange",
+    "resumes after the plugin is killed while the last member's data is being replaced",
     async () => {
       const id = await scene.killPluginAt(last, restore);
       expectCode(await scene.plugin('operation', 'resume', id), 0);
@@ -35,7 +35,7 @@ describeEach(['1', '5'], ['1'])('%s members', (count) => {
   );
 
   testAll(
-    "rolls back after the plugin is killed during the last member's exchange",
+    "rolls back after the plugin is killed while the last member's data is being replaced",
     async () => {
       const id = await scene.killPluginAt(last, restore);
       expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);

@@ -122,7 +122,7 @@ describe('rolling back', () => {
     120_000,
   );
 
-  test('refuses to resume with two of three dead, then rolls back and restores onto one node', async () => {
+  test('with two of three nodes dead, refuses to resume, then rolls back and restores onto one node', async () => {
     const id = await restoreUntil('exchange.n3.exchange', 'n2', 'n3');
     expect(expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5).stderr).toContain(
       '--dead n2,n3',

@@ -31,7 +31,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version
     ...consent,
   ];
 
-  /** Expects exactly these voting members, each with the earlier write. */
+  /** Expects exactly these voting members, each holding the key that was written earlier. */
   async function expectMembers(ran: Ran, ...names: string[]): Promise<void> {
     expectCode(ran, 0);
     expect(await scene.members()).toEqual(names);

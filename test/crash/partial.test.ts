@@ -14,7 +14,7 @@ import { testAll, testEach } from '../local/tier.ts';
 import { consent, Scene } from './scene.ts';
 
 const stoppedWithinMs = 10_000;
-/** Longer than the fence keeper's polling interval. */
+/** Longer than the interval at which the agent checks its fence. */
 const nextPollMs = scaled(3_000) + 1_000;
 
 let scene: Scene;
@@ -90,7 +90,7 @@ describe('restoring two of three nodes', () => {
     const list = expectCode(await scene.plugin('operation', 'list'), 0);
     expect(list.stderr).toMatch(/r-\w+ {3}n3 has been fenced since .*kubectl etcd member rejoin n3;/);
 
-    // A restore refuses the fenced node, and needs no --dead for the other two.
+    // A restore refuses to include the fenced node, and needs no --dead when it covers only the other two.
     expect(expectCode(await restore(), 5).stderr).toMatch(/it is fenced by r-\w+, which left it out\n +node +n3/);
     expectCode(await restore('--nodes', 'n1,n2'), 0);
     expect(runs('n3')).toBe(false);
@@ -191,8 +191,8 @@ test('restores one of three nodes only after the others are down and declared de
   expect(scene.keysOn('n1')).toEqual(['/kept']);
   expect(scene.membersOn('n1')).toEqual(['n1']);
 
-  // Together they form the old quorum. Only one of them needs to reach the new cluster's agent, and then the other
-  // learns of the fence.
+  // n2 and n3 together form a quorum of the old cluster. If either reaches the new cluster's agent, the other learns of
+  // the fence too.
   for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
   for (const name of ['n2', 'n3']) await scene.cluster.restartAgent(name);
   await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
@@ -235,7 +235,7 @@ testAll(
       /list them in --dead to restore to the fenced nodes/,
     );
 
-    // A rollback fences them again, and that must not abandon the operation being rolled back.
+    // A rollback fences the nodes again. That must not cause them to abandon the operation being rolled back.
     const id = await scene.killPluginAt('lift-fence', ['restore', snapshot, ...consent, '--dead', 'n1'], 'done');
     expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
     expect(await scene.openOperations()).toEqual([]);

@@ -27,8 +27,8 @@ let cluster: LocalCluster;
 const plugin = (...argv: string[]) => scene.plugin(...argv);
 const recover = (...argv: string[]) => plugin('recover', ...consent, ...argv);
 /**
- * Runs up to the confirmation, which fails without a terminal. This saves the member's data and shows the restore plan,
- * but changes nothing.
+ * Runs the recovery up to the confirmation, which fails without a terminal. This saves the member's data and shows the
+ * restore plan, but changes nothing.
  */
 const savedOnly = async () => expectCode(await plugin('recover', '--method', 'restore', '--dead', 'n2,n3'), 5).stderr;
 const savedFiles = () => readdirSync(work).filter((name) => /^local-recover-.*\.db$/.test(name));
@@ -65,7 +65,7 @@ function identity(name: string): Identity {
   return { clusterId: header.cluster_id, members: members.map((member) => `${member.name} ${member.ID}`).sort() };
 }
 
-/** Debian's 3.4 tools can't bump revisions, so the cluster keeps its old ID there. */
+/** Whether the revision can be bumped. Debian's 3.4 tools can't do it, so on 3.4 the cluster also keeps its old ID. */
 const canRaise = (version: EtcdVersion) => version !== '3.4';
 
 const revisionOn = (name: string) =>
@@ -86,7 +86,7 @@ async function expectAlone(
   expect(keysOn(name)).toEqual(expect.arrayContaining([...keys]));
   expect(await write(name, '/after/', 3)).toHaveLength(3);
   expect(keysOn(name).filter((key) => key.startsWith('/after/'))).toHaveLength(3);
-  // Neither the running process nor its configuration has the flag.
+  // Neither the running process nor its configuration has --force-new-cluster.
   const described = readFileSync(join(work, 'c', name, 'etcd.json'), 'utf8');
   expect(described).not.toContain('force-new-cluster');
   const { process: running } = JSON.parse(described) as { process: { pid: number } };
@@ -120,7 +120,7 @@ describe.each(versions)('two of three nodes lost permanently, etcd %s', (version
     expect(done.stdout).toMatch(/^Recovered in /);
     await expectAlone('n1', before, keys, version);
 
-    // Together they form the old quorum.
+    // n2 and n3 together form a quorum of the old cluster.
     for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
     for (const name of ['n2', 'n3']) await cluster.restartAgent(name);
     await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
@@ -192,7 +192,7 @@ test('recovers from the survivor and rejoins two members that lost their data', 
         .split(',')
         .map((each) => each.split('=')[0]),
     ).toEqual(names);
-    // The survivor's state flag is unchanged, because etcd has no manifest in local mode.
+    // The survivor's --initial-cluster-state is unchanged, because etcd has no manifest in local mode.
     if (name !== 'n1') expect(command).toContain('--initial-cluster-state=existing');
   }
   expect(revisionOn('n1')).toBeGreaterThan(1_000_000_000);
@@ -207,7 +207,7 @@ test('recovers from the survivor when two wiped nodes have each started their ow
   const keys = await write('n1', '/kept/', 50);
   for (const name of ['n1', 'n2']) {
     await wipe(name);
-    // Like kubeadm's manifest: only this node, and no cluster state.
+    // Configure it like kubeadm's manifest: list only this node, and omit --initial-cluster-state.
     const file = join(work, 'c', name, 'etcd.json');
     const alone = new RegExp(`--initial-cluster=[^"]*(${name}=[^",]*)[^"]*`);
     writeFileSync(file, readFileSync(file, 'utf8').replace(alone, '--initial-cluster=$1'));
@@ -260,7 +260,7 @@ describeEach(versions, ['3.5'])('--method restore with the survivor stopped, etc
   }, 120_000);
 
   testAll(
-    'removes the copy and its etcd when a killed agent restarts',
+    'removes the temporary data copy and the etcd running on it when a killed agent restarts',
     async () => {
       await start(version);
       await write('n1', '/kept/', 50);

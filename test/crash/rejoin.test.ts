@@ -14,7 +14,9 @@ import { writeKeys } from './write-keys.ts';
 
 const names = ['n1', 'n2', 'n3'];
 
-/** The phases of a rejoin. Steps aren't named, because the node that changes the membership depends on the leader. */
+/**
+ * The phases of a rejoin. These aren't step IDs, because which node changes the membership depends on who is leader.
+ */
 const phases = ['prepare', 'stop', 'set-aside', 'remove', 'add', 'start-etcd', 'catch-up', 'promote'];
 const canGoBack = ['stop', 'set-aside'];
 const rejoining = ['member', 'rejoin', 'n3', ...consent];

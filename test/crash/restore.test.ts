@@ -22,7 +22,10 @@ const steps = [
   ),
   'check.n1.check',
 ];
-/** Excludes the steps before the first stop, where resuming depends on whether anything was written since. */
+/**
+ * The steps from the first stop onward. Before that, whether a restore can be resumed depends on whether anything was
+ * written since.
+ */
 const stopped = steps.filter((step) => !/^(stage|prepare)\./.test(step));
 
 describe('an interrupted restore', () => {

@@ -32,7 +32,7 @@ export class Scene {
   readonly work: string;
   readonly cluster: LocalCluster;
   readonly names: readonly string[];
-  /** Each member's original `--peer-url` and `--client-url`, which a stripped node no longer records. */
+  /** Each member's original `--peer-url` and `--client-url`, for use after a node's configuration has been deleted. */
   readonly urls: ReadonlyMap<string, readonly string[]>;
   readonly #etcdDirectory: string;
   readonly #options: SceneOptions;
@@ -125,7 +125,7 @@ export class Scene {
     return members.map((member) => member.name).sort();
   }
 
-  /** Returns the members' nodes with any problems: `n1`, `n2 learner`, `n3 ill`. */
+  /** Returns each member's node name, followed by its problem if it has one: `n1`, `n2 learner`, `n3 ill`. */
   async members(): Promise<string[]> {
     const { members } = JSON.parse((await this.plugin('member', 'list', '-o', 'json')).stdout) as {
       members: { node: string; role: string; healthy: boolean }[];
@@ -163,7 +163,7 @@ export class Scene {
     return operations.filter(({ open }) => open);
   }
 
-  /** Waits until a journal records the event. @param but operations to ignore. */
+  /** Waits until a journal records the event. @param but the IDs of operations to ignore. */
   async until(
     event: 'begun' | 'done',
     point: Point,

@@ -1,4 +1,7 @@
-/** Changed addresses of etcd. Machines that really move, with a worker, need the lab: test/e2e/readdress.test.ts. */
+/**
+ * Disasters in which etcd's addresses change. Really moving machines, including a worker, needs the lab: see
+ * test/e2e/readdress.test.ts.
+ */
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 

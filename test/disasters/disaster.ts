@@ -21,12 +21,12 @@ export interface Disaster {
   readonly person?: RegExp;
   /** The machines that the user declares dead. */
   readonly dead?: readonly string[];
-  /** A remedy that must have run. Set if a healthy cluster at the end isn't proof enough. */
+  /** Matches a remedy that must have run. Set it if a healthy cluster at the end isn't proof enough. */
   readonly runs?: RegExp;
   readonly etcdTls?: true;
   readonly quotaBytes?: number;
   readonly needsRoot?: true;
-  /** Also runs without `--all`. */
+  /** Set if this disaster is also tested without `--all`. */
   readonly usual?: true;
   /** Breaks a healthy cluster that holds `scene.written`. Call `scene.mayLose` for writes that no member retains. */
   readonly injure: (scene: Scene) => Promise<void>;

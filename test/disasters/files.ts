@@ -1,4 +1,4 @@
-/** Damaged member files: on one of three members, where the other two have good copies, and on two of three. */
+/** Disasters in which a member's files are damaged, on one or on two of three members. */
 import { copyFile, cp, rm, stat, truncate } from 'node:fs/promises';
 import type { Disaster } from './disaster.ts';
 import { keyOf, type Scene } from './scene.ts';

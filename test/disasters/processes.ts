@@ -1,4 +1,4 @@
-/** Members that are down although their data is sound. */
+/** Disasters in which members are down although their data is intact. */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmod, readFile, symlink, writeFile } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** A power cut on the only node, and no backup. */
+/** Disasters in which the only node loses power and there is no backup. */
 import { writeFile } from 'node:fs/promises';
 import type { Disaster } from './disaster.ts';
 import { keyOf, type Scene } from './scene.ts';

@@ -16,7 +16,7 @@ const pageBytes = 4096;
 export class Scene {
   readonly cluster: LocalCluster;
   readonly etcdDirectory: string;
-  /** The acknowledged keys that must be there in the end. */
+  /** The keys whose writes were acknowledged, and which must still exist at the end of the test. */
   readonly written = new Set<string>();
   /** Runs when the test ends. */
   readonly cleanUp = new AsyncDisposableStack();
@@ -93,7 +93,10 @@ export class Scene {
     await sleep(300);
   }
 
-  /** Writes large values until etcd is at its quota. @param keyAt the same key every time leaves only history. */
+  /**
+   * Writes large values until etcd is at its quota.
+   * @param keyAt returns the key for each write. If it is always the same key, the database fills with history only.
+   */
   async fill(keyAt: (count: number) => string): Promise<void> {
     const value = 'x'.repeat(20_000);
     try {
@@ -108,7 +111,7 @@ export class Scene {
 
   /** Runs a command, and kills it once it reports progress in this phase. */
   async killIn(phase: string, ...words: string[]): Promise<void> {
-    // Loaded late because it needs Jest, and write-page.ts runs without.
+    // Imported lazily, because this module needs Jest and write-page.ts runs without Jest.
     const { killInPhase } = await import('../local/kill-in-phase.ts');
     await killInPhase(phase, [...words, '--yes', '--cluster-name', 'local'], this.cluster.environment);
   }
@@ -139,7 +142,7 @@ export class Scene {
     for (const node of nodes.length === 0 ? this.nodes : nodes) await this.cluster.launchDescribed(node);
   }
 
-  /** Starts etcd, and waits until it has given up. */
+  /** Starts etcd, and waits until it has failed and exited. */
   async crash(...nodes: string[]): Promise<void> {
     await this.start(...nodes);
     const etcds = (nodes.length === 0 ? this.nodes : nodes).map((node) => this.cluster.member(node).etcd);

@@ -57,7 +57,7 @@ describe('access files', () => {
     ['truncated', 'access-file-unreadable', () => ({ text: JSON.stringify(good).slice(0, 1_000) })],
     ['expired', 'access-file-expired', () => ({ text: JSON.stringify({ ...good, ...alien({ lifeMs: -1_000 }) }) })],
     ['from another cluster', 'agent-untrusted', () => ({ text: JSON.stringify({ ...good, ...alien() }) })],
-  ])('rejects a file that is %s with reason %s and a next step', async (_, reason, make) => {
+  ])('rejects a file that is %s, giving the reason %s and a next step', async (_, reason, make) => {
     const { text, mode = 0o600 } = make();
     const file = join(stage.work, 'bad.json');
     writeFileSync(file, text, { mode: 0o600 });

@@ -19,7 +19,7 @@ export async function fakeTimeLibrary(): Promise<string> {
 }
 
 export interface AgentClock extends AsyncDisposable {
-  /** Sets the clock while the agent runs. @param offset signed, in seconds. */
+  /** Sets the clock while the agent runs. @param offset seconds, with a leading + or -. */
   readonly set: (offset: string) => Promise<void>;
 }
 

@@ -78,7 +78,7 @@ test(
         (thrown: unknown) => (String(thrown).includes('already exists') ? true : String(thrown)),
       );
     await until('a write without cp3', write, { timeoutMs: 30_000 });
-    // A backup's name contains its start time.
+    // Note the time, to compare it with the start time in a backup's name.
     const written = formatStamp(new Date());
     const later = async () =>
       (await listed()).some(({ name }) => (/\d{8}T\d{6}Z/.exec(name)?.[0] ?? '') > written) || 'no later backup';

@@ -9,7 +9,7 @@ const valueBytes = 1_300_000;
 const etcdctl =
   'ETCDCTL_API=3 /opt/lab/etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt --cert=/etc/kubernetes/pki/etcd/server.crt --key=/etc/kubernetes/pki/etcd/server.key';
 
-/** Uses random bytes, so that compression can't speed up the transfer. */
+/** Writes the ballast. Uses random bytes, so that compression can't speed up the transfer. */
 export async function loadBallast({ shell }: Stage, sizeBytes: number): Promise<void> {
   const count = Math.ceil(sizeBytes / valueBytes);
   await shell(

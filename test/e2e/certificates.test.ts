@@ -44,7 +44,7 @@ describe('etcd certificates on a node', () => {
   );
 
   test(
-    "falls back to another client certificate when the health check's is missing",
+    'falls back to another client certificate when the health-check certificate is missing',
     async () => {
       await using _ = await movedAside(stage, node, `${folder}/healthcheck-client.crt`);
       expectCode(await stage.plugin(['snapshot', 'save', 'next-pair.db', '--from', node]), 0);
@@ -53,7 +53,7 @@ describe('etcd certificates on a node', () => {
   );
 
   testAll(
-    "falls back to another client certificate when the health check's has expired",
+    'falls back to another client certificate when the health-check certificate has expired',
     async () => {
       const path = `${folder}/healthcheck-client.crt`;
       await using _ = await replaced(stage, { node, path, content: await expiredCertificate(stage, { node, path }) });

@@ -13,7 +13,10 @@ import { before, consent, restoreCaseMs as caseMs, Restoring } from './restoring
 import { clusterName, roles } from './stage.ts';
 
 const url = 's3://etcd-backups/demo';
-/** One minute until the next tick, plus three nodes' turns and time for a backup on a busy machine. */
+/**
+ * Allows one minute until the next scheduled time, plus time for each of three nodes to take its turn and for a backup
+ * on a busy machine.
+ */
 const nextTickMs = 180_000;
 const database = '/var/lib/etcd/member/snap/db';
 
@@ -39,7 +42,7 @@ async function installWithBackups(): Promise<void> {
   const credentials = `[default]\naws_access_key_id = ${accessKeyId}\naws_secret_access_key = ${secretAccessKey}\n`;
   writeFileSync(join(restoring.stage.work, 'key.txt'), `${identity}\n`, { mode: 0o600 });
   writeFileSync(join(restoring.stage.work, 'credentials'), credentials, { mode: 0o600 });
-  // install has no endpoint flag, but keeps an existing store.
+  // Add the store first: install has no endpoint flag, but keeps an existing store.
   const server = ['--endpoint', swift.endpoint, '--region', swift.region, '--credentials-file', 'credentials'];
   await plugin('store', 'add', 'main', url, ...server, '--encrypt-to', await identityToRecipient(identity));
   await plugin('install', '--name', clusterName, '--backup-to', url, ...consent);
@@ -68,14 +71,14 @@ test(
     await installWithBackups();
     const { follower } = await roles(stage);
 
-    // Use a new revision: etcd would crash if it compacted the bad page, and API servers only compact revisions older
-    // than five minutes.
+    // Corrupt a new revision, because etcd would crash if it compacted the bad page. API servers only compact revisions
+    // older than five minutes.
     const name = `spoilt-${Date.now()}`;
     await stage.kubectl('-n', before, 'create', 'configmap', name, `--from-literal=a=${'b'.repeat(3000)}`);
     const offsets = `grep -abo /registry/configmaps/${before}/${name} ${database} | cut -d: -f1`;
     const isWritten = async () => (await stage.shell(follower, offsets)) !== '' || 'not in its file yet';
     await until(`the ConfigMap on ${follower}`, isWritten, { timeoutMs: 30_000 });
-    // etcd keeps rewriting the last page of its history: push the ConfigMap away from there.
+    // etcd keeps rewriting the last page of its history, so write more until the ConfigMap is no longer on that page.
     for (let count = 0; count < 6; count += 1)
       await stage.kubectl(
         '-n',

@@ -110,7 +110,7 @@ testAll(
 );
 
 testAll(
-  'doctor --fix raises a quota that is full of live data',
+  'doctor --fix raises the quota when live data fills the database',
   async () => {
     const stdinFile = join(stage.work, 'ballast');
     await writeFile(stdinFile, 'x'.repeat(300_000));

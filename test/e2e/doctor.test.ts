@@ -40,7 +40,10 @@ describe('doctor', () => {
     return { code, findings, alarms: said.filter((line) => !isNote(line)), notes: said.filter(isNote) };
   }
 
-  /** Retries, because freshly started API servers and members need time to settle on a busy machine. */
+  /**
+   * Waits until doctor reports exactly these problems. Freshly started API servers and members need time to settle on a
+   * busy machine.
+   */
   async function untilAlarmsAre(...wanted: string[]): Promise<void> {
     const saysSo = async () => {
       const { code, findings, alarms } = await doctor();

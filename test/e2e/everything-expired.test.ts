@@ -89,7 +89,7 @@ test(
 test(
   'doctor --fix on a node extends the three expired CAs, and the printed command brings back the worker',
   async () => {
-    // The pods have a copy of the CA too. The controller-manager would put the valid one back, so stop it first.
+    // The pods also have a copy of the CA. Stop the controller-manager first, or it would put the valid CA back.
     for (const node of nodes) await stage.shell(node, 'kill -STOP $(pidof kube-controller-manager)');
     const data = { 'ca.crt': expired(authorities[0]?.certificate ?? '', authorities, () => true) };
     await stage.kubectl('-n', 'kube-system', 'patch', 'cm/kube-root-ca.crt', '-p', JSON.stringify({ data }));
@@ -115,7 +115,7 @@ test(
     expect(await renew('worker1')).toMatchObject({ code: 0 });
     await expectCured();
     done(await stage.plugin(['certs', 'workers']));
-    // The access file was written for the old CA, and the node's register too.
+    // Both the access file and the node's register were written for the old CA.
     const direct = ['certs', 'renew', '--dry-run'];
     done(await stage.plugin(direct, { environment: { KUBECONFIG: file } }));
     expect(await stage.there('cp1', [...direct, '--kubeconfig', '/etc/kubernetes/admin.conf'])).toMatchObject({
@@ -126,7 +126,7 @@ test(
 );
 
 test(
-  'the agents renew a healthy cluster by themselves, one node at a time',
+  "the agents automatically renew a healthy cluster's certificates, one node at a time",
   async () => {
     for (const node of nodes) {
       const file = `${pki}/front-proxy-client.crt`;

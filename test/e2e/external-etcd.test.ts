@@ -1,5 +1,7 @@
-/** One control-plane node, and etcd on three machines of its own. A lab of another shape is replaced, and brought back
- * afterwards. The stories build on each other. */
+/**
+ * Tests a lab with one control-plane node and etcd on three separate machines. If the current lab has another layout,
+ * it is replaced and then recreated afterwards. The tests build on each other.
+ */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { down } from '../lab/down.ts';
@@ -154,7 +156,10 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     expect(await etcdServers()).toContain('10.99.0.22');
   });
 
-  /** As kubeadm's guide says, the administrator gives a new machine its standalone kubelet. */
+  /**
+   * Wipes a machine. If etcd is a static pod, also sets up a standalone kubelet, as kubeadm's guide tells
+   * administrators to.
+   */
   const emptyMachine = async (node: string) => {
     await stage.lab.happens('wipe', node);
     if (externalEtcd !== 'static-pod') return;

@@ -13,7 +13,7 @@ import { done } from '../local/expect-code.ts';
 const dead = 'cp3';
 const living = ['cp1', 'cp2'];
 const fencedWithinMs = 10_000;
-// Matches the host's systemd unit. DaemonSet pods don't come back without an API server.
+// Matches the agent that runs as a systemd unit on the host. DaemonSet pods don't come back without an API server.
 const agentRuns = "pgrep -f '[k]ubectl-etcd-agent.cjs serve' > /dev/null";
 
 describe('a node left out of a restore', () => {
@@ -108,8 +108,8 @@ describe('a node left out of a restore', () => {
       const again = await restoring.restore();
       expect(again).toMatchObject({ code: 5 });
       expect(again.stderr).toMatch(/it is fenced by/);
-      // Since Kubernetes 1.33 a kubelet talks to its local API server. That one is stopped, so the agent's pod is never
-      // reported.
+      // Since Kubernetes 1.33 a kubelet talks to its local API server. That server is stopped, so the kubelet never
+      // reports the agent's pod.
       const kubelet = await stage.shell(dead, 'cat /etc/kubernetes/kubelet.conf');
       const address = stage.lab.nodes.find(({ name }) => name === dead)?.address ?? '';
       expect((await stage.install()).code).toBe(kubelet.includes(address) ? 3 : 0);

@@ -49,7 +49,7 @@ describe('on five nodes', () => {
   }
 
   testAll(
-    'scales from five members to one, leader first, and back to five through learners',
+    'scales from five members to one, removing the leader first, and back to five by adding learners',
     async () => {
       done(await past('member', 'move-leader', 'cp5'));
       await member('remove', 'cp5');

@@ -10,7 +10,7 @@ import type { Stage } from './stage.ts';
 /** Shell command that kills a node's etcd. The kubelet restarts it. */
 export const endEtcd = 'pkill -9 -x etcd || true';
 
-/** Undone at the end of its block, or earlier by `undo`. */
+/** An injected fault. It is undone at the end of its block, or earlier by `undo`. */
 export interface Injury extends AsyncDisposable {
   readonly undo: () => Promise<void>;
 }

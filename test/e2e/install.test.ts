@@ -100,7 +100,7 @@ describe('install and uninstall', () => {
   );
 
   testAll(
-    'an image that cannot be pulled gives exit code 3 at the timeout, with nodes and reasons; install repairs it',
+    'install exits 3 at the timeout if the image cannot be pulled, naming nodes and reasons, and another install repairs that',
     async () => {
       await stage.install();
       const ran = await stage.plugin(['install', '--image', 'registry.invalid/agent:v9', '--timeout', '90']);

@@ -33,7 +33,7 @@ describe('lab fault commands', () => {
   };
 
   test(
-    'unplug silently drops packets in both directions, and a connection survives until plug',
+    'unplug silently drops packets in both directions, and an open connection survives until the node is plugged in again',
     async () => {
       const { socket, heard } = await connection('cp2');
       await using injury = await unplugged({ lab }, 'cp2');

@@ -30,8 +30,8 @@ describe('adding a member', () => {
   const manifestOf = (node: string) => stage.shell(node, 'cat /etc/kubernetes/manifests/etcd.yaml');
 
   /**
-   * Expects that all members vote, and that the new one has the earlier write, a ready API server and a manifest like
-   * kubeadm's.
+   * Expects that all members vote, and that the new member has the key written earlier, a ready API server and a
+   * manifest like kubeadm's.
    */
   async function expectThere(node: string, written: string): Promise<void> {
     const { members } = JSON.parse((await past('member', 'list', '-o', 'json')).stdout) as {
@@ -136,7 +136,7 @@ describe('adding a member', () => {
       ]);
       const replace = () => past('member', 'replace', 'cp3', ...consent);
       const ran = await replace();
-      // The keeper pod may start just now and restart the agent.
+      // Retry once, because the keeper pod may start at this moment and restart the agent.
       done(ran.stderr.includes('does not answer') ? await replace() : ran);
       await expectThere('cp3', '/copied');
     },
@@ -144,7 +144,7 @@ describe('adding a member', () => {
   );
 
   test(
-    'updates an API server that lists all members on remove and add, and leaves the others alone',
+    'remove and add update an API server that lists all members, and leave the other API servers alone',
     async () => {
       const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';
       const list = (...nodes: string[]) => nodes.map((node) => `https://${addressOf(node)}:2379`).join();

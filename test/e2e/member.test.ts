@@ -61,8 +61,9 @@ describe('member rejoin', () => {
     async () => {
       const old = await idOf('cp1');
       await using load = new WriteLoad(stage, 'cp2');
-      // Recreate the manifest of kubeadm init: only this node, and no cluster state. The agent must forget the old
-      // data, or it would stop etcd. Edit outside the kubelet's directory, where a temporary copy would run as a pod.
+      // Recreate the manifest that kubeadm init writes: it lists only this node, and has no --initial-cluster-state.
+      // Also delete the agent's record of the old data, or the agent would stop etcd. Edit outside the kubelet's
+      // directory, because a temporary copy in there would run as a pod.
       const manifest = '/etc/kubernetes/manifests/etcd.yaml';
       const alone = `s#--initial-cluster=.*#--initial-cluster=cp1=https://${addressOf('cp1')}:2380#`;
       await stage.shell(

@@ -66,8 +66,8 @@ async function hasEtcdForEvents({ shell, lab }: Stage, node: string): Promise<vo
 }
 
 /**
- * Wipes a node and gives it the single-member manifest of kubeadm init. The agent must forget the old data, or it would
- * stop etcd.
+ * Wipes a node and gives it the single-member manifest of kubeadm init. Also deletes the agent's record of the old
+ * data, or the agent would stop etcd.
  */
 async function foundsEmptyCluster({ shell, lab }: Stage, node: string): Promise<void> {
   const alone = `s#--initial-cluster=.*#--initial-cluster=${node}=https://${addressOf(lab, node)}:2380#`;
@@ -86,7 +86,7 @@ describe('three nodes with non-standard setups', () => {
   let restoring: Restoring;
   let stage: Stage;
   const past = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
-  /** Returns the schedule ticks for which a node has backups. */
+  /** Returns the scheduled times for which a node has backups. */
   const scheduledOn = async (node: string) => {
     const manifests = await stage.shell(
       node,
@@ -164,7 +164,7 @@ describe('three nodes with non-standard setups', () => {
       const firstMs = Math.ceil(Date.now() / quarterMs) * quarterMs;
       for (let tickMs = firstMs; tickMs < firstMs + threeHoursMs; tickMs += quarterMs) {
         const tick = new Date(tickMs).toISOString();
-        // Each node waits for its turn, so keep advancing the clocks.
+        // Each node waits for its turn to take the backup, so keep advancing the clocks.
         let aheadMs = tickMs - Date.now();
         const taken = async () => {
           await Promise.all(clocks.map((clock) => clock.set(`+${Math.ceil(aheadMs / 1000)}`)));

@@ -109,7 +109,7 @@ describe('with all API servers stopped', () => {
 describe('with quorum lost', () => {
   afterEach(() => stage.untilWell(), caseTimeoutMs);
 
-  /** Expectations that hold however the other nodes were lost. */
+  /** Checks what must hold no matter how the other nodes were lost. */
   const lost = async () => {
     const { document, code, tookMs, stderr } = await stage.status();
     expect(code).toBe(4);

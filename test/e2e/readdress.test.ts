@@ -13,7 +13,8 @@ beforeAll(async () => {
   isSingle = stage.lab.nodes.length === 1;
   for (const { name, address } of stage.machines) addresses.set(name, address);
   await kubectl('create configmap kept --from-literal=word=swordfish');
-  // Without a controlPlaneEndpoint, kubeadm writes an address where the lab has a name.
+  // The lab uses the name cp1 here. Replace it with the address, as kubeadm would write it without a
+  // controlPlaneEndpoint.
   await stage.shell('worker1', `sed -i s#//cp1:#//${addresses.get('cp1')}:# /etc/kubernetes/kubelet.conf`);
   await kubectl(
     `-n kube-system get cm kube-proxy -o yaml | sed s#//cp1:#//${addresses.get('cp1')}:# | ${admin} replace -f -`,
@@ -26,7 +27,7 @@ afterAll(async () => {
 const admin = 'kubectl --kubeconfig /etc/kubernetes/admin.conf --request-timeout=20s';
 const kubectl = (line: string) => stage.shell('cp1', `${admin} ${line}`);
 
-/** Switches machines between 10.99.0.N and 10.99.0.1N, like a reboot into another lease. */
+/** Switches machines between 10.99.0.N and 10.99.0.1N, as if they had rebooted and got a new DHCP lease. */
 async function renumber(...names: readonly string[]): Promise<void> {
   const change = async (name: string) => {
     const old = addresses.get(name) ?? '';

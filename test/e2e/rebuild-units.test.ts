@@ -15,7 +15,10 @@ import { testAll } from './stage.ts';
 
 const machine = nodeNumber(1);
 const units = ['etcd', ...controlPlaneBinaries].join(' ');
-/** Certificates get cfssl's names and other folders, and etcd gets its own user. */
+/**
+ * Shell script that converts a node to systemd units. It gives the certificates cfssl-style names, moves them to other
+ * folders, and gives etcd its own user.
+ */
 const becomesUnits = String.raw`set -e; cd /etc/kubernetes
 mv manifests/etcd.yaml manifests/kube-*.yaml /root/
 for i in $(seq 600); do pidof ${units} > /dev/null || break; sleep 0.2; done

@@ -20,7 +20,7 @@ const ownFiles = {
 const localChanges = [
   ...Object.entries(ownFiles).map(([path, text]) => `mkdir -p $(dirname ${path}) && echo '${text}' > ${path}`),
   `sed -i 's/"$/ --max-pods=77"/' /var/lib/kubelet/kubeadm-flags.env`,
-  // Stands in for a kubeadm of another patch release, which gives this certificate another group.
+  // Simulates another patch release of kubeadm, which puts a different group in this certificate.
   `openssl req -x509 -new -key ${kubeletClient}.key -CA /etc/kubernetes/pki/ca.crt -CAkey /etc/kubernetes/pki/ca.key ` +
     `-subj /O=system:masters/CN=kubelet-client -addext basicConstraints=CA:FALSE -out ${kubeletClient}.crt`,
   "sed -i -e 's#^    - kube-apiserver$#&\\n    - --admission-control-config-file=/admission/all.yaml#' " +
@@ -60,7 +60,8 @@ async function expectLasting(): Promise<void> {
     expect(kubeconfig).toContain('client-certificate: /var/lib/kubelet/pki/kubelet-client-current.pem');
     expect(kubeconfig).not.toContain('client-certificate-data');
   }
-  // kubeadm's health check runs the pause image of its own version. With a version given, it looks up none.
+  // kubeadm's health check runs the pause image that matches kubeadm's version. Passing a Kubernetes version stops
+  // kubeadm from looking one up.
   const pause = `$(kubeadm config images list --kubernetes-version ${stage.lab.kubernetesVersion} | grep -o pause:.*)`;
   for (const name of [...names, worker.name])
     await stage.shell(name, `ctr -n k8s.io images tag --force k8s.gcr.io/pause:3.2 k8s.gcr.io/${pause}`);

@@ -1,4 +1,4 @@
-/** The fixture for stories that lose the whole control plane of a lab with a worker and a virtual IP. */
+/** The fixture for tests that lose the whole control plane. Its lab has a worker and a virtual IP. */
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -30,7 +30,10 @@ export const becomesAnother = (number: number): string =>
 
 export type Rebuilding = Awaited<ReturnType<typeof openRebuilding>>;
 
-/** Without a `count`, keeps the number of control-plane nodes. `close` brings the previous lab back. */
+/**
+ * Sets up that lab. Without a `count`, keeps the current number of control-plane nodes. `close` recreates the previous
+ * lab.
+ */
 export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}) {
   const before = await currentState();
   const wanted = { ...before, ...size, worker: true, virtualIp: true };
@@ -59,7 +62,7 @@ export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}
       done(await plugin('snapshot', 'copy', 'latest', '--store', 'own', './copies/'));
       return done(await plugin('drill', 'latest', '--store', './copies/', '--rebuild', '--identity', 'key.txt')).stdout;
     },
-    /** Runs `rebuild`, and expects exit code 3 because no schedule takes a first backup. */
+    /** Runs `rebuild`. Its exit code should be 3, because there is no schedule to take a first backup. */
     rebuild: (...more: string[]): Promise<Ran> => {
       const machines = names.map((name) => `root@${name}`).join();
       return plugin(

@@ -33,7 +33,7 @@ export class Recovering {
     await stage.untilWell();
     await stage.kubectl('-n', 'default', 'delete', 'configmap', kept, '--ignore-not-found');
     await stage.plugin(['kept', 'delete', '--all', ...consent]);
-    // Operation history would survive an uninstall.
+    // Delete the operation history, because even an uninstall leaves it behind.
     for (const node of nodes) await stage.shell(node, 'rm -rf /var/lib/kubectl-etcd/operations');
     await stage.close();
   }
@@ -78,7 +78,7 @@ export class Recovering {
     return [...line.matchAll(/(cp\d)=/g)].map(([, name = '']) => name).sort();
   }
 
-  /** A leader that has lost its followers steps down within one election timeout. */
+  /** Waits until quorum is lost. A leader that has lost its followers steps down within one election timeout. */
   async untilNoQuorum(status = () => this.plugin('status') as Promise<{ code: number | null }>): Promise<void> {
     const endMs = Date.now() + 60_000;
     while ((await status()).code !== 4) {

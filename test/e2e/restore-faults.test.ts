@@ -12,7 +12,10 @@ import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
-/** One step from each phase, on the node that gets the fault. If a phase runs on only one node, that node gets it. */
+/**
+ * The steps at which to inject a fault, one from each phase. The fault hits the node named in the step, which for a
+ * single-node phase is the node that runs it.
+ */
 const steps = [
   'stage.cp1.receive',
   'prepare.cp3.build',

@@ -60,7 +60,7 @@ export class Restoring {
     await stage.untilWell();
     await stage.kubectl('delete', 'namespace', before, '--ignore-not-found');
     await stage.plugin(['kept', 'delete', '--all', ...consent]);
-    // Operation history would survive an uninstall.
+    // Delete the operation history, because even an uninstall leaves it behind.
     for (const node of this.nodes) await stage.shell(node, 'rm -rf /var/lib/kubectl-etcd/operations');
     await stage.close();
   }

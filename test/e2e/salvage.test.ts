@@ -1,6 +1,6 @@
 /**
- * One node with workloads and no backup. Its power is cut and its files are damaged, again and again. Each time,
- * `doctor --fix` must bring the cluster back, and the report is compared with what etcd reads from an undamaged copy.
+ * Tests salvage on one node with workloads and no backup. Each test cuts the power and damages the files. `doctor
+ * --fix` must then bring the cluster back, and its report is compared with what etcd reads from an undamaged copy.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { cpSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -38,7 +38,7 @@ afterAll(async () => {
 const plugin = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
 const everything = ['get', '', '--from-key', '-w', 'json'];
 
-/** Each key with its revision and value. */
+/** Parses etcdctl's JSON into a map from each key to its revision and value. */
 function contentOf(json: string): Map<string, string> {
   const { kvs } = JSON.parse(json) as { kvs: { key: string; mod_revision: number; value?: string }[] };
   return new Map(kvs.map(({ key, mod_revision: revision, value }) => [atob(key), `${revision} ${value}`]));
@@ -54,7 +54,10 @@ async function undamagedContent(): Promise<Map<string, string>> {
   return contentOf(await run([join(folder, 'etcdctl'), `--endpoints=${etcd.clientUrl}`, ...everything]));
 }
 
-/** The cluster's content before any client wrote to it again: a restore marks that revision as compacted. */
+/**
+ * Returns the cluster's content right after the restore, before any new writes. That is the revision which the restore
+ * marked as compacted.
+ */
 async function restoredContent(): Promise<Map<string, string>> {
   const first = JSON.parse((await stage.lab.etcdctl('cp1', ['endpoint', 'hashkv', '-w', 'json'])).stdout) as [
     { HashKV: { compact_revision: number } },
@@ -74,7 +77,7 @@ function zeroPages(pages: Iterable<number>): void {
   edit(database, (bytes) => [...pages].map((page) => bytes.fill(0, page * pageBytes, (page + 1) * pageBytes)));
 }
 
-/** The pages with a change of this key, including freed ones. */
+/** Returns the pages that hold a revision of this key, including freed pages. */
 function pagesWith(key: string): number[] {
   const [bytes, text] = [readFileSync(database), `${key}\x10`];
   const pages: number[] = [];
@@ -82,7 +85,7 @@ function pagesWith(key: string): number[] {
   return pages;
 }
 
-/** Cuts the power, damages the files, and boots. @returns what etcd had. */
+/** Cuts the power, damages the files, and boots. @returns etcd's content before the damage. */
 async function disaster(damage: () => unknown): Promise<Map<string, string>> {
   await trade(stage, String(Date.now()));
   await stage.lab.happens('power-cut', 'cp1');
@@ -102,7 +105,10 @@ async function dryRun() {
   return JSON.parse(stdout) as SalvageReport & { keys: InexactKey[] };
 }
 
-/** Lets doctor repair the cluster, and checks the report. @returns the keys that didn't come back as etcd had them. */
+/**
+ * Lets doctor repair the cluster, and checks the report.
+ * @returns the keys that differ from their state before the damage.
+ */
 async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) {
   const report = await dryRun();
   const fixed = await plugin('doctor', '--fix', ...consent, ...flags);
@@ -160,9 +166,9 @@ test(
   caseMs,
 );
 
-// From here on the log starts at a restore, so it can't stand in for the whole database.
+// From here on, the log only goes back to the last restore, so the whole database can't be rebuilt from it.
 test(
-  'recovers after 20 leaf pages are destroyed, including those of a claim and an owner',
+  'recovers after 20 leaf pages are destroyed, including those that hold a volume claim and an owner object',
   async () => {
     const owner = `/registry/configmaps/${shop}/owner-0`;
     const claim = `/registry/persistentvolumeclaims/${shop}/orders`;
@@ -197,7 +203,8 @@ test(
     const damage = async () => {
       const opened = await Database.open(inMemory('db', readFileSync(database)));
       zeroPages([opened.meta.root, (await opened.bucket('key'))?.root ?? 0]);
-      // For the next case: etcd replays its log on a stale database, unless a raft snapshot lies in between.
+      // Take raft snapshots often, for the next test. Unless a raft snapshot is newer than a stale database, etcd
+      // simply replays its log on top of it.
       const manifest = join(node.root, 'etc/kubernetes/manifests/etcd.yaml');
       writeFileSync(manifest, readFileSync(manifest, 'utf8').replace('--snapshot-count=10000', '--snapshot-count=20'));
     };

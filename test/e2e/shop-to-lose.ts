@@ -23,7 +23,7 @@ async function apply({ work, kubectl }: Stage, items: readonly object[]): Promis
   await kubectl('apply', '--server-side', '--validate=false', '-f', file);
 }
 
-/** Creates whatever is missing. */
+/** Creates any of the workloads that don't exist yet. */
 export async function openShop(stage: Stage): Promise<void> {
   const sandbox = await stage.shell('cp1', "ctr -n k8s.io images list -q | grep '/pause:'");
   const pod = {
@@ -59,7 +59,7 @@ export async function openShop(stage: Stage): Promise<void> {
     ...stock.slice(60),
   ]);
   await untilShopRuns(stage);
-  // Written last, so that they share no page with the owner and the claim.
+  // Write the remaining objects last, so that they share no database page with the owner object and the volume claim.
   const uid = await stage.kubectl('-n', shop, 'get', 'configmap', 'owner-0', '-o', 'jsonpath={.metadata.uid}');
   const ownerReferences = [{ apiVersion: 'v1', kind: 'ConfigMap', name: 'owner-0', uid }];
   await apply(stage, [{ apiVersion: 'v1', kind: 'ConfigMap', metadata: { ...inShop('owned'), ownerReferences } }]);

@@ -54,7 +54,7 @@ describe('snapshot open', () => {
     'closes when the node runs short of memory, and does not open again until there is enough',
     async () => {
       await using opened = await open();
-      // Only the node's view of its memory changes, because the lab shares the memory of this machine.
+      // Fake only the memory that the node reports, because the lab shares this machine's real memory.
       const scarce = "sed -e 's/^MemAvailable.*/MemAvailable: 204800 kB/' -e 's/^SwapFree.*/SwapFree: 0 kB/'";
       await stage.shell('cp1', `${scarce} /proc/meminfo > /run/scarce && mount --bind /run/scarce /proc/meminfo`);
       await using undo = new AsyncDisposableStack();

@@ -108,7 +108,10 @@ export async function agentPod({ kubectl }: Stage, node: string): Promise<string
   return pods.trim().replace('pod/', '');
 }
 
-/** Returns the leader's node and a follower other than cp1, whose etcd the administrator's API server uses. */
+/**
+ * Returns the leader's node and a follower's node. The follower is never cp1, because the administrator's API server
+ * uses cp1's etcd.
+ */
 export async function roles({ status }: Stage): Promise<{ leader: string; follower: string }> {
   const { members } = (await status()).document;
   const leader = members.find((member) => member.leader)?.node ?? '';

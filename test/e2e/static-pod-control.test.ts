@@ -87,7 +87,8 @@ describe('a static pod', () => {
         tookMs.push(await startedAfterMs());
       }
       process.stderr.write(`    started after ${tookMs.map((ms) => (ms / 1000).toFixed(1)).join(', ')} s\n`);
-      // Placing the manifest a second time adds 5 s. A back-off would add 10, then 20, then 40.
+      // If the manifest has to be put in place a second time, that adds 5 s. A back-off would add 10 s, then 20 s, then
+      // 40 s.
       expect(Math.max(...tookMs)).toBeLessThan(backOffMs);
       expect(ranOnHost).toEqual([]);
     },

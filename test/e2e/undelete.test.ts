@@ -45,7 +45,7 @@ beforeAll(async () => {
 }, caseMs);
 
 afterAll(async () => {
-  // Later stories expect a cluster without encryption at rest.
+  // Later test files expect a cluster without encryption at rest.
   await makeLabAnew(stage);
   await stage.close();
 }, caseMs);

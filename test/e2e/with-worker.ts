@@ -21,7 +21,7 @@ export interface WorkerStage extends Stage {
   readonly machines: readonly Node[];
   /** Runs the plugin with `--ssh` for these machines; default: all. */
   readonly overSsh: (argv: readonly string[], machines?: readonly string[]) => Promise<Ran>;
-  /** Runs `doctor --fix`, kills it in this phase of its remedy, and runs it again. */
+  /** Runs `doctor --fix`, kills it when its remedy reaches the phase `killedIn`, and runs it again. */
   readonly cure: (killedIn: string) => Promise<void>;
   readonly untilWorkloadsWork: () => Promise<void>;
 }

@@ -1,4 +1,4 @@
-/** After a restore and after a recovery, the workloads on a worker must work without anybody's help. */
+/** After a restore or a recovery, the workloads on a worker must work without manual intervention. */
 import { afterAll, beforeAll } from '@jest/globals';
 import { done } from '../local/expect-code.ts';
 import { openRebuilding, type Rebuilding } from './rebuilding.ts';
@@ -15,7 +15,7 @@ testAll(
   'workloads work after a restore',
   async () => {
     done(await story.plugin('snapshot', 'save', 'before.db'));
-    // The worker sees changes that the restore then takes back.
+    // The worker sees changes that the restore then reverts.
     await story.untilWorkloadsWork();
     done(await story.plugin('restore', 'before.db', ...consent));
     await story.untilWorkloadsWork();

@@ -1,4 +1,7 @@
-/** Property tests get the same input on every run, so a red run is caused by the change. `--all` draws new seeds. */
+/**
+ * Gives property tests the same input on every run, so that a failure points to a code change and not to chance.
+ * `--all` uses new seeds.
+ */
 import { expect } from '@jest/globals';
 import { relative } from 'node:path';
 import { everything } from '../local/tier.ts';

@@ -1,4 +1,7 @@
-/** The environment of unit tests: Node's, except that starting a process fails the test. This keeps the first tier fast and portable. */
+/**
+ * The Jest environment for unit tests. It is the Node environment, except that starting a process fails the test. This
+ * keeps unit tests fast and portable.
+ */
 import childProcess from 'node:child_process';
 import { TestEnvironment } from 'jest-environment-node';
 
@@ -19,7 +22,7 @@ export default class NoProcessesEnvironment extends TestEnvironment {
     Object.assign(childProcess, Object.fromEntries(starters.map((name) => [name, refuse])));
   }
 
-  /** Fails the test even if the product caught the refusal and carried on. */
+  /** Fails the test even if the code under test caught the error from starting a process and carried on. */
   handleTestEvent(event: { readonly name: string; readonly test?: { readonly errors: unknown[] } }): void {
     if (event.name !== 'test_done' || this.#refusal === undefined) return;
     event.test?.errors.push(this.#refusal);

@@ -14,13 +14,13 @@ const others: Readonly<Record<string, string>> = {
 test.each([
   ['imports nothing', '', 'unit'],
   ['starts a process', spawns, 'integration'],
-  ['has a helper that starts one', "import { a } from '../local/spawns.ts';", 'integration'],
-  ['has a helper whose helper starts one', "import { a } from '../local/indirect.ts';", 'integration'],
+  ['has a helper that starts a process', "import { a } from '../local/spawns.ts';", 'integration'],
+  ['has a helper whose helper starts a process', "import { a } from '../local/indirect.ts';", 'integration'],
   ['imports only types from such a helper', "import type { A } from '../local/spawns.ts';", 'unit'],
   ['has helpers that import each other', "import { a } from '../local/circle.ts';", 'unit'],
   ['tests code that could start a process', "import { a } from '../../core/spawns.ts';", 'unit'],
   ['changes the owner of a file', "import { chown, rm } from 'node:fs/promises';", 'integration'],
-  ['says so', '/** Runs the hook. @integration */', 'integration'],
+  ['is marked as an integration test', '/** Runs the hook. @integration */', 'integration'],
 ])('classifies a file that %s', (_, text, project) => {
   expect(projectOf('test/core/a.test.ts', (path) => others[path] ?? text)).toBe(project);
 });

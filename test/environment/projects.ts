@@ -18,11 +18,11 @@ const folders: Readonly<Record<string, Project>> = {
 };
 
 const needsMoreThanUnit = [
-  // Not `import * as`: the simulation imports the module that way in order to replace it.
+  // Doesn't match `import * as`, because the simulation imports the module that way in order to replace it.
   /^import \{[^}]*\} from 'node:child_process'/m,
   // Only root can change a file's owner.
   /^import \{[^}]*\bl?chown(Sync)?\b[^}]*\} from 'node:fs/m,
-  // For tests in which only the product starts a process.
+  // An explicit marker, for tests in which only the code under test starts a process.
   /^(\/\*\*| \*).*@integration\b/m,
 ];
 
@@ -44,7 +44,10 @@ export function sourcesOf(file: string, read = readSource): string[] {
   return [...paths].map((path) => read(path));
 }
 
-/** A test that starts processes or needs root is an integration test, whichever room it belongs to. */
+/**
+ * Picks a file's Jest project. A test that starts processes or needs root is an integration test, whichever source
+ * folder it covers.
+ */
 export function projectOf(file: string, read = readSource): Project {
   const byFolder = folders[file.split('/')[1] ?? ''];
   if (byFolder !== undefined) return byFolder;

@@ -1,4 +1,4 @@
-/** Tests the pure parts of hack/test.sh. A run must never report a better result than it had. */
+/** Tests the pure parts of hack/test.sh. The summary must never look better than the real result. */
 import { describe, expect, test } from '@jest/globals';
 import { resolve } from 'node:path';
 import { coverageByRoom } from '../../hack/test-coverage.ts';
@@ -29,7 +29,7 @@ describe('the summary', () => {
       false,
     ],
     [
-      'a retry that helps',
+      'a retry that passes',
       withRetries(once, ran('passed', ['passed', 'passed'])),
       1,
       '2 passed, 0 failed, 0 skipped',
@@ -37,13 +37,13 @@ describe('the summary', () => {
     ],
     ['a retry that fails too', withRetries(once, once), 0, '1 passed, 1 failed, 0 skipped', false],
     ['no tests at all', [], 0, '0 passed, 0 failed, 0 skipped', false],
-  ])('counts %s', (_, files, retried, last, passed) => {
+  ])('counts the results correctly after %s', (_, files, retried, last, passed) => {
     const closing = closingLines({ checks: [], files, skipped: [] });
     expect(closing.lines.slice(-2)).toEqual([`${retried} retried`, last]);
     expect(closing.passed).toBe(passed);
   });
 
-  test('counts checks and the cases of files that were not run', () => {
+  test('counts checks, and tests in files that were not run', () => {
     const checks = [
       { name: 'types', passed: true },
       { name: 'lint', passed: false },
@@ -71,7 +71,7 @@ test.each([
   expect(readOptions(words)).toMatchObject(options);
 });
 
-test('coverage merges the runs and totals the files of a room', () => {
+test('coverage merges the runs and adds up the files in each source folder', () => {
   const [one, other] = [resolve('core/wal/one.ts'), resolve('core/wal/deep/other.ts')];
   const runs = [{ [one]: { s: { 0: 1, 1: 0 } }, [other]: { s: { 0: 0, 1: 0 } } }, { [one]: { s: { 0: 0, 1: 3 } } }];
   expect(coverageByRoom(runs).slice(1)).toEqual(['    50% of     4  core/wal']);

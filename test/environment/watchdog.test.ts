@@ -17,8 +17,8 @@ function hang(how: string) {
 
 test.each([
   ['waits for a command', `execFileSync('sleep', ['5'])`, '  it runs sleep 5 '],
-  ['computes for ever', 'for (;;);', expect.stringMatching(/^ {2}at hangs /)],
-  ['waits for nothing', '', undefined],
+  ['loops forever', 'for (;;);', expect.stringMatching(/^ {2}at hangs /)],
+  ['sits idle', '', undefined],
 ])('kills a process that %s, and reports what it was doing', (_, how, line) => {
   const { signal, lines } = hang(how);
   expect(signal).toBe('SIGKILL');

@@ -1,6 +1,7 @@
 /**
- * The environment of tests that start processes: Node's, with the project's time scale and a watchdog. Jest's timeouts end a test that waits, but not
- * one that blocks its own process, or a file that never reaches its tests.
+ * The Jest environment for tests that start processes. It adds the project's time scale and a watchdog to the Node
+ * environment. Jest's timeouts can end a test that waits, but not a test that blocks its own process or a file that
+ * never reaches its tests.
  */
 import { Worker } from 'node:worker_threads';
 import { TestEnvironment } from 'jest-environment-node';

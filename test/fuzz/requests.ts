@@ -1,4 +1,4 @@
-/** Requests as etcd logs them, and the invariants of their decoder. */
+/** Sample requests as they appear in etcd's log, and the invariants that their decoder must keep. */
 import { ifProtobuf } from '../../core/protobuf.ts';
 import { decodeRequest, possibleWrites } from '../../core/wal/request.ts';
 import { ProtobufWriter } from '../bench/protobuf-writer.ts';
@@ -36,7 +36,10 @@ export const soundRequests = (
     .take(),
 );
 
-/** A request is rejected as invalid protobuf, or else its keys are in the entry and its values are views into it. */
+/**
+ * The decoder must either reject the bytes as invalid protobuf, or return keys that occur in the bytes and values that
+ * are views into them.
+ */
 export function request(bytes: Buffer): void {
   const decoded = ifProtobuf(() => decodeRequest(bytes));
   for (const write of decoded === undefined ? [] : possibleWrites(decoded)) {

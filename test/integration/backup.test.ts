@@ -246,7 +246,7 @@ describe('stores and schedules', () => {
     await ask('n1', 'POST', storePath.remove, toldReply, { name: 'sealed' });
   });
 
-  test('drills a backup before encryption when the nodes lack the key, and reports that', async () => {
+  test("drills a backup before it is encrypted if the nodes can't decrypt it, and says so", async () => {
     const path = directory('sealed-drill');
     const encryptTo = [await identityToRecipient(await generateIdentity())];
     const store = { name: 'to-drill', url: `node://${path}`, encryptTo };
@@ -256,7 +256,7 @@ describe('stores and schedules', () => {
     await ask('n1', 'PUT', backupPath.schedules, scheduleReply, { schedule: { ...schedule, drill } });
     const drilled = async () => {
       const states = await Promise.all(nodes.map((node) => ask(node, 'GET', backupPath.state, backupState)));
-      // The other nodes record `settled` as soon as one has drilled.
+      // Once one node has run the drill, the other nodes record it as `settled`.
       const own = states.flatMap(({ runs }) => runs).filter(({ result }) => result !== 'settled');
       return own.find((run) => run.kind === 'drill' && run.schedule === 'drilled');
     };
@@ -346,7 +346,7 @@ describe('stores and schedules', () => {
     };
     await wait(() => snapshots().length === 1, 80_000);
     await wait(() => memberStatus('dbSize') < 5e6, 40_000);
-    // Every agent holds the operation until it ends, and does nothing else meanwhile.
+    // Wait for the defrag operation to close on every agent, because an agent does nothing else until then.
     for (const node of nodes) {
       const kept = async () => (await ask(node, 'GET', operationPath.operations, operationsReply)).operations;
       await wait(async () => (await kept()).some(({ closed }) => closed), 20_000);

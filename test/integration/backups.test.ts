@@ -91,7 +91,7 @@ describe('snapshots in stores, in sequence', () => {
     noneLeft();
   });
 
-  test('save handles directory and file targets the same with and without encryption, and treats an unknown store name as a file', async () => {
+  test('save treats directory and file targets the same way whether or not it encrypts, and takes an unknown store name for a file', async () => {
     const sealed = ['--encrypt-to', recipient];
     for (const [folder, how, name] of [
       ['./plain-ones/', [], /^local-.*\.db$/],
@@ -172,7 +172,7 @@ describe('snapshots in stores, in sequence', () => {
 
     tampered('unsigned', { ...manifestOf('a'), signature: undefined });
     expectCode(await plugin(['snapshot', 'verify', 'latest', '--store', './unsigned']), 5);
-    // It was made for a store, so it needs a signature whether it is given by name or by path.
+    // The snapshot was made for a store, so it needs a signature whether it is given by name or by path.
     const named = [first, '--store', './unsigned'];
     for (const which of [named, [`unsigned/${first}`]])
       for (const command of [
@@ -200,7 +200,7 @@ describe('snapshots in stores, in sequence', () => {
     noneLeft();
   });
 
-  test('checks the signature of a local file too, and import discards the claims of an unsigned manifest', async () => {
+  test('checks the signature of a local file too, and import ignores what an unsigned manifest says', async () => {
     expectCode(await plugin(['snapshot', 'save', './p/', '--compress', 'none']), 0);
     const [name = ''] = snapshots('p');
     const file = `p/${name}`;

@@ -29,7 +29,10 @@ function foundIn(folder: string, pattern: RegExp): string[] {
 
 const paths = foundIn('core', /'(\/v\d+\/[\w/-]*)'/g);
 const parameters = ['agent', 'core'].flatMap((folder) => foundIn(folder, /query\.(?:get|getAll|has)\('(\w+)'\)/g));
-/** These take no input that could be wrong: one uninstalls the agent, the other puts load on etcd. */
+/**
+ * Routes to skip, because they take no input that could be wrong: one uninstalls the agent, the other puts load on
+ * etcd.
+ */
 const withoutInput = ['DELETE /v1/agent', 'POST /v1/write-test'];
 /** Some requests happen to be valid and stream forever. They are cancelled, which the agent must survive too. */
 const cancelAfterMs = 1_000;
@@ -113,7 +116,7 @@ test.each<[what: string, body: string | Buffer]>([
   ['null', 'null'],
   ['fields of the wrong type', '{"store":7,"name":[],"names":"x","plan":null,"revision":"1","draft":true}'],
   ['binary data', Buffer.alloc(70_000, 0xfe)],
-])('survives a body of %s', async (_what, body) => {
+])('survives a bad request body: %s', async (_what, body) => {
   await Promise.all(routes.map((route) => send(route, { body })));
 });
 
@@ -150,7 +153,7 @@ test.each(mistypedStores)('snapshot save %s fails with a specific error', async 
   expect(stderr).toMatch(/^error: .*(?:missing|below|no-such-program)/m);
 });
 
-test('logs a stray rejection and keeps serving', async () => {
+test('logs an unhandled rejection and keeps serving', async () => {
   const preload = join(work, 'reject.cjs');
   writeFileSync(preload, "process.on('SIGUSR2', () => Promise.reject(new Error('stray')));");
   await cluster.killAgent('n1');

@@ -1,4 +1,4 @@
-/** Real agents renew the certificates of real etcd members, with nobody watching. */
+/** Tests unattended certificate renewal, with real agents and real etcd members. */
 import { afterEach, expect, jest, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
@@ -41,7 +41,7 @@ async function startAged(members: number): Promise<void> {
   for (const { name } of cluster.members) renewIn(file(name, 'pki'), Date.now() - 300 * dayMs);
 }
 
-test("automatic renewal is off by default, can't be turned on without the CA key, and renews once it is on", async () => {
+test("automatic renewal is off by default, can't be turned on without the CA key, and takes effect when turned on", async () => {
   await startAged(1);
   renameSync(file('n1', 'pki/ca.key'), file('n1', 'away.key'));
   expect(expectCode(await plugin('certs', 'auto', 'on'), 5).stderr).toContain('there is no key');

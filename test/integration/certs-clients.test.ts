@@ -21,7 +21,7 @@ const workerIsValid = () => new X509Certificate(read(`worker${kubeletPem}`)).val
 let socket = '';
 
 beforeAll(async () => {
-  // Stands in for the API server's list of leases. The worker reports once its certificate is valid.
+  // A fake API server that lists node leases. The worker's lease is current only when its certificate is valid.
   const api = createServer((_, response) => {
     const renewTime = new Date(workerIsValid() ? Date.now() : Date.now() - 3_600_000).toISOString();
     response.end(JSON.stringify({ items: ['cp1', 'w1'].map((name) => ({ metadata: { name }, spec: { renewTime } })) }));

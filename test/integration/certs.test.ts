@@ -211,7 +211,7 @@ test.each([
   expect(serials()).toEqual(before);
 });
 
-test('with one member down, refuses to renew another but renews the one that is down', async () => {
+test('with one member down, refuses to renew a healthy member but renews the member that is down', async () => {
   const pid = describedPid('n3');
   process.kill(pid, 'SIGKILL');
   await sleep(1_000);

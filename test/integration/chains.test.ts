@@ -152,7 +152,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('every command reports a chain with a missing link as broken, until the agent starts a new one', async () => {
+test('every command reports a chain with a missing increment as broken, until the agent starts a new chain', async () => {
   const { one, two, three } = await chain('missing');
   expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
   for (const file of [two, `${two}.json`]) rmSync(join(work, 'missing', file));
@@ -170,7 +170,7 @@ test('every command reports a chain with a missing link as broken, until the age
   expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name }, broken: [] });
 });
 
-test('detects an overwritten link without a drill, and accepts it again once it is repaired', async () => {
+test('detects an overwritten increment without a drill, and accepts it again once it is repaired', async () => {
   const { one, two, three } = await chain('changed');
   const file = join(work, 'changed', two);
   const good = readFileSync(file);
@@ -187,7 +187,7 @@ test('detects an overwritten link without a drill, and accepts it again once it 
   expect(await statusOf('changed', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
 });
 
-test('verify names silent damage and the newest unaffected backup, and a drill marks the chain broken', async () => {
+test('verify reports silent corruption and names the newest unaffected backup, and a drill marks the chain broken', async () => {
   const { full, one, two } = await chain('rotten');
   damage(join(work, 'rotten', two), { isSilent: true });
   const { code, stderr } = await plugin('snapshot', 'verify', 'latest', '--store', 'rotten');
@@ -203,7 +203,7 @@ test('verify names silent damage and the newest unaffected backup, and a drill m
   expect(early.stderr).toContain(manifestOf('rotten', full).time);
 });
 
-test("an agent's own drill finds the damaged link, and the next increment does not build on it", async () => {
+test("an agent's own drill finds the damaged increment, and the next increment does not build on it", async () => {
   const { full, three } = await chain('drilled');
   damage(join(work, 'drilled', full), { isSilent: true });
   const drill = await drills.ofStore({ store: { name: 'drilled' }, snapshot: 'latest' }, ended.signal, () => undefined);

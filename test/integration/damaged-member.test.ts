@@ -195,7 +195,7 @@ describe('a member selected with --from', () => {
 });
 
 test(
-  'a database whose file the agent cannot find is checked in a temporary copy, if there is room',
+  'checks a temporary copy of the database if the agent cannot find its file and there is enough space',
   async () => {
     await Promise.all(Array.from({ length: 12 }, (_, round) => putHundred(`/ballast/${round}/`, 14_000)));
     const endpoint = { url: cluster.member('n3').clientUrl, credentials: {} };
@@ -245,7 +245,7 @@ test(
 );
 
 test(
-  'doctor finds the damage by itself without crashing etcd, and the next scheduled backup comes from another member',
+  'doctor finds the damage without crashing etcd, and the next scheduled backup comes from another member',
   async () => {
     const [damaged = ''] = await followers();
     const repair = await spoil(damaged);

@@ -44,7 +44,8 @@ async function cure(scene: Scene, { lost, person, runs, dead = [] }: Disaster): 
   let ran = await run();
   if (person !== undefined) {
     expect(ran.said).toMatch(person);
-    // The log can't show whether the problem has been fixed since, so one more start attempt is allowed.
+    // doctor may try once more to start the member, because etcd's log can't show whether the problem has since been
+    // fixed.
     expect(ran.said).not.toMatch(/^Ran: (?!kubectl etcd member start)/m);
     expect(ran.code).not.toBe(0);
     return;

@@ -1,4 +1,4 @@
-/** The guards and the output of `doctor --fix`, on one member that was killed. */
+/** Tests the safety checks and the output of `doctor --fix`, on a single member that was killed. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { Scene } from '../disasters/scene.ts';
@@ -67,7 +67,7 @@ testAll.each([
   ['Ctrl-C', '\u0003', 130, 'nothing was touched'],
   ["the cluster's name", 'local\r', 0, 'Ran: kubectl etcd member start n1'],
 ])(
-  'at a terminal, shows the plan and acts on the answer %s',
+  'at a terminal, shows the plan and acts on what the user types: %s',
   async (_, type, exit, words) => {
     await scene.powerCut();
     const { environment, directory: cwd } = scene.cluster;

@@ -15,7 +15,7 @@ import type { CommandContext } from '../../plugin/connect/context.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
 import { manifestOf } from '../plugin/plans/restore/facts.ts';
 
-/** Repeatedly runs the part of install that follows the agents' start, against a real agent. */
+/** These tests repeatedly run the part of install that comes after the agents have started, against a real agent. */
 let agent: LoneAgent;
 let directory: string;
 beforeAll(async () => {
@@ -70,7 +70,7 @@ test('a second run changes nothing', async () => {
   expect(read(join(directory, 'prod.json'))).toEqual(before);
 });
 
-test('refuses an SSH install on new nodes only while the cluster has agents, and suggests the right command', async () => {
+test('refuses an SSH install that lists only new nodes if the cluster already has agents, and suggests the right command', async () => {
   const refuse = (caFingerprint: string) =>
     refuseSecondInstallation(
       { machines: ['root@cp2'], apiServer: { url: 'https://127.0.0.1:6443', caFingerprint } },
@@ -104,7 +104,7 @@ test("updates the access file after the agents' port and the API server's addres
   expect(read(path)).toEqual({ ...before, cluster: { ...before.cluster, apiServers: [outer, apiServer] } });
 });
 
-test("renaming the cluster updates the installer's access file, and older files get the new name from the agents", async () => {
+test('renaming the cluster updates the access file of whoever ran install, and other access files get the new name from the agents', async () => {
   const path = join(directory, 'prod.json');
   const older = join(directory, 'of-a-colleague');
   copyFileSync(path, older);

@@ -64,7 +64,7 @@ test("refuses agents of two installations, and neither accepts the other's CA", 
   await expect(forced).rejects.toMatchObject({ reason: 'other-authority', exit: 5 });
 }, 20_000);
 
-test('gives a new node no key without confirmation', async () => {
+test("doesn't give a new node a key without confirmation", async () => {
   const nobody = { stdin: new PassThrough(), stdout: new PassThrough(), stderr: new PassThrough(), env: {} };
   const terminal = new Terminal(nobody);
   const asks = (flags: ConsentFlags) => confirmNewNodes(flags, { terminal, signal: signal() }, 'local');

@@ -1,6 +1,6 @@
 /**
- * Compares our decoder with a real API server, for every kind that it stores. Each object has all fields of our table set,
- * and is written straight to etcd, where nothing validates it.
+ * Compares our decoder with a real API server, for every kind that the server stores. Each object has a value for every
+ * field in our decoder's table, and is written straight to etcd, where nothing validates it.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { MemberClient } from '../../agent/etcd/member-client.ts';
@@ -39,7 +39,7 @@ const special: Readonly<Record<string, (writer: ProtobufWriter) => unknown>> = {
   '~runtime.RawExtension': (writer) => writer.text(1, '{"id":1234567890123456789}'),
 };
 
-/** Values depend on the field, so that swapped fields are noticed. */
+/** Writes a sample value. Each field gets a different value, so that swapped fields are noticed. */
 function writeField(writer: ProtobufWriter, number: number, type: string, name: string): void {
   if (type === 'string' || type === 'bytes') writer.text(number, name.toLowerCase());
   else if (/^(bool|u?int\d+)$/.test(type)) writer.number(number, type === 'bool' ? 1 : number);
@@ -93,7 +93,7 @@ const recomputed = [
 ];
 
 test(
-  'decodes every field of every kind as the API server does, also from the beta version that it may be stored in',
+  'decodes every field of every kind as the API server does, even if the object is stored in a beta version',
   async () => {
     const table = await kubernetes.kubectl('api-resources', '--verbs=watch', '--no-headers');
     const wrong: string[] = [];

@@ -118,7 +118,7 @@ describe('without a kubeconfig or access file', () => {
       expect(ran).toMatchObject({ code: 2, stdout: '' });
       expect(ran.stderr).toContain(`${command} needs the API server`);
     }
-    // Only this node would get the new CA.
+    // replace-ca is refused here, because only this node would get the new CA.
     const ran = await plugin(['access', 'replace-ca', '--yes', '--cluster-name', 'prod']);
     expect(ran).toMatchObject({ code: 5, stdout: '' });
     expect(ran.stderr).toContain('the CA can only be replaced through the API server');
@@ -143,7 +143,7 @@ describe('without a kubeconfig or access file', () => {
     expect(ran.stderr).not.toContain('this node');
   });
 
-  test('off the nodes, uses the access file in the default directory, unless there are several', async () => {
+  test('on a machine that is not a node, uses the access file in the default directory, unless there are several', async () => {
     const alone = (...argv: string[]) => plugin(argv, onNode('n2', { KUBECTL_ETCD_SOCKET: join(work, 'none.sock') }));
     const usual = join(home, '.kube/kubectl-etcd');
     expect((await alone('status')).stderr).toContain(`or an access file in ${usual}: kubectl etcd access save`);

@@ -51,8 +51,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
   const hold = async (path = database) => HeldDatabase.open({ url: member.clientUrl, credentials: {} }, path, signal);
 
   /**
-   * Retries, because the file is rejected if a write lands between opening the transaction and checking the file. The
-   * agent would then use etcd's stream.
+   * Opens the database under a held transaction. Retries, because the file is rejected if a write lands between opening
+   * the transaction and checking the file. In that case the agent would use etcd's stream.
    */
   async function holdAmidWrites(): Promise<HeldDatabase> {
     for (let tries = 0; tries < 20; tries += 1) {
@@ -152,7 +152,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
 });
 
 async function* unheld(path: string): AsyncGenerator<Buffer, void, undefined> {
-  // Read both meta pages first, as etcd sends them, and each later piece in whatever state it has by then.
+  // Read both meta pages first, as etcd does when it sends a snapshot. Read each later piece as it is at that moment.
   const pieceBytes = 256 * 1024;
   const { length } = await readFile(path);
   await using file = await open(path);

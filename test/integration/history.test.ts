@@ -1,4 +1,4 @@
-/** `history` on a chain of real increments. `hack/bench history` times it on a whole day of them. */
+/** Tests `history` on a chain of real increments. `hack/bench history` times it on a whole day of increments. */
 import { expect } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ import { runPlugin } from '../local/run-plugin.ts';
 import { testAll } from '../local/tier.ts';
 
 testAll(
-  'finds versions and deletions that only increments and their full backup have',
+  'finds versions and deletions that exist only in the increments and their full backup',
   async () => {
     await using undo = new AsyncDisposableStack();
     const work = undo.adopt(mkdtempSync('/tmp/khi-'), (path) => rmSync(path, { recursive: true, force: true }));
@@ -45,7 +45,7 @@ testAll(
     const quiet: unknown = JSON.parse((await history(`deploy/quiet -n shop --store ${store} --identity right`)).stdout);
     expect(quiet).toMatchObject({
       versions: [{ event: 'created' }, { revision: 5, changes: ['spec.replicas: 0 -> 3'] }],
-      // The later increments cannot have a change, so they are not read.
+      // The later increments cannot contain a change to this object, so they are not read.
       sources: [{ source: 'etcd' }, { source: 'increments', toRevision: 5 }, {}],
     });
     const { stdout, stderr } = await history(`--deleted --store ${store} --identity wrong`);

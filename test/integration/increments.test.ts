@@ -84,7 +84,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       const before = links.at(-1);
       // Compaction may reach the last backup's revision but not pass it. Try both below and exactly at that revision.
       if (before !== undefined) await compact(live, before.manifest.revision - (count === 2 ? 0 : 20));
-      // The last round merges: it continues `before` instead of the small increment that follows it.
+      // The last round takes a merged increment, which builds on `before` and replaces the small increment taken here.
       const small = count === 2 ? await take(live, 'live', before) : undefined;
       const revision = await write(live, `${count}b`);
       const taken = await take(live, 'live', small ?? before, small && { since: before });
@@ -126,7 +126,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       await write(live, 'here');
       await write(restored, 'there');
       const { name, manifest } = await take(live, 'live', tooLate, { since: taken });
-      // A merge can't reach back past a compaction, so it continues its predecessor.
+      // A merged increment can't reach back past a compaction, so it builds on the previous increment instead.
       expect(manifest.increment).toMatchObject({ after: { name: tooLate.name }, merged: true });
       await write(restored, 'there as well');
       const elsewhere = await take(restored, `kubectl-etcd-${count}`, { name, manifest });

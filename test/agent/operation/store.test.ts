@@ -83,7 +83,7 @@ describe('opening an operation', () => {
     }
   });
 
-  test('names the open operation and who started it', async () => {
+  test('names the operation that is already open, and who started it', async () => {
     await store.takeUp(plan);
     await expect(store.takeUp(other)).rejects.toMatchObject({
       what: 'operation r-7kq2m is not finished',
@@ -128,7 +128,7 @@ test('ignores the partial directory of a killed agent', async () => {
   expect(await store.read(plan.id)).toEqual({ plan, journal: [], closed: false });
 });
 
-test('keeps earlier records and appends cleanly after a write torn at any byte', async () => {
+test('keeps earlier journal records and can still append after a write is cut off at any byte', async () => {
   await store.takeUp(plan);
   await store.append(plan.id, begun);
   const torn = JSON.stringify({ event: 'done', step: 'stage.n1', at: begun.at, tookMs: 3, result: { ü: 'ß' } });
@@ -245,7 +245,7 @@ describe('closed operations', () => {
     expect(await anew().all()).toEqual([]);
   });
 
-  test('are read only once to find which clusters they replaced', async () => {
+  test('are read only once when looking up which clusters they replaced', async () => {
     for (const each of [numbered(1), numbered(2)]) {
       await store.takeUp(each);
       await end(each);
@@ -265,7 +265,7 @@ describe('closed operations', () => {
     expect(await store.open()).toBeUndefined();
   });
 
-  test('are paginated after the open one, without duplicates even if it closes between pages', async () => {
+  test('are listed in pages after the open operation, without duplicates even if it closes between pages', async () => {
     const all = Array.from({ length: 230 }, (_, at) => numbered(at));
     for (const each of all) {
       mkdirSync(folder(each.id), { recursive: true });

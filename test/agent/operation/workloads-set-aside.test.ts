@@ -1,4 +1,7 @@
-/** Finds manifests that closed operations moved aside and nobody put back, from the plans and the file system. */
+/**
+ * Tests finding manifests that a closed operation moved aside and nobody put back. The search uses the plans and the
+ * file system.
+ */
 import { describe, expect, test } from '@jest/globals';
 import { workloadsSetAside, explainMissingEtcd } from '../../../agent/operation/workloads-set-aside.ts';
 import type { KeptOperation } from '../../../core/operation/messages.ts';
@@ -74,13 +77,13 @@ describe('when a node has no etcd manifest', () => {
     return (await explainMissingEtcd(nodeState, { store: { all }, root: host.root, node: 'cp3' })).noEtcd?.next;
   };
 
-  test('shows the command that restores it if an operation was abandoned halfway', async () => {
+  test('shows the command that puts the manifest back if an operation was abandoned halfway', async () => {
     expect(await next('abandoned')).toBe(
       `an abandoned operation moved it aside; on the node: mv ${aside('r-23456')} /etc/kubernetes/manifests/`,
     );
   });
 
-  test("doesn't suggest restoring it if the member was removed", async () => {
+  test("doesn't suggest putting the manifest back if the member was removed", async () => {
     expect(await next('done')).toBe('where is it?');
   });
 });

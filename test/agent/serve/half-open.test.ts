@@ -10,7 +10,10 @@ class Connection {
 }
 const limits = { many: 3, most: 5, graceMs: 1_000 };
 
-/** `a@0 a@100 b@1200` gives each connection's address and arrival time. @returns the evicted connections, in order. */
+/**
+ * Simulates connections written as `a@0 a@100 b@1200` (address@arrival time).
+ * @returns the evicted connections, in order.
+ */
 function gone(line: string): string[] {
   const list = new HalfOpen<Connection>(limits);
   const came = line.split(' ').map((word, index) => {
@@ -26,7 +29,7 @@ describe('eviction', () => {
   test.each([
     ['a@0 a@0 a@0', [], 'at the soft limit'],
     ['a@0 a@1 a@2 a@3 a@4', [], 'all within the grace period'],
-    ['a@0 a@1 a@2 a@3 a@4 a@5', ['a@0'], 'the oldest goes above the hard limit'],
+    ['a@0 a@1 a@2 a@3 a@4 a@5', ['a@0'], 'above the hard limit, the oldest is evicted'],
     ['a@0 a@1 a@2 b@1500', ['a@0'], 'a new connection evicts one past its grace period'],
     ['b@0 a@1 a@2 a@3 b@1500', ['a@1'], 'the busiest address loses a connection first'],
     ['b@0 a@1 a@2 a@900 a@901 a@902 a@903', ['a@1', 'a@2'], 'a flooding address evicts only its own connections'],

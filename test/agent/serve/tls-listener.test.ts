@@ -51,7 +51,7 @@ test.each([
   await listener.close();
 });
 
-test("keeps a self-revoked certificate's connection open for the response, but refuses new ones", async () => {
+test('keeps a connection open for the response when a user revokes their own certificate, but refuses new connections', async () => {
   const own = credentials('agent');
   const person = credentials('plugin');
   const { serial } = readCertificate(person.certificate);

@@ -18,7 +18,7 @@ const agent = (options: { lifeMs?: number; nowMs?: number } = {}) =>
     ...options,
   });
 
-/** The output of OpenSSL's strictest verification. */
+/** Runs OpenSSL's strictest verification and returns its output. */
 function openssl(purpose: string, certificate: string, ca = authority.certificate): string {
   const work = mkdtempSync('/tmp/kec-');
   try {
@@ -71,7 +71,7 @@ describe('verification by OpenSSL', () => {
   });
 });
 
-test('names its owner, and is valid from a day earlier until its lifetime ends', () => {
+test('names its owner, and is valid from one day before it was issued until its lifetime ends', () => {
   const nowMs = Date.parse('2026-11-21T12:00:00Z');
   const { certificate, serial } = agent({ nowMs, lifeMs: 10 * dayMs });
   expect(readCertificate(certificate)).toMatchObject({

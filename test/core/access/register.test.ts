@@ -161,7 +161,7 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
   });
 });
 
-test('hides stores when showing the register, and loses none when that version is merged back', () => {
+test('omits stores from the register without secrets, and loses no store when that copy is merged back', () => {
   fc.assert(
     fc.property(registers, (whole) => {
       const shown = withoutSecrets(whole);

@@ -1,4 +1,4 @@
-/** The newest restore point is computed once, and every report shows the same value. */
+/** Tests that the newest restore point is computed once, and that every report shows the same value. */
 import { expect, test } from '@jest/globals';
 import { judgeNews } from '../../../agent/backup/notify/judge-news.ts';
 import { backupSignals } from '../../../agent/metrics/backup-signals.ts';

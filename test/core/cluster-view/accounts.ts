@@ -3,9 +3,10 @@ import type { EtcdAccount, KnownMember, NodeAccount } from '../../../core/cluste
 import type { MemberStatus } from '../../../core/protocol/messages.ts';
 
 /**
- * `abC:leader` is a responding leader that lists voters a and b and learner c. The first node is member a, the second
- * b, and so on. Other roles are `follower`, `no-leader` and `learner`; `@9` sets the revision. A member that lists only
- * itself gets its own cluster ID, unless written as `a=:leader`. Other words name states without a member list.
+ * Builds the nodes' reports from shorthand. `abC:leader` is a responding leader that lists voters a and b and learner
+ * c. The first node is member a, the second b, and so on. Other roles are `follower`, `no-leader` and `learner`; `@9`
+ * sets the revision. A member that lists only itself gets its own cluster ID, unless written as `a=:leader`. Words such
+ * as `silent` and `stopped` stand for states without a member list.
  */
 export function accounts(nodes: string): NodeAccount[] {
   return nodes.split(' ').map((word, at) => ({ node: `cp${at + 1}`, name: letters[at], etcd: etcdOf(word, at) }));

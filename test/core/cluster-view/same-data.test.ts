@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { differentRevisions, mayDiffer } from '../../../core/cluster-view/same-data.ts';
 
-/** `a 10 7`: member, applied index, revision. */
+/** Parses lines such as `a 10 7`: member, applied index, revision. */
 const seen = (...lines: string[]) =>
   lines.map((line) => {
     const [id = '', raftAppliedIndex, revision] = line.split(' ');

@@ -1,4 +1,4 @@
-/** Tests which members form the cluster, one cluster per line. */
+/** Tests how we decide which members form the cluster. Each table row describes one cluster. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import type { EtcdAccount, NodeAccount } from '../../../core/cluster-view/account.ts';
@@ -66,7 +66,7 @@ describe('choosing the cluster', () => {
     ['only a learner responds', 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
     ['nobody answers', 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
   ];
-  test.each(cases)('picks the right one when: %s', (_, nodes, then) => {
+  test.each(cases)('picks the right cluster: %s', (_, nodes, then) => {
     expect(inShort(clusterView(accounts(nodes)))).toBe(then);
   });
 

@@ -100,7 +100,7 @@ describe('unknown content', () => {
     expect(decodeObject(envelope(kind, Buffer.from(raw)))).toMatchObject({ form: 'protobuf', kind, object, unknown });
   });
 
-  test('handles more fields than a function call accepts as arguments', () => {
+  test('handles an object with more fields than JavaScript allows arguments in one call', () => {
     const kind = new ProtobufWriter().text(1, 'v1').text(2, 'Gadget').take();
     const gadget = new ProtobufWriter();
     for (let field = 1; field <= 150_000; field += 1) gadget.number(field, 1);
@@ -114,7 +114,7 @@ describe('unknown content', () => {
     ['text', 'hello', 'it is neither protobuf nor JSON of Kubernetes'],
     ['damaged protobuf', 'k8s\0\x0a\xff', 'its protobuf is damaged: at byte 1: ends inside a varint'],
     ['damaged JSON', '{"a":', 'its JSON is damaged'],
-  ])('classifies %s as other: %s', (_what, text, why) =>
+  ])('classifies %s as "other", because %s', (_what, text, why) =>
     expect(decodeObject(Buffer.from(text, 'latin1'))).toEqual({ form: 'other', why }),
   );
 });

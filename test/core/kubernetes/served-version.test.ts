@@ -9,7 +9,7 @@ test.each([
   // Not converted, because its fields differ in v1.
   ['resource.k8s.io/v1beta1', 'ResourceClaim', ['resource.k8s.io/v1'], 'resource.k8s.io/v1beta1'],
   ['example.com/v1beta1', 'CronJob', [], 'example.com/v1beta1'],
-])('shows a %s %s that clients wrote as %j in %s', (apiVersion, kind, used, shown) => {
+])('given a stored %s %s that clients wrote as %j, shows it as %s', (apiVersion, kind, used, shown) => {
   const metadata = { managedFields: used.map((each) => ({ apiVersion: each })) };
   expect(inLikelyVersion({ apiVersion, kind, metadata })).toEqual({ apiVersion: shown, kind, metadata });
 });
@@ -18,12 +18,15 @@ test.each([
   ['v2', 'Webhook', 'example.com/v2'],
   ['v1', 'None', 'example.com/v3'],
   ['v1', 'Webhook', undefined],
-])('sends a custom resource stored as %s, with conversion %s, as %s', (stored, strategy, sent) => {
-  const versions = [
-    { name: 'v1', served: false },
-    { name: 'v2', served: true },
-    { name: 'v3', served: true, storage: true },
-  ];
-  const definition = { spec: { group: 'example.com', versions, conversion: { strategy } } };
-  expect(inVersionServedBy(definition, { apiVersion: `example.com/${stored}` })?.['apiVersion']).toBe(sent);
-});
+])(
+  'picks the version to send for a custom resource stored as %s with conversion strategy %s: %s',
+  (stored, strategy, sent) => {
+    const versions = [
+      { name: 'v1', served: false },
+      { name: 'v2', served: true },
+      { name: 'v3', served: true, storage: true },
+    ];
+    const definition = { spec: { group: 'example.com', versions, conversion: { strategy } } };
+    expect(inVersionServedBy(definition, { apiVersion: `example.com/${stored}` })?.['apiVersion']).toBe(sent);
+  },
+);

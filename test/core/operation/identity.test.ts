@@ -117,7 +117,7 @@ const members = fc.uniqueArray(
   { minLength: 1, maxLength: 5, selector: ({ name }) => name },
 );
 
-test('depends on the token, but not on the order of members or URLs', () => {
+test('the predicted IDs depend on the token, but not on the order of members or URLs', () => {
   fc.assert(
     fc.property(members, fc.string(), (some, token) => {
       const said = identityOf(some, token);

@@ -4,8 +4,8 @@ import type { JournalRecord } from '../../../core/operation/journal.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 
 /**
- * One line per phase, as in `stage: n1`. `stop!: n1 n2` sets `touches`; `serve!!: n1` also sets `servesNewData`. Step
- * IDs look like `stage.n1`.
+ * Builds a plan from one line per phase, as in `stage: n1`. `stop!: n1 n2` sets `touches`; `serve!!: n1` also sets
+ * `servesNewData`. Step IDs look like `stage.n1`.
  */
 export function planOf(...lines: string[]): Plan {
   const phases = lines.map((line): Phase => {

@@ -4,7 +4,9 @@ import { setImmediate as turn } from 'node:timers/promises';
 import fc from 'fast-check';
 import { Arriving } from '../../../core/protocol/arriving.ts';
 
-/** Wires a stream to an Arriving: `end` completes it, and `error` fails it. */
+/**
+ * Feeds a stream into an `Arriving` iterator. The stream's `end` event completes the iterator, and `error` fails it.
+ */
 function arrivingOn(stream: PassThrough): { readonly arriving: Arriving; readonly left: () => number } {
   let left = 0;
   const arriving = new Arriving(stream, () => {
@@ -66,7 +68,7 @@ describe('Arriving', () => {
     expect((await bytesOf(arriving)).length).toBe(writtenBytes);
   });
 
-  test('delivers buffered chunks before a failure, and rejects the failed promise', async () => {
+  test('delivers buffered chunks before a failure, and rejects the `failed` promise', async () => {
     const stream = new PassThrough();
     const { arriving } = arrivingOn(stream);
     const failed = expect(arriving.failed).rejects.toThrow('cut');

@@ -73,7 +73,7 @@ describe('blocks', () => {
     );
   });
 
-  test('compresses compressible data, and sends random data plain', async () => {
+  test('compresses compressible data, and sends random data uncompressed', async () => {
     const repetitive = Buffer.alloc(8 << 20, 'kubernetes.io/registry/pods/');
     const random = randomBytes(8 << 20);
     expect(Buffer.concat(await written(feed([repetitive]), 'zstd', [repetitive])).length).toBeLessThan(
@@ -84,7 +84,7 @@ describe('blocks', () => {
     expect((await read([sent])).equals(random)).toBe(true);
   });
 
-  test('starts compressing if the link is slow, but not if the source is', async () => {
+  test('starts compressing if the connection is slow, but not if the source is slow', async () => {
     const piece = Buffer.alloc(1 << 20, 'kubernetes.io/registry/pods/');
     const kindsWhere = async (slow: 'reader' | 'source') => {
       async function* source(): AsyncGenerator<Buffer, void, undefined> {
@@ -142,7 +142,7 @@ describe('blocks', () => {
     });
   });
 
-  test('rejects random bytes with a Failure, without hanging or allocating a claimed size', async () => {
+  test('rejects random bytes with a Failure, without hanging or allocating the size that they claim', async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 400 }), async (bytes) => {
         await expect(read([Buffer.from(bytes)])).rejects.toBeInstanceOf(Failure);

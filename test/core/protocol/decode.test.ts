@@ -70,7 +70,7 @@ describe("decoding an agent's response", () => {
     },
   );
 
-  test('round-trips a Failure, sends only the message of a bug, and maps unknown exit codes to 1', () => {
+  test('round-trips a Failure, sends only the message of an unexpected error, and maps unknown exit codes to 1', () => {
     const sent = new Failure({ reason: 'a-b', what: 'w', node: 'cp2', why: 'y', next: 'n', exit: 5 });
     expect(failureFrom(failureToRecord(sent, 'cp1'), 'cp1')).toMatchObject({
       reason: 'a-b',

@@ -10,6 +10,6 @@ test.each([
   ["EACCES: permission denied, open '/etc/kubernetes/pki/etcd/peer.key'", false],
   ['etcdserver: member not found', false],
   ['etcdserver: no leader', false],
-])('"%s" is an authentication error: %s', (words, asks) => {
+])('whether "%s" is an authentication error: %s', (words, asks) => {
   expect(asksForUser(words)).toBe(asks);
 });

@@ -16,7 +16,7 @@ const cluster = {
   'events/gone/old': {},
 };
 
-/** The warnings for the cluster if one object is missing or its value is destroyed. */
+/** Returns the warnings that salvage gives if one object is missing or its value is destroyed. */
 async function warningsWithout(lost: string, how: 'missing' | 'destroyed'): Promise<string[]> {
   using scratch = new Scratch(1024 ** 2);
   const records = new Records(scratch);
@@ -39,7 +39,7 @@ test.each([
   ['persistentvolumeclaims/shop/orders', [/no claim.*: disk \(claim shop\/orders, reclaim policy Delete\)$/]],
   ['replicasets/shop/cart-1', []],
   ['persistentvolumes/disk', []],
-])('warns about what depends on a lost %s', async (lost, warnings) => {
+])('warns about the objects, if any, that depend on the lost object %s', async (lost, warnings) => {
   for (const how of ['missing', 'destroyed'] as const)
     expect(await warningsWithout(lost, how)).toEqual(warnings.map((warning) => expect.stringMatching(warning)));
 });

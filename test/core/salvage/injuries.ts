@@ -11,7 +11,7 @@ type Injury = (files: Files, random: Random, worked: Worked) => void;
 const pageBytes = 4096;
 const noise = (random: Random, length: number) => Buffer.from(Array.from({ length }, () => random(256)));
 
-/** Calls `edit` with random pages after the meta pages. */
+/** Calls `edit` on randomly chosen pages, never on the meta pages. */
 const onPages =
   (most: number, edit: (page: Buffer, random: Random, old: Buffer) => void): Injury =>
   ({ database = Buffer.alloc(0) }, random, { older }) => {
@@ -41,7 +41,7 @@ export const databaseInjuries: Readonly<Record<string, Injury>> = {
   'no database': (files) => (files.database = undefined),
 };
 
-/** The log from the first record that starts at or after an offset. */
+/** Returns the rest of the log, beginning with the first record at or after `offset`. */
 export function purged(log: Buffer, offset: number): Buffer {
   let at = 0;
   while (at < offset) {

@@ -17,7 +17,7 @@ import { restoredContent, restoredKeyCount, seeded, work, type Worked } from './
 
 const scratch = mkdtempSync('/tmp/salvage-');
 const shares = new Shares();
-/** The number of keys that etcd found in each distinct result, by its hash. */
+/** How many keys etcd found in each salvaged snapshot, keyed by the snapshot's hash. */
 const served = new Map<string, number>();
 afterAll(() => {
   rmSync(scratch, { recursive: true, force: true });
@@ -80,13 +80,13 @@ describe.each([
     expect([report.isExact, report.warnings[0]]).toEqual([false, expect.stringContaining('cp2 has later revisions')]);
   });
 
-  test('reports no key as exact if other members may be ahead', async () => {
+  test("doesn't report any key as exact if other members may be ahead", async () => {
     const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
     const { report } = await salvage({ name: 'data', database, log: undefined, doubt: 'cp2 may be ahead' });
     expect([report.counts.exact, report.warnings[0]]).toEqual([0, 'no key is certain, because cp2 may be ahead']);
   });
 
-  // The default tier tests every third kind of damage, with a different selection for each etcd version.
+  // Without --all, test every third kind of damage, with a different selection for each etcd version.
   const chosen = kinds.filter((_, at) => everything || at % 3 === seed);
   test.each(chosen)(
     '%s, %s: every key reported as exact matches the original',

@@ -2,13 +2,13 @@ import { databaseInjuries, logInjuries } from './injuries.ts';
 
 interface Keys {
   readonly all: number;
-  /** How many keys came back with etcd's last value. */
+  /** How many keys were recovered with the last value that they had in etcd. */
   readonly right: number;
   /** How many keys were reported as exact. */
   readonly exact: number;
 }
 
-/** Adds up how many keys come back from each kind of damage, for the table in docs/salvage.md. */
+/** Adds up how many keys are recovered after each kind of damage, for the table in docs/salvage.md. */
 export class Shares {
   readonly #sums = new Map<string, Keys>();
 

@@ -15,7 +15,10 @@ export function filesOf({ database, segments }: Worked): Files {
   return { database: Buffer.from(database), log: Buffer.concat([...segments.values()]) };
 }
 
-/** @param residentBytes by default so little that even this small member needs the temporary file. */
+/**
+ * Salvages the files, and returns the report and the snapshot.
+ * @param residentBytes the memory limit. The default is so low that even this small member needs the temporary file.
+ */
 export async function salvaged(
   { segments }: Worked,
   { database, log }: Files,
@@ -33,7 +36,10 @@ export async function salvaged(
   return { report: { ...result.report, keys: [...result.inexactKeys()] }, snapshot };
 }
 
-/** Damages the files, salvages them, and compares the report with what etcd had. `right` counts keys with etcd's value. */
+/**
+ * Damages the files, salvages them, and compares the report with etcd's original data. In the result, `right` counts
+ * the keys that have their original value.
+ */
 export async function tryInjury(worked: Worked, [ofDatabase, ofLog]: Kind, injury: number) {
   const truth = new Map(worked.truth.kvs.map(({ key, value = '', mod_revision: at }) => [atob(key), { at, value }]));
   const random = seeded(injury * 1000 + ofDatabase.length * 31 + ofLog.length);

@@ -38,7 +38,7 @@ async function call({ clientUrl }: RunningEtcd, path: string, body: object): Pro
   ).json()) as Reply;
 }
 
-/** Keys with their revisions, leases, and HashKV. */
+/** Reads etcd's keys with their revisions, its leases, and its HashKV. */
 export async function contentOf(etcd: RunningEtcd) {
   const { header, kvs = [] } = await call(etcd, 'kv/range', { key: coded('\0'), range_end: coded('\0') });
   const { leases = [] } = await call(etcd, 'lease/leases', {});
@@ -86,7 +86,10 @@ export async function work(version: EtcdVersion, seed: number, scratch: string, 
   return { database, older, truth, segments: segmentsOf(join(data, 'member/wal')) };
 }
 
-/** Mostly Kubernetes' transactions, some of them in conflict, and a little of everything else that etcd offers. */
+/**
+ * Generates random requests: mostly Kubernetes-style transactions, some of which conflict, and a few of every other
+ * kind that etcd offers.
+ */
 function requests(random: Random) {
   const revisions = new Map<string, number>();
   let alarm = 0;
@@ -158,7 +161,7 @@ async function onRestored<Read>(
     await using etcd = await started(version, data, peerUrl);
     return await read(etcd);
   } finally {
-    // etcd preallocates 128 MB for its log.
+    // Delete it right away, because etcd preallocates 128 MB for its log.
     rmSync(place, { recursive: true });
   }
 }

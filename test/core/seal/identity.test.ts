@@ -23,13 +23,13 @@ describe('an identity file', () => {
     expect(await readIdentityFile(path)).toEqual([one, other]);
   });
 
-  test("is read in the UTF-16 that PowerShell's > writes", async () => {
+  test("is read as UTF-16, which PowerShell's > operator writes", async () => {
     const key = await generateX25519Identity();
     await writeFile(path, Buffer.from(`\uFEFF# mine\r\n${key}\r\n`, 'utf16le'), { mode: 0o600 });
     expect(await readIdentityFile(path)).toEqual([key]);
   });
 
-  test.each([0o640, 0o604, 0o620])('is refused if others can read or write it: %o', async (mode) => {
+  test.each([0o640, 0o604, 0o620])('is refused if others can read or write it (mode %o)', async (mode) => {
     await write(await generateX25519Identity());
     await chmod(path, mode);
     await expect(readIdentityFile(path)).rejects.toMatchObject({ reason: 'identity-exposed', exit: 5 });

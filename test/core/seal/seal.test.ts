@@ -164,7 +164,7 @@ describe('sealing', () => {
     }
   });
 
-  test('lets each recipient decrypt on their own', async () => {
+  test('lets each recipient decrypt independently', async () => {
     const other = await identityToRecipient(stranger);
     const stored = await sealed(half, { compress: 'zstd', encryptTo: [recipient, other] });
     expect((await unsealed(stored, [identity])).equals(half)).toBe(true);
@@ -244,7 +244,7 @@ describe('unsealing bad input', () => {
     const tails = [Buffer.alloc(1), Buffer.from('x'), Buffer.alloc(70_000), randomBytes(100)];
     for (const sample of samples)
       for (const tail of tails) {
-        // With the trailing data in the same chunk, and in its own.
+        // Test the trailing data both in the same chunk and in a separate chunk.
         expect(await reasonOf(unsealed(Buffer.concat([sample, tail]), [identity], 10_000_000))).toBe('seal-damaged');
         expect(await reasonOf(unsealed(Buffer.concat([sample, tail]), [identity], sample.length))).toBe('seal-damaged');
       }
@@ -284,9 +284,9 @@ describe('files from other programs', () => {
   const skippable = Buffer.from([0x5a, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 1, 2, 3]);
   const frame = zstdCompressSync(half, { params: { [constants.ZSTD_c_checksumFlag]: 1 } });
   test.each([
-    ['two frames of zstd', Buffer.concat([frame, frame]), 2],
+    ['two zstd frames', Buffer.concat([frame, frame]), 2],
     ['skippable frames', Buffer.concat([skippable, frame, skippable, frame, skippable]), 2],
-    ['two members of gzip', Buffer.concat([gzipSync(half), gzipSync(half)]), 2],
+    ['two gzip members', Buffer.concat([gzipSync(half), gzipSync(half)]), 2],
   ])('reads %s in chunks of any size', async (_, stored, times) => {
     const expected = Buffer.concat(Array.from({ length: times }, () => half));
     for (const pieceBytes of [1009, frame.length, frame.length + 1, 10_000_000])

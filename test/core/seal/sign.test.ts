@@ -113,7 +113,7 @@ describe('a signed manifest', () => {
     );
   });
 
-  test('is rejected if the signature is re-encoded to the same bytes', () => {
+  test('is rejected if the signature is encoded differently, even though it decodes to the same bytes', () => {
     // Signatures have 70 to 72 bytes, and the last character has unused bits only if padding follows.
     let { signature } = signed;
     while (signature?.value.endsWith('=') !== true) ({ signature } = signManifest(manifest, node, nowMs));

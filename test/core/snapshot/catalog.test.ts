@@ -28,7 +28,7 @@ function manifestOf(name: string, more: Partial<SnapshotManifest> = {}): Snapsho
 
 let stores = 0;
 
-/** A store of files by name. Those in `missing` are listed but can't be read. */
+/** Builds a store from file names and contents. Files named in `missing` are listed but can't be read. */
 function storeOf(files: Readonly<Record<string, string>>, missing: readonly string[] = []): ListableStore {
   return {
     url: `memory://${(stores += 1)}`,
@@ -119,13 +119,13 @@ describe('the catalog of a store', () => {
       'both',
     ],
     [
-      'a file of another size',
+      'a file whose size differs from its manifest',
       { [a]: 'longer', ...json(a, manifestOf(a)) },
       'incomplete: its manifest says 4 bytes, but it has 6',
       'both',
     ],
     [
-      'a manifest cut off',
+      'a truncated manifest',
       { [a]: 'file', [`${a}.json`]: '{"format"' },
       `incomplete: cannot understand the manifest ${a}.json: it is not JSON`,
       'both',

@@ -9,7 +9,7 @@ const folder = mkdtempSync(join(tmpdir(), 'azure-keys-'));
 afterAll(() => rmSync(folder, { recursive: true }));
 const place = { kind: 'azure', url: 'azure://acct/etcd', account: 'acct', bucket: 'etcd', prefix: '' } as const;
 
-/** Opening sends no request. */
+/** Opens a store whose credentials file contains `text`. This sends no request. */
 async function openWith(text: string, options: StoreOptions) {
   const path = join(folder, 'azure');
   writeFileSync(path, text);
@@ -24,7 +24,7 @@ test.each<[StoreOptions, string]>([
   expect((await session.container()).url).toBe(url);
 });
 
-test("names a node's file that has no credentials", async () => {
+test("names the node's credentials file if it contains no credentials", async () => {
   await expect(openWith('AZURE_CLIENT_SECRET=x\n', {})).rejects.toMatchObject({
     reason: 'store-credentials-missing',
     why: expect.stringContaining(join(folder, 'azure')) as unknown,

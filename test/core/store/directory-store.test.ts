@@ -73,7 +73,7 @@ describe('a directory store', () => {
     });
   });
 
-  test('sweeps only its own old part files', async () => {
+  test('cleans up only its own old part files', async () => {
     const old = new Date(Date.now() - 7_200_000);
     const left = '.a.db.0123456789abcdef.part';
     for (const name of [left, '.a.db.fedcba9876543210.part', '.other.part', 'old.db', 'old.db.part'])
@@ -110,7 +110,7 @@ describe('a directory store', () => {
   });
 
   test("resolves symlinks relative to the host's root", async () => {
-    // /backups links to /data/etcd on the host. The kernel would resolve that to our own /data.
+    // /backups links to /data/etcd on the host. The kernel would resolve that link against this process's root instead.
     await mkdir(join(scratch, 'host/data/etcd'), { recursive: true });
     await symlink('/data/etcd', join(scratch, 'host/backups'));
     const store = await open('/backups/daily', join(scratch, 'host'));
@@ -207,7 +207,7 @@ describe('a file system that hangs', () => {
   }, 20_000);
 
   test.each<[string, (store: Store, signal: AbortSignal) => Promise<unknown>]>([
-    ['a look', (store, signal) => store.stat('one', signal)],
+    ['a stat', (store, signal) => store.stat('one', signal)],
     ['a read', (store, signal) => readAll(store, 'one', undefined, signal)],
     ['a write', (store, signal) => store.write('one', inPieces(Buffer.from('x')), {}, signal)],
   ])(

@@ -1,6 +1,6 @@
 /**
- * Google Cloud Storage, against a small server that follows its documentation, because Google offers no emulator.
- * @integration because Google's library tries to run gcloud.
+ * Tests Google Cloud Storage against a small server that follows its documentation, because Google offers no emulator.
+ * Marked @integration because Google's library tries to run gcloud.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { generateKeyPairSync, randomBytes, verify } from 'node:crypto';
@@ -127,7 +127,7 @@ describe('credentials', () => {
     await store.close();
   });
 
-  test("are exchanged for an access token at the key's token server", async () => {
+  test('are exchanged for an access token at the token server named in the key', async () => {
     const claims: unknown[] = [];
     await using server = createServer((request, answer) => {
       void text(request).then((body) => {

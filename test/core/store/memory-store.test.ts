@@ -2,7 +2,7 @@ import { describe } from '@jest/globals';
 import { MemoryStore } from '../../suites/memory-store.ts';
 import { storeSuite } from '../../suites/store.ts';
 
-describe('memory', () => {
+describe('the in-memory store', () => {
   storeSuite({
     make: () => {
       const store = new MemoryStore();

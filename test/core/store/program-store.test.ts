@@ -1,4 +1,4 @@
-/** @integration because the store's program really runs. */
+/** Marked @integration because these tests really run the store's program. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -41,7 +41,7 @@ describe('a program that fails', () => {
     new ProgramStore({ url: `exec://${name}`, argv: [written(name, `#!/bin/sh\n${text}\n`)], environment });
   const save = (store: ProgramStore) => store.write('one', inPieces(Buffer.alloc(1_000_000)), {}, signal);
 
-  test('has its error quoted, with URL passwords removed', async () => {
+  test('has its error output quoted in the failure, with passwords removed from URLs', async () => {
     const store = storeOf('refused', '[ $1 = list ] || { echo "GET https://me:hunter2@host/: 403" >&2; exit 3; }');
     await expect(save(store)).rejects.toMatchObject({
       reason: 'store-failed',

@@ -56,7 +56,7 @@ const answering =
     request.resume().on('end', () => answer.writeHead(status, { 'content-type': type }).end(body));
   };
 
-test("reports a gateway's body size limit and the size to allow", async () => {
+test("reports a gateway's body size limit, and says what size the gateway must allow", async () => {
   const endpoint = `http://${await listening(
     createServer((request, answer) => {
       if (request.method === 'HEAD') answer.writeHead(404).end();
@@ -131,7 +131,7 @@ test('reports both names when the certificate is for another host', async () => 
   });
 });
 
-test('detects a provider that requires virtual-hosted buckets, and does not overwrite there', async () => {
+test('detects a provider that requires virtual-hosted buckets, and still refuses to overwrite a file', async () => {
   const held = new Map<string, { readonly bytes: Buffer; readonly headers: Record<string, string> }>();
   const refusal = '<Error><Code>SecondLevelDomainForbidden</Code><Message>Not in the path.</Message></Error>';
   // A proxy routes the made-up host names here.

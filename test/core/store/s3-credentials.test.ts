@@ -47,7 +47,7 @@ async function storeWith(more: Pick<OpenableStore, 'credentials'>) {
   return await openStore({ url: 's3://bucket/x', ...more, options: { endpoint } }, { signal, onNode: true });
 }
 
-test("rereads a node's credentials file, and ignores it while half written", async () => {
+test("rereads a node's credentials file, and ignores it while it is half written", async () => {
   renew('first');
   const store = await storeWith({ credentials: { kind: 'node-file', path: file } });
   await listed(store);

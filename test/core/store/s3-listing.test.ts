@@ -15,8 +15,8 @@ afterEach(() => {
 });
 
 /**
- * Returns ten names per page without a continuation token, and 403 for HEAD of a missing object, as with prefix-limited
- * credentials.
+ * Opens a store on a server that returns ten names per page without a continuation token. It answers HEAD for a missing
+ * object with 403, as happens when credentials are limited to a prefix.
  */
 async function open(isStuck = false) {
   server = createServer((request, answer) => {
@@ -51,7 +51,7 @@ test('reads a truncated listing to the end without a continuation token', async 
   expect(await listed(await open())).toEqual(names);
 });
 
-test('fails if the listing never advances', async () => {
+test('fails if the server keeps returning the same page', async () => {
   await expect(listed(await open(true))).rejects.toMatchObject({ reason: 'store-failed' });
 });
 

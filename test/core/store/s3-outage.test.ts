@@ -15,7 +15,7 @@ afterEach(() => void server.close());
 const well = (answer: ServerResponse) =>
   answer.writeHead(200, { 'content-type': 'application/xml' }).end('<ListBucketResult/>');
 const gone = (answer: ServerResponse) => answer.destroy();
-/** A load balancer without backends. */
+/** Responds like a load balancer that has no backends. */
 const unavailable = (answer: ServerResponse) =>
   answer.writeHead(503, { 'content-type': 'text/html' }).end('<html><title>503 Service Unavailable</title></html>');
 
@@ -37,7 +37,7 @@ async function ask(answers: readonly ((answer: ServerResponse) => unknown)[], re
   return said;
 }
 
-test('waits for a server that has responded before, also behind a load balancer', async () => {
+test('waits out an outage of a server that has responded before, even behind a load balancer', async () => {
   expect(await ask([well, gone, unavailable], 2)).toEqual(['listed', 'listed']);
 });
 

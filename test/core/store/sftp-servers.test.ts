@@ -19,6 +19,6 @@ test.each<[mode: number | undefined, longName: string, expected: boolean]>([
   [0o600, '-rw------- 1 u g 7 Nov 21 backup.db', true],
   [0o700, 'drwx------ 1 u g 7 Nov 21 folder', false],
   [undefined, '', true],
-])('mode %s with long name %j is a file: %s', (mode, longName, expected) => {
+])('whether an entry with mode %s and long name %j is a file: %s', (mode, longName, expected) => {
   expect(isFileThere({ mode }, longName)).toBe(expected);
 });

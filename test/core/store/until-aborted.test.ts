@@ -15,7 +15,7 @@ test('does not retain chunks that have passed through', async () => {
     }
     await new Promise(setImmediate);
     collect();
-    // The last one or two may still be on a stack.
+    // The last one or two chunks may still be referenced from the stack.
     expect(passed.filter((bytes) => bytes.deref() !== undefined).length).toBeLessThan(5);
   }
   let pieces = 0;

@@ -62,7 +62,7 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
     });
   }, 60_000);
 
-  test('accepts a commit index that we have raised, and so does etcd', async () => {
+  test('is still accepted, by us and by etcd, after we raise its commit index', async () => {
     await withCopy(written, async (dataDirectory) => {
       const wal = join(dataDirectory, 'member/wal');
       await raiseCommit(wal, facts, facts.last.index);
@@ -78,7 +78,7 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
     });
   }, 60_000);
 
-  test('drops the torn record when the commit index is raised', async () => {
+  test('loses its partly written last record when we raise the commit index', async () => {
     await withCopy(written, async (dataDirectory) => {
       const wal = join(dataDirectory, 'member/wal');
       let cut = facts;
@@ -179,7 +179,7 @@ describe('a corrupted log', () => {
     expect(before).toBe(sound.last.index);
   }, 60_000);
 
-  test('treats random bytes as damage or a torn end', async () => {
+  test('treats random bytes as damage or as a partly written last record', async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 2000 }), async (noise) => {
         const facts = await read(Buffer.from(noise)).catch((thrown: unknown) => thrown);

@@ -47,7 +47,7 @@ export async function writtenWal(
     const { ok } = await fetch(`${etcd.clientUrl}/v3/kv/put`, { method: 'POST', body });
     if (!ok) throw new Error(`etcd ${version} does not take a value of ${valueBytes} bytes`);
   }
-  // JSON would round the ids.
+  // Use a regex, because parsing the JSON would round the IDs.
   const ids = /cluster_id":(\d+),"member_id":(\d+)/.exec(etcd.ctl('endpoint', 'status', '-w', 'json'));
   const [status] = JSON.parse(etcd.ctl('endpoint', 'status', '-w', 'json')) as EndpointStatus[];
   if (status === undefined || ids === null) throw new Error('etcd says nothing of itself');

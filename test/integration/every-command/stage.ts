@@ -14,7 +14,9 @@ import { freePorts } from '../../local/free-ports.ts';
 
 export interface Stage {
   readonly work: string;
-  /** For the plugin. It and the agents record the modules that they load in the file `LOADED_MODULES`. */
+  /**
+   * The plugin's environment. The plugin and the agents record each module that they load in the file `LOADED_MODULES`.
+   */
   readonly environment: NodeJS.ProcessEnv & { readonly LOADED_MODULES: string };
   readonly accessFile: string;
   /** Values for the placeholders in the steps. */
@@ -90,7 +92,7 @@ export async function setStage(stack: AsyncDisposableStack): Promise<Stage> {
   };
 }
 
-/** A snapshot of a real Kubernetes cluster, plain and as other tools pack it. */
+/** Writes a snapshot of a real Kubernetes cluster, both as a plain file and packed the way other tools do it. */
 function writeSnapshots(work: string): void {
   copyFileSync(
     join(import.meta.dirname, '../../core/snapshot/fixtures/kubernetes-1.20.db'),

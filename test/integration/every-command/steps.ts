@@ -157,7 +157,7 @@ const installation: readonly Step[] = [
 
 export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...stores, ...operations, ...installation];
 
-/** Lazily loaded parts that no step can reach, and why. The test only loads them. */
+/** Lazily loaded modules that no step can reach, each with the reason. The test only checks that they load. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
   'plugin/connect/etcd-machines.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',

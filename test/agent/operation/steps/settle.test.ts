@@ -1,4 +1,7 @@
-/** Before a member is stopped, both apply and rollback wait for the other members. Uses three real etcd members. */
+/**
+ * Tests that apply and rollback both wait for the other members before they stop a member. Uses three real etcd
+ * members.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { settleStep } from '../../../../agent/operation/steps/settle.ts';

@@ -1,6 +1,6 @@
 /**
- * Points an API server under systemd at new etcd members and back. Uses scratch files; the lab tests cover real
- * systemd.
+ * Tests switching an API server under systemd to new etcd members and back. Uses scratch files; the lab tests cover
+ * real systemd.
  */
 import { expect, test } from '@jest/globals';
 import { once } from 'node:events';

@@ -1,4 +1,4 @@
-/** Updates a cluster's records on a small fake API server. */
+/** Tests the step that updates the nodes and addresses recorded in Kubernetes, against a small fake API server. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:https';

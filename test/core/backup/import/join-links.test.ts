@@ -81,7 +81,7 @@ test('joins an increment that overlaps the full snapshot', async () => {
   ]);
 });
 
-test('names a link that was altered', async () => {
+test('names an increment that was altered', async () => {
   const increment = await since(2, databaseOf({ 2: 'a=1', 3: 'b=1' }));
   const { manifest } = await since(2, databaseOf({ 2: 'a=1', 3: 'b=2' }));
   const first = await whole({ 2: 'a=1' });

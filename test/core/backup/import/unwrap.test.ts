@@ -1,4 +1,4 @@
-/** xz and bzip2 as the real programs write them. @integration */
+/** Tests reading files written by the real xz and bzip2 programs. @integration */
 import { beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -50,7 +50,7 @@ describe.each(['xz', 'bzip2'])('%s', (program) => {
     await expect(read(damage(packed(program, plain, '-1')))).rejects.toMatchObject({ reason: 'seal-damaged' });
   });
 
-  test('passes on the failure of its source', async () => {
+  test('passes on an error from its source', async () => {
     async function* failing(): AsyncGenerator<Buffer> {
       yield* inPieces(packed(program, plain, '-1').subarray(0, 50_000));
       throw new Error('the disk is gone');

@@ -33,7 +33,7 @@ test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Bac
   expect(await kept([...a, ...b, ...c], rules, reading)).toEqual(names(expected));
 });
 
-test('extra backups never displace another backup', async () => {
+test('backups marked as extra never cause another backup to be deleted', async () => {
   const some = fc.option(fc.integer({ min: 1, max: 3 }), { nil: undefined });
   const minutes = fc.uniqueArray(fc.nat(300), { maxLength: 6 });
   await fc.assert(

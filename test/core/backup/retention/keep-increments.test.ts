@@ -7,7 +7,10 @@ import { incrementFormat, manifestFormat, type SnapshotManifest } from '../../..
 const hourMs = 3_600_000;
 const beginMs = Date.UTC(2026, 10, 21);
 
-/** One increment an hour, each continuing the one before, and a full snapshot at some of the hours. */
+/**
+ * Builds a history with one increment per hour, each continuing the previous one, and full snapshots at the chosen
+ * hours.
+ */
 function history(hours: number, wholeAt: (hour: number) => boolean) {
   const common = (hour: number) => ({
     sha256: `${hour}`,
@@ -41,12 +44,12 @@ test('keeps two days of increments that build on a full snapshot', () => {
   );
   expect(kept.get('inc-99')).toBe('less than two days old');
   expect(kept.has('inc-51')).toBe(true);
-  // Older, but it links that morning's full snapshot to the kept increments.
+  // This increment is older than two days, but it links that morning's full snapshot to the kept increments.
   expect(kept.get('inc-49')).toMatch(/needs it$/);
   expect(kept.has('inc-47')).toBe(false);
 });
 
-test('keeps older increments if the only full snapshot is older still', () => {
+test('keeps older increments if the only full snapshot is even older', () => {
   const kept = keptOf(
     history(100, (hour) => hour === 0),
     99,

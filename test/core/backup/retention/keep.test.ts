@@ -8,8 +8,8 @@ const cluster = { name: 'prod', uid: 'u-1' };
 const nowMs = Date.parse('2026-11-21T12:00:00Z');
 
 /**
- * Parses 10-byte snapshots in November 2026: `21T08`, `20T23:30 v` (verified), `20 v cut` (partitioned member), `19
- * other` (other cluster), `18 v keys=7`.
+ * Builds snapshots from shorthand. Each has 10 bytes and is dated in November 2026: `21T08`, `20T23:30 v` (verified),
+ * `20 v cut` (from a partitioned member), `19 other` (from another cluster), `18 v keys=7`.
  */
 const snapshots = (text: string): Candidate[] =>
   text.split('; ').map((line) => {
@@ -135,7 +135,7 @@ const anyRules: fc.Arbitrary<RetentionRules> = fc.record(
 describe('for any snapshots and rules', () => {
   const own = (each: Candidate) => each.cluster.uid !== 'u-2' && each.cluster.name === 'prod';
 
-  test("keeps the newest verified snapshot and other clusters' snapshots, and decides each once with a reason", () => {
+  test("keeps the newest verified snapshot and other clusters' snapshots, and gives each snapshot one decision with a reason", () => {
     fc.assert(
       fc.property(named, anyRules, (all, rules) => {
         const { keep: stay, remove } = keep(all, rules, { nowMs, cluster, inUse: new Set(['n0']) });

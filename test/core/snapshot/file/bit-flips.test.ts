@@ -1,4 +1,4 @@
-/** Flips a sample of bits; hack/test.sh --all flips 10,000. */
+/** Tests snapshots with one flipped bit. By default it tries a sample of bits; hack/test.sh --all tries 10,000. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Database } from '../../../../core/bbolt/database.ts';

@@ -14,7 +14,10 @@ import { flipped, inMemory, readFixture, resealed } from '../fixtures/fixtures.t
 
 const pageBytes = 4096;
 
-/** etcd's checksum covers whatever is on the member's disk, so it matches a damaged database too. */
+/**
+ * Returns whether the page check finds damage, and expects `snapshot verify` to agree. Recomputes etcd's checksum
+ * first: it covers whatever is on the member's disk, so it matches a damaged database too.
+ */
 async function isDamaged(snapshot: Buffer): Promise<boolean> {
   const source = inMemory(resealed(snapshot));
   const damaged = 'damage' in (await checkPages(source));
@@ -22,8 +25,8 @@ async function isDamaged(snapshot: Buffer): Promise<boolean> {
   return damaged;
 }
 
-describe('finds exactly what snapshot verify finds', () => {
-  test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('passes the sound snapshot %s', async (name) => {
+describe('the page check finds the same damage as snapshot verify', () => {
+  test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('accepts the undamaged snapshot %s', async (name) => {
     const source = inMemory(await readFixture(name));
     expect(await checkPages(source)).toMatchObject({ summary: await readSummary(source) });
   });
@@ -32,7 +35,7 @@ describe('finds exactly what snapshot verify finds', () => {
     ['zeroed', 0, pageBytes],
     ['torn after its first sector', 512, pageBytes],
     ['without its first sector', 0, 512],
-  ])('each page in turn is %s', async (_what, from, to) => {
+  ])('when each page in turn is %s', async (_what, from, to) => {
     const snapshot = await readFixture('etcd35');
     let found = 0;
     for (let at = 0; at + pageBytes < snapshot.length; at += pageBytes)
@@ -40,7 +43,7 @@ describe('finds exactly what snapshot verify finds', () => {
     expect(found).toBeGreaterThan(2);
   });
 
-  test('a bit is flipped anywhere', async () => {
+  test('when a bit is flipped anywhere', async () => {
     const snapshot = await readFixture('etcd34');
     const flip = fc.asyncProperty(fc.nat(snapshot.length - 33), fc.nat(7), async (offset, bit) => {
       await isDamaged(flipped(snapshot, offset, bit));
@@ -48,12 +51,12 @@ describe('finds exactly what snapshot verify finds', () => {
     await fc.assert(flip, { numRuns: 150 });
   });
 
-  test('both meta pages are gone', async () => {
+  test('when both meta pages are zeroed', async () => {
     expect(await isDamaged((await readFixture('etcd35')).fill(0, 0, 2 * pageBytes))).toBe(true);
   });
 });
 
-test('an increment refuses a bad record among the new revisions', async () => {
+test('reading an increment fails on a bad record among the new revisions', async () => {
   const record = (revision: number) => new ProtobufWriter().text(1, 'a').number(3, revision).take();
   const key = { [revisionKey(2).toString('latin1')]: record(7), [revisionKey(3).toString('latin1')]: record(3) };
   const database = await openDatabase(inMemory(writeSnapshot({ key })));
@@ -84,7 +87,7 @@ describe('unleased keys', () => {
     expect(totalOf([['a', '1234'], then])).toEqual({ keys, bytes });
   });
 
-  test('estimates very many keys within 2 %', () => {
+  test('estimates a very large key count to within 2 %', () => {
     const count = 300_000;
     const { keys } = totalOf(Array.from({ length: count }, (_, at) => [`/registry/pods/shop/cart-${at}`, 'v']));
     expect(Math.abs(keys / count - 1)).toBeLessThan(0.02);

@@ -49,7 +49,9 @@ describe('SnapshotHash', () => {
     [544, true],
     [4096, false],
     [4096 + 32, true],
-  ])('%i bytes can end in a checksum: %s', (sizeBytes, expected) => expect(hasTrailer(sizeBytes)).toBe(expected));
+  ])('whether a file of %i bytes can end in a checksum: %s', (sizeBytes, expected) =>
+    expect(hasTrailer(sizeBytes)).toBe(expected),
+  );
 
   test('an altered byte makes the checksum differ', async () => {
     const snapshot = await readFixture('etcd34');

@@ -16,8 +16,8 @@ async function verify(bytes: Uint8Array, manifest?: SnapshotManifest) {
   return await verifySnapshot({ source, manifest });
 }
 
-describe('a sound snapshot', () => {
-  test.each(['etcd34', 'etcd35'] as const)('verifies for %s', async (name) => {
+describe('an undamaged snapshot', () => {
+  test.each(['etcd34', 'etcd35'] as const)('passes verification: %s', async (name) => {
     const verdict = await verify(await readFixture(name));
     expect(verdict).toMatchObject({
       sound: true,
@@ -131,7 +131,7 @@ describe('bad input', () => {
   test.each([
     ['grows', async (file: string) => await appendFile(file, 'more')],
     ['shrinks', async (file: string) => await truncate(file, 10_000)],
-  ])('reports a file that %s during reading as changed', async (_what, change) => {
+  ])('reports that the file changed if it %s while being read', async (_what, change) => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path);
     await change(file.path);
@@ -196,7 +196,7 @@ describe('the manifest', () => {
 });
 
 describe('hashing in a thread during the page walk', () => {
-  /** Verifies a file with and without the thread. */
+  /** Verifies a file with and without the hashing thread. */
   async function bothWays(bytes: Uint8Array) {
     await using file = await temporaryFile(bytes);
     await using source = await openFile(file.path);
@@ -242,7 +242,7 @@ describe('hashing in a thread during the page walk', () => {
   test.each([
     ['grows', async (file: string) => await appendFile(file, 'more')],
     ['shrinks', async (file: string) => await truncate(file, 10_000)],
-  ])('reports a file that %s during reading as changed', async (_what, change) => {
+  ])('reports that the file changed if it %s while being read', async (_what, change) => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path);
     await change(file.path);
@@ -282,7 +282,7 @@ describe('hashing in a thread during the page walk', () => {
   });
 
   test('stops when aborted', async () => {
-    // Sparse: a second of hashing, and nothing to walk.
+    // A sparse file takes a second to hash, but has no pages to walk.
     await using file = await temporaryFile(Buffer.from('no database'));
     await truncate(file.path, 4 * 1024 ** 3);
     await using source = await openFile(file.path);

@@ -2,7 +2,10 @@ import { expect, test } from '@jest/globals';
 import { LogWrites } from '../../../../core/snapshot/history/log-writes.ts';
 import type { Action, Operation } from '../../../../core/wal/request.ts';
 
-/** `a=x@5` puts x if a has revision 5, `a@5` deletes it then, and without `@` the write is unconditional. */
+/**
+ * Parses shorthand: `a=x@5` sets a to x if a has revision 5, and `a@5` deletes a on the same condition. Without `@` the
+ * write is unconditional.
+ */
 function request(text: string): Action {
   if (text === 'revoke') return { kind: 'revoke', lease: 1n };
   const [write = '', expected] = text.split('@');

@@ -88,7 +88,7 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
   expect(names(new Chains(all).of(wanted))).toEqual(expected);
 });
 
-test('rejects a base from just before a recovery, although its revision fits', () => {
+test("doesn't use a base snapshot from just before a recovery, although its revision fits", () => {
   const before = backupAt(0, { revision: 7 });
   const after = backupAt(0.3, { revision: 5 });
   const increment = backupAt(0.6, { after, revision: 9 });

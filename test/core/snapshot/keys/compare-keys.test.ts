@@ -127,7 +127,7 @@ describe('comparing keys', () => {
     ['another, much older cluster', new Keyspace().put(c, b, ...hundred), /different writes/],
     ['another, much newer cluster', new Keyspace(undefined, 1000).put(a, b), /no key in both/],
     ['an etcd with every key deleted', new Keyspace(snapshot).delete(a, b, c), undefined],
-  ])('decides whether revisions are comparable with %s', async (_what, live, why) => {
+  ])("decides whether the snapshot's revisions can be compared with those of %s", async (_what, live, why) => {
     const found = await compared(snapshot, live);
     expect(found.why).toEqual(why === undefined ? undefined : expect.stringMatching(why));
   });

@@ -33,12 +33,12 @@ function stored(text: string): StoredEncryption {
 
 describe('which values an API server can decrypt', () => {
   test.each<[string, readonly string[], string, boolean]>([
-    ['the key by its name', ['secrets = aescbc:a'], 'secrets aescbc/v1:a', true],
-    ['any of its keys', ['secrets = aescbc:b,a'], 'secrets aescbc/v1:a', true],
-    ['any of its providers', ['secrets = identity secretbox:a aescbc:a'], 'secrets aescbc/v1:a', true],
-    ['no other key', ['secrets = aescbc:b'], 'secrets aescbc/v1:a', false],
-    ['no other provider by the same name', ['secrets = aesgcm:a secretbox:a'], 'secrets aescbc/v1:a', false],
-    ['no later version', ['secrets = aescbc:a'], 'secrets aescbc/v2:a', false],
+    ['matches a key by its name', ['secrets = aescbc:a'], 'secrets aescbc/v1:a', true],
+    ['matches any key of a provider', ['secrets = aescbc:b,a'], 'secrets aescbc/v1:a', true],
+    ['matches any provider of a rule', ['secrets = identity secretbox:a aescbc:a'], 'secrets aescbc/v1:a', true],
+    ['a key with another name', ['secrets = aescbc:b'], 'secrets aescbc/v1:a', false],
+    ['the same key name under another provider', ['secrets = aesgcm:a secretbox:a'], 'secrets aescbc/v1:a', false],
+    ['a later version of the provider', ['secrets = aescbc:a'], 'secrets aescbc/v2:a', false],
     ['ignores the rule of another resource', ['configmaps = aescbc:a'], 'secrets aescbc/v1:a', false],
     ['plain values if no rule matches', ['secrets = aescbc:a'], 'configmaps identity', true],
     ['plain values by identity', ['secrets = aescbc:a identity'], 'secrets identity', true],
@@ -48,13 +48,13 @@ describe('which values an API server can decrypt', () => {
     ['a key with a colon in its name', ['secrets = aescbc:a:b'], 'secrets aescbc/v1:a', true],
     ['matches by provider if the key name is unknown', ['secrets = aescbc:ä'], 'secrets aescbc/v1', true],
     ['built-in groups', ['deployments.apps = aescbc:a'], 'deployments aescbc/v1:a', true],
-    ['no resource of that name in the core group', ['deployments = aescbc:a'], 'deployments aescbc/v1:a', false],
+    ['a rule without its group', ['deployments = aescbc:a'], 'deployments aescbc/v1:a', false],
     ['custom resources', ['widgets.example.com = aescbc:a'], 'widgets.example.com aescbc/v1:a', true],
     ['a group', ['*.apps = aescbc:a'], 'deployments aescbc/v1:a', true],
     ['a custom group', ['*.example.com = aescbc:a'], 'widgets.example.com aescbc/v1:a', true],
     ['the core group', ['*. = aescbc:a'], 'secrets aescbc/v1:a', true],
-    ['the core group alone', ['*. = aescbc:a'], 'deployments aescbc/v1:a', false],
-    ['everything', ['*.* = aescbc:a'], 'widgets.example.com aescbc/v1:a', true],
+    ['a resource outside the core group', ['*. = aescbc:a'], 'deployments aescbc/v1:a', false],
+    ['the global wildcard', ['*.* = aescbc:a'], 'widgets.example.com aescbc/v1:a', true],
     ['prefers a resource to its group', ['secrets = aescbc:a', '*. = aescbc:b'], 'secrets aescbc/v1:b', false],
     [
       'prefers a group to the global wildcard',
@@ -78,7 +78,7 @@ describe('which values an API server can decrypt', () => {
     ],
     ['an unknown resource that no rule matches', ['secrets = aescbc:a'], 'things aescbc/v1:a', false],
     ['the allocations of the core group', ['*. = aescbc:a'], 'ranges aescbc/v1:a', true],
-  ])('decides by the providers (%s): given %j, can it read %s', (_, rules, text, readable) => {
+  ])('%s: checks whether the rules %j can read "%s"', (_, rules, text, readable) => {
     const found = stored(text);
     expect(unreadableBy([found], configuration(...rules))).toEqual(readable ? [] : [found]);
   });

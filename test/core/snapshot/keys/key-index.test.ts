@@ -28,7 +28,7 @@ async function gathered(records: AsyncIterable<KeyRecord>): Promise<KeyRecord[]>
   return found;
 }
 
-/** Splits records into runs of `each`. */
+/** Splits the records into runs of `each` records. */
 async function* runsOf(records: readonly KeyRecord[], each: number): AsyncGenerator<KeyRun> {
   const run = new KeyRun(1000);
   for (let at = 0; at < records.length; at += each) {
@@ -124,7 +124,7 @@ describe('indexed keys', () => {
     expect(found).toEqual(await gathered(readKeys(options)));
   });
 
-  /** A snapshot with an index of many small runs, and its expected keys. */
+  /** Creates a snapshot whose index has many small runs, and returns it with its expected keys. */
   async function indexed(name: string) {
     const file = await temporaryFile(await readFixture('kubernetes'));
     const source = await openFile(file.path, { settledMs: 0 });
@@ -150,7 +150,7 @@ describe('indexed keys', () => {
     return { options, scanned, indexPath, whole, [Symbol.asyncDispose]: dispose };
   }
 
-  test('stay correct after any bit flip in the index, which is rebuilt', async () => {
+  test('stay correct after any bit flip in the index, and the index is rebuilt', async () => {
     await using made = await indexed('flipped');
     const { options, scanned, indexPath, whole } = made;
     const key = scanned[scanned.length >> 1]?.key ?? '';
@@ -183,7 +183,7 @@ describe('indexed keys', () => {
       () => Buffer.from('{"format":"kubectl-etcd keys 1","identity":"1-2"}\n["/registry/a",1,1,0,1,1,null]\n'),
     ],
     ['noise', (whole) => new SeededRandom('noise').bytes(whole.length)],
-  ])('stay correct with an index that is %s', async (what, change) => {
+  ])('stay correct with a bad index: %s', async (what, change) => {
     await using made = await indexed(what);
     const { options, scanned, indexPath, whole } = made;
     expect(change(whole).equals(whole)).toBe(false);

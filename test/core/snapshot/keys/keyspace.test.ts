@@ -77,7 +77,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
   test.each([
     [29, 'revision-compacted', '--revision 30'],
     [68, 'revision-future', 'omit --revision for the newest state'],
-  ])('rejects revision %i as %s', async (revision, reason, next) => {
+  ])('rejects revision %i with reason %s', async (revision, reason, next) => {
     const database = await databaseOf(name);
     await expect(keysAt({ database, revision })).rejects.toMatchObject({ reason, next });
     await expect(readKey({ database, keys: ['/registry/a'], revision })).rejects.toMatchObject({ reason });
@@ -102,7 +102,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
   });
 });
 
-test('merges spilled runs in key order, and the earliest run wins', async () => {
+test('merges spilled runs in key order, and takes a duplicate key from the earliest run', async () => {
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '/', '\u00ff', '\0'), maxLength: 4 });
   const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
   const state = fc.record({
