@@ -79,7 +79,7 @@ describe('snapshots', () => {
     ['snapshot status -', /LIVE KEYS +1 /],
     ['snapshot diff -', /late1, .late2, .late3/],
     ['restore - --dry-run', /^Restore standard input/m],
-  ])('%s reads standard input', async (command, expected) => {
+  ])('"%s" reads the snapshot from standard input', async (command, expected) => {
     expect(done(await piped('s.tar.xz', ...command.split(' '))).stdout).toMatch(expected);
   });
 
@@ -113,7 +113,7 @@ describe('snapshots', () => {
     ['empty', 1, 'without member/snap/db'],
     ['cut.db.xz', 1, 'cut off'],
     ['-', 1, 'it is empty'],
-  ])('refuses %s', async (given, code, words) => {
+  ])('refuses the input "%s" and says why', async (given, code, words) => {
     expect(expectCode(await plugin('snapshot', 'status', given), code).stderr).toContain(words);
   });
 

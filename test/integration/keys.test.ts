@@ -1,4 +1,7 @@
-/** `put`, `del`, `get`, `ls`, `usage` and `watch` on the etcd of a real API server that encrypts three resources, each with another provider. */
+/**
+ * Tests `put`, `del`, `get`, `ls`, `usage` and `watch` on the etcd of a real API server that encrypts three resources,
+ * each with a different provider.
+ */
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { randomBytes } from 'node:crypto';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -17,7 +20,10 @@ const encrypted = [
 const yes = ['--yes', '--cluster-name', 'local'];
 let kubernetes: LocalKubernetes;
 
-/** Gives the agent a node with kubeadm's manifests, which is where it finds the encryption configuration. @returns that file. */
+/**
+ * Writes kubeadm's manifests for the agent's node, because the agent finds the encryption configuration through them.
+ * @returns the path of the encryption configuration.
+ */
 async function makeNode(): Promise<string> {
   const { cluster } = kubernetes;
   const { directory } = cluster.member('n1');
@@ -75,7 +81,10 @@ async function stored(
   return found && { value: found.value, lease: found.lease };
 }
 
-/** Makes a change, and returns a function that pastes its printed undo into a shell. */
+/**
+ * Runs a command that changes a key. Returns a function that runs the undo command it printed, as if pasted into a
+ * shell.
+ */
 async function change(...argv: string[]) {
   const [, words = ''] = /To undo it: kubectl etcd (.*)\n$/.exec(done(await plugin(...argv, ...yes)).stdout) ?? [];
   const { environment, directory: cwd } = kubernetes;

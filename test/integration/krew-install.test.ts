@@ -45,7 +45,8 @@ beforeAll(async () => {
   });
   await rm(dist, { recursive: true });
 
-  // Like krew: unpack, copy the files listed in the manifest, and link its bin under the plugin's name.
+  // Install as krew does: unpack, copy the files listed in the manifest, and link the manifest's `bin` under the
+  // plugin's name.
   const { spec } = v.parse(manifest, parse(await readFile(join(root, 'krew/etcd.yaml'), 'utf8')));
   const [platform] = spec.platforms;
   if (platform === undefined) throw new Error('krew/etcd.yaml names no platform');
@@ -90,7 +91,7 @@ test('uses its bundled Node even if an old one is on PATH', async () => {
   });
 });
 
-test('without its bundled Node, refuses an old one with a clear message', async () => {
+test('without its bundled Node, refuses an old Node on PATH with a clear message', async () => {
   await rm(join(directory, 'store/etcd/v0/program/node'));
   expect(await start(join(bin, 'kubectl-etcd'))).toMatchObject({
     code: 1,

@@ -147,7 +147,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
       expectCode(ran, 1);
       expect(ran.stdout).toContain(words);
     }
-    // Compressed files are unpacked first. If that fails, there is no verdict.
+    // Compressed files are unpacked first. If that fails, verify prints an error instead of a verdict.
     for (const [format, start] of Object.entries({ gzip: '1f8b0800000000000003', xz: 'fd377a585a00000000' })) {
       writeFileSync(join(work, `${format}.db`), Buffer.from(start, 'hex'));
       const cut = await plugin(['snapshot', 'verify', `${format}.db`]);

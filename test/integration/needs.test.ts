@@ -18,7 +18,10 @@ import { runPlugin } from '../local/run-plugin.ts';
 
 const mib = 1024 ** 2;
 const confirmed = ['--yes', '--cluster-name', 'local'];
-/** Reserved for documentation (RFC 5737), so no machine has it. It is only bound, never connected to. */
+/**
+ * This address is reserved for documentation (RFC 5737), so no machine has it. Tests only try to bind it, and never
+ * connect to it.
+ */
 const foreignAddress = '192.0.2.77';
 
 let work = '';
@@ -191,7 +194,7 @@ describe.each([
   });
 });
 
-test('restore adds up the space that it needs on the same file system', async () => {
+test('restore adds up its space requirements when they fall on the same file system', async () => {
   using _ = filledUp(200 * mib);
   await expectRefused(['restore', 'saved.db', '--dry-run'], /not enough space for the restore[^]*n2[^]*needs 26\d MiB/);
 });
@@ -214,7 +217,7 @@ describe('recover', () => {
     },
   );
 
-  test('goes ahead without another node that could not start', async () => {
+  test('leaves out a node other than the survivor if its etcd could not start', async () => {
     using _ = lostAddress('n3');
     const ran = await plugin('recover', '--from', 'n1', '--dry-run');
     expectCode(ran, 0);

@@ -40,7 +40,7 @@ async function addOldGlibc(root: string): Promise<void> {
   await cp(lib64, join(root, 'lib64'), { recursive: true, verbatimSymlinks: true });
 }
 
-/** Starts a command in the root, with mounts, processes and a network of its own that end with it. */
+/** Starts a command chrooted into `root`, in new mount, PID and network namespaces that end with the command. */
 function startIn(root: string, command: readonly string[], variables: Record<string, string> = {}) {
   const enter = `mount --rbind /dev "$0/dev"; mount -t proc proc "$0/proc"; exec chroot "$0" "$@"`;
   const argv = ['--mount', '--net', '--pid', '--fork', '--kill-child', 'sh', '-ec', enter, root, ...command];

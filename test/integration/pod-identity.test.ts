@@ -1,4 +1,4 @@
-/** A scheduled backup with the proxy and the cloud identity that the keeper's pod passes on to the agent. */
+/** Tests that a scheduled backup uses the proxy and the cloud identity that the agent's pod passes on to the agent. */
 import { expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
@@ -87,7 +87,7 @@ testAll(
     await writeFile(identity, JSON.stringify(federation));
     const ofPod = { HTTP_PROXY: proxy, GOOGLE_APPLICATION_CREDENTIALS: identity };
     await copyIdentity(ofPod, join(work, 'copies'));
-    // The agent can't see the pod's files.
+    // Delete the originals, because a real agent can't see the pod's files.
     for (const path of [token, identity]) await rm(path);
 
     const etcdDirectory = await directoryOfEtcd();

@@ -1,4 +1,7 @@
-/** `snapshot put-back` against a real API server, with the controllers that bind, release and delete. Each case has its own namespace. */
+/**
+ * Tests `snapshot put-back` against a real API server and the controllers that bind, release and delete volumes. Each
+ * case has its own namespace.
+ */
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,7 +19,7 @@ beforeAll(async () => {
 });
 afterAll(() => kubernetes[Symbol.asyncDispose]());
 
-/** A scene whose snapshot has the claim `data`, bound to a volume. */
+/** Sets up a namespace whose snapshot contains the claim `data`, bound to a volume. */
 async function withBoundClaim(namespace: string, policy: string) {
   const here = await scene(namespace);
   await here.create(here.volume(policy), here.claim('data'));
@@ -122,7 +125,7 @@ describe('volumes', () => {
   test.concurrent.each([
     ['whole', 'namespace/whole'],
     ['set', 'statefulset/db'],
-  ])('%s: a StatefulSet starts on its old volume after the deletion of %s', async (namespace, name) => {
+  ])('in the namespace "%s", a StatefulSet starts on its old volume after %s was deleted', async (namespace, name) => {
     const here = await scene(namespace);
     await here.create(here.volume('Retain'), here.statefulSet({ whenDeleted: 'Delete' }));
     await here.untilBound('data-db-0');

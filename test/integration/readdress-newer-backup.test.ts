@@ -1,4 +1,6 @@
-/** Without a quorum, `readdress` rebuilds the cluster from one member, so it needs the guards of `recover`. */
+/**
+ * Without a quorum, `readdress` rebuilds the cluster from one member, so it needs the same safety checks as `recover`.
+ */
 import { afterAll, expect } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,7 +15,7 @@ const work = mkdtempSync('/tmp/krn-');
 afterAll(() => rmSync(work, { recursive: true, force: true }));
 
 testAll(
-  'refuses to lose writes that a backup has, and doctor marks the move as lossy',
+  'refuses to lose writes that a backup contains, and doctor warns that the move loses data',
   async () => {
     const etcdDirectory = await directoryOfEtcd();
     await using cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });

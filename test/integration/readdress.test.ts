@@ -1,4 +1,4 @@
-/** Moves real etcds between loopback addresses, with the built program. */
+/** Uses the built program to move real etcd members between loopback addresses. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -12,7 +12,7 @@ import { testAll } from '../local/tier.ts';
 
 const consent = ['--yes', '--cluster-name', 'local'];
 const caseMs = 180_000;
-/** Reserved for documentation, so etcd cannot bind it. */
+/** An address that is reserved for documentation, so etcd cannot bind it. */
 const lost = '192.0.2.7';
 
 function clusterOf(members: number) {
@@ -48,7 +48,7 @@ function clusterOf(members: number) {
       const file = join(cluster.member(name).directory, 'etcd.json');
       await writeFile(file, (await readFile(file, 'utf8')).replaceAll(`//${from}:`, `//${to}:`));
     },
-    /** Each member serves the data at its address, and is listed there. */
+    /** Asserts that each member serves the data at the given address, and has that address in the member list. */
     expectAt: async (...hosts: string[]) => {
       for (const [at, host] of hosts.entries()) {
         expect(await etcdctl(`n${at + 1}`, host, 'get', '/kept')).toContain('through every move');

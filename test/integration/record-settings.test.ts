@@ -12,7 +12,7 @@ const original =
   'apiVersion: kubeadm.k8s.io/v1beta4\netcd:\n  local:\n    dataDir: /var/lib/etcd\nkind: ClusterConfiguration\n';
 
 testAll(
-  'writes the settings to kubeadm-config, and undoes that',
+  'writes the settings to kubeadm-config, and can undo the change',
   async () => {
     await using kubernetes = await LocalKubernetes.start();
     const { directory } = kubernetes;

@@ -49,7 +49,7 @@ const directory = (name: string) => {
 };
 const adHoc = (path: string): StoreChoice => ({ definition: { url: `node://${path}` } });
 
-describe('a backup that holds far less than the one before', () => {
+describe('a backup that holds far less data than the previous one', () => {
   const path = () => directory('less');
   const take = async (node: string) => {
     const done = await lastOf(events(node, backupPath.take, { store: adHoc(path()) }));
@@ -57,11 +57,11 @@ describe('a backup that holds far less than the one before', () => {
     return done;
   };
 
-  // A transaction with only success operations.
+  // Puts 40 keys in one transaction. The blank lines leave its conditions and its failure branch empty.
   const putForty = (under: string) =>
     etcdctl(['txn'], `\n${Array.from({ length: 40 }, (_, key) => `put ${under}${key} v`).join('\n')}\n\n\n`);
 
-  test('is flagged, and the full backup is kept until a later one is as large', async () => {
+  test('is flagged, and the previous backup is kept until a later one is equally large', async () => {
     putForty('/registry/things/');
     putForty('/less/');
     const full = await take('n2');

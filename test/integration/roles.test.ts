@@ -100,7 +100,7 @@ const onlyForAdmins = [
   `access replace-ca ${yes}`,
 ];
 
-/** These use the API server or SSH, or make no connection. */
+/** Commands that need no access file: they use the API server or SSH, or make no connection. */
 const withoutAccessFile = ['undelete', 'install', 'uninstall', 'rebuild', 'completion'];
 const outageOrDrasticAdvice =
   /quorum is lost|QUORUM LOST|does not answer|do not answer|no member|--dead|etcd (?:restore|recover|rebuild|member rejoin)/;
@@ -167,7 +167,7 @@ describe.each(roles)('with the role %s', (role) => {
       const { code, stdout, stderr } = await run(line);
       expect(stdout).toMatch(state);
       expect(stdout + stderr).not.toMatch(outageOrDrasticAdvice);
-      // These two also measure the speed of this machine.
+      // `check` and `doctor` also measure this machine's speed, which can affect their exit code.
       expect(['check', 'doctor'].includes(line) ? [0, 3] : [0]).toContain(code);
       if (line === 'top') expect(stdout.includes('Top writers are not shown')).toBe(!isBackup);
     },
@@ -189,7 +189,7 @@ describe.each(roles)('with the role %s', (role) => {
   );
 });
 
-test('names the role when it prevents reaching a store through the agents', async () => {
+test('names the role in the error if the role may not reach a store through the agents', async () => {
   await using server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const environment = {

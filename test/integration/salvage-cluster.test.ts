@@ -1,4 +1,7 @@
-/** Three members with a backup lose power. Their logs start at a restore, so no log can replace a database. */
+/**
+ * Tests `salvage` after all three members of a cluster with a backup lose power. Their logs only go back to a restore,
+ * so a log alone can't rebuild a database.
+ */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';

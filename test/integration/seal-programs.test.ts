@@ -45,7 +45,7 @@ describe('the standard tools open our files', () => {
     ['zstd', ['zstd', '-d', '-q', '-c']],
     ['gzip', ['gzip', '-d', '-c']],
     ['none', ['cat']],
-  ] as const)('%s and age can open our files', async (compress, [program, ...flags]) => {
+  ] as const)('open an encrypted file with the compression "%s"', async (compress, [program, ...flags]) => {
     await writeFile(at('ours.age'), await all(seal(file('plain'), { compress, encryptTo: [recipient] }).bytes));
     await run('age', ['-d', '-i', at('key'), '-o', at('ours'), at('ours.age')]);
     await run('sh', ['-c', `${[program, ...flags].join(' ')} <"$1" >"$2"`, 'sh', at('ours'), at('opened')]);

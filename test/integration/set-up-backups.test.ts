@@ -100,7 +100,7 @@ test('a second run with a new interval updates the schedule and keeps the store 
   expect(key()).toBe(before);
 }, 60_000);
 
-test('a run without an interval keeps later changes to the schedule', async () => {
+test('a run without an interval preserves changes made to the schedule since the first run', async () => {
   expect(await plugin('schedule', 'set', 'main', '--keep-daily', '90')).toMatchObject({ code: 0 });
   expect(await setUp({})).toMatchObject({ exit: 0, said: expect.stringContaining('main is unchanged') as unknown });
   expect((await plugin('schedule', 'list')).stdout).toMatch(/^main +\*\/30 .*daily 90/m);
@@ -215,7 +215,7 @@ test('increments allow restoring any minute, and retention keeps everything they
     expect(JSON.parse(await run([etcdutl, 'snapshot', 'status', file, '-w', 'json']))).toMatchObject({ revision });
     expect(['value-one', 'value-two'].map((value) => readFileSync(file).includes(value))).toEqual(has);
   }
-  // A manual drill counts for the schedule whose newest backup it tests.
+  // A manual drill is credited to a schedule if it tests that schedule's newest backup.
   await done('drill', 'latest');
   expect(JSON.parse(await done('schedule', 'status', '-o', 'json'))).toMatchObject({
     schedules: [{ name: 'main', lastDrill: { result: 'done' } }],

@@ -228,7 +228,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       return await ask(session);
     }
 
-    /** Writes and compacts after the first page of keys, up to `times` times. */
+    /** Writes and compacts right after the first page of keys has been listed, up to `times` times. */
     function compactedMeanwhile(times: number) {
       let left = times;
       return (routes: Routes): Routes => ({
@@ -256,7 +256,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(await compare(3)).toMatchObject({ live: null, unreadable: { reason: 'keys-compacted', node: 'n1' } });
     });
 
-    test('reports an older agent that lacks the request, without failing', async () => {
+    test("reports that an older agent can't list keys, instead of failing", async () => {
       const older = (routes: Routes): Routes =>
         Object.fromEntries(Object.entries(routes).filter(([known]) => known !== path.keys));
       const document = await withRoutes(older, (session) =>
@@ -285,7 +285,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       await expect(none).rejects.toMatchObject({ reason: 'not-a-database' });
     });
 
-    test('finds changed keys after a restore with a revision bump, and reports them as unknown without one', async () => {
+    test('finds changed keys after a restore with a revision bump, and reports them as unknown after a restore without a bump', async () => {
       const compare = (name: string) =>
         withRoutes(
           (routes) => routes,

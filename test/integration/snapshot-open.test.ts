@@ -1,4 +1,7 @@
-/** `snapshot open`, `drill --api-server` and reading values through a scratch API server, all with a real kube-apiserver. */
+/**
+ * Tests `snapshot open`, `drill --api-server` and reading values through a scratch API server, all with a real
+ * kube-apiserver.
+ */
 import { execFile, type ChildProcess } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -77,7 +80,7 @@ test(
     await expect(kubectl('--token=wrong', 'get', '--raw=/api/v1/secrets')).rejects.toThrow(/logged in/);
     expect(await kubectl('get', 'configmap/leased', '-o=name')).toBe('configmap/leased\n');
 
-    // k9s discovers all resources, asks what it may do, and watches.
+    // Make the same requests as k9s: discover all resources, ask for the user's permissions, and watch.
     expect(await kubectl('api-resources', '--verbs=watch', '-o=name')).toContain('widgets.example.com\n');
     const watch = '--raw=/api/v1/namespaces/default/secrets?watch=true&timeoutSeconds=1';
     expect(await kubectl('get', watch)).toMatch(/^\{"type":"ADDED".*"name":"password"/);
@@ -145,7 +148,7 @@ testAll(
 );
 
 testAll(
-  "gives a shell the snapshot's kubeconfig even if its startup files set another, and closes when the shell ends",
+  "gives a shell the snapshot's kubeconfig even if the shell's startup files set another, and closes when the shell exits",
   async () => {
     writeFileSync(file('.bashrc'), `export KUBECONFIG=${file('kubeconfig')}\n`);
     const environment = { ...kubernetes.environment, SHELL: '/bin/bash', HOME: kubernetes.directory };

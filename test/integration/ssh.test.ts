@@ -135,7 +135,7 @@ describe('a client key', () => {
     const [, pid = ''] = /SSH_AGENT_PID=(\d+)/.exec(execFileSync('ssh-agent', ['-a', socket]).toString()) ?? [];
     try {
       const environment = { ...process.env, SSH_AUTH_SOCK: socket };
-      // More keys than a server allows attempts.
+      // Load more keys than the server allows login attempts.
       for (let other = 0; other < 7; other += 1) await makeKey(join(work, `other${other}`), 'ed25519');
       const add = (name: string) =>
         execFileSync('ssh-add', ['-q', join(work, name)], { env: environment, stdio: 'ignore' });

@@ -19,8 +19,8 @@ import type { Person } from '../local/lone-agent.ts';
 import { expectInTime } from '../local/time-limits.ts';
 
 /**
- * Shorter than the timeout for silent connections, so that waiting for one to close would fail the test, but long
- * enough for a busy machine.
+ * How quickly a valid client must be served. This is shorter than the timeout for silent connections, so the test fails
+ * if the agent waits for one of them to close, but long enough for a busy machine.
  */
 const servedWithinMs = 3_000;
 
@@ -183,7 +183,7 @@ test('reports a port that is in use, and binds it once it is free', async () => 
 }, 20_000);
 
 describe('socket-only requests', () => {
-  test('refuses requests over the network for the CA key, register updates and one-off certificates', async () => {
+  test('refuses network requests for the CA key, for updates to the register and for one-off certificates', async () => {
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
     using session = new AgentSession(await dialAgent(target, anna, AbortSignal.timeout(5_000)), agent.node);
     const send = { method: 'PUT', json: { nodes: [], certificates: [], revocations: [] } } as const;
@@ -322,7 +322,8 @@ test('renews its own certificate without a restart', async () => {
   const person = await young.person('anna@laptop');
   const target = { node: young.node, addresses: ['127.0.0.1'], port: young.port };
   const serials = new Set<string>();
-  // Covers three certificates, each used for four seconds and valid for two more in case the machine is busy.
+  // Run long enough to see three certificates. Each is used for four seconds, and stays valid for two more in case the
+  // machine is busy.
   const endMs = Date.now() + 13_000;
   while (Date.now() < endMs) {
     const socket = await dialAgent(target, person, AbortSignal.timeout(10_000));

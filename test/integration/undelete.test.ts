@@ -1,6 +1,6 @@
 /**
- * `history` and `undelete` against a real API server, its controllers, and three members.
- * The cases build on each other.
+ * Tests `history` and `undelete` against a real API server, its controllers, and three members. The cases build on each
+ * other.
  */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { readdirSync, rmSync } from 'node:fs';
@@ -83,7 +83,7 @@ test('restores a namespace and its CRD from the log, without rerunning a finishe
   expect(await kubectl('get pods -n shop -l job-name=migrate -o name')).toBe('');
 });
 
-testAll("a copy reuses neither the original's volume nor its address", async () => {
+testAll("a copy in another namespace reuses neither the original's volume nor its address", async () => {
   done(await plugin('snapshot save copy.db'));
   const { stdout } = expectCode(await plugin('snapshot put-back namespace/shop --from copy.db --to-namespace twin'), 1);
   expect(stdout.match(/failed|incomplete.*/g)).toEqual([expect.stringContaining('the copy gets an empty volume')]);
@@ -105,28 +105,31 @@ testAll('restores a custom resource together with the Secret that was garbage-co
   );
 });
 
-testAll('a StatefulSet from a deleted namespace gets its claim, which was deleted before it', async () => {
-  const uid = await kubectl('get namespace shop -o jsonpath={.metadata.uid}');
-  const ownerReferences = [{ apiVersion: 'v1', kind: 'Namespace', name: 'shop', uid }];
-  const role = { apiVersion: 'rbac.authorization.k8s.io/v1', kind: 'ClusterRole' };
-  await kubernetes.create('default', { ...role, metadata: { name: 'of-shop', ownerReferences } });
-  await kubectl('create configmap just-before -n shop');
-  await kubectl('delete configmap just-before -n shop');
-  await kubectl('delete namespace/shop');
-  await kubectl('delete clusterrole of-shop --ignore-not-found');
-  await compact();
-  expect(expectCode(await plugin('undelete sts/db -n shop'), 1).stderr).toContain(
-    'first: kubectl create namespace shop',
-  );
-  await kubectl('create namespace shop');
-  expect(done(await plugin('undelete sts/db -n shop')).stdout).toContain('persistentvolumeclaims/data-db-0 created');
-  await untilBound();
+testAll(
+  'a StatefulSet from a deleted namespace gets its claim back, although the claim was deleted first',
+  async () => {
+    const uid = await kubectl('get namespace shop -o jsonpath={.metadata.uid}');
+    const ownerReferences = [{ apiVersion: 'v1', kind: 'Namespace', name: 'shop', uid }];
+    const role = { apiVersion: 'rbac.authorization.k8s.io/v1', kind: 'ClusterRole' };
+    await kubernetes.create('default', { ...role, metadata: { name: 'of-shop', ownerReferences } });
+    await kubectl('create configmap just-before -n shop');
+    await kubectl('delete configmap just-before -n shop');
+    await kubectl('delete namespace/shop');
+    await kubectl('delete clusterrole of-shop --ignore-not-found');
+    await compact();
+    expect(expectCode(await plugin('undelete sts/db -n shop'), 1).stderr).toContain(
+      'first: kubectl create namespace shop',
+    );
+    await kubectl('create namespace shop');
+    expect(done(await plugin('undelete sts/db -n shop')).stdout).toContain('persistentvolumeclaims/data-db-0 created');
+    await untilBound();
 
-  const { stdout, stderr } = done(await plugin('undelete namespace/shop --overwrite'));
-  expect(stdout).toContain('clusterroles/of-shop created');
-  const advice = /to bring them back too: kubectl etcd (.*)/.exec(stderr)?.[1] ?? '';
-  expect((await plugin(advice)).stdout).toContain('configmaps/just-before created');
-});
+    const { stdout, stderr } = done(await plugin('undelete namespace/shop --overwrite'));
+    expect(stdout).toContain('clusterroles/of-shop created');
+    const advice = /to bring them back too: kubectl etcd (.*)/.exec(stderr)?.[1] ?? '';
+    expect((await plugin(advice)).stdout).toContain('configmaps/just-before created');
+  },
+);
 
 testAll(
   "an object older than one member's log is found in another log or a backup, or is reported as lost",
@@ -136,7 +139,7 @@ testAll(
     done(await plugin('snapshot save --store ./store'));
     const walOf = (node: string) => join(kubernetes.cluster.member(node).directory, 'data/member/wal');
     const segments = (node: string) => readdirSync(walOf(node)).filter((file) => file.endsWith('.wal'));
-    // etcd would purge it after four more segments.
+    // Deletes a member's oldest log segment, as etcd would after four more segments.
     const purge = (node: string) => rmSync(join(walOf(node), segments(node).sort()[0] ?? ''));
     const ballast = { apiVersion: 'v1', kind: 'ConfigMap', data: { a: 'x'.repeat(1_000_000) } };
     for (let count = 0; ['n1', 'n2', 'n3'].some((node) => segments(node).length < 2); count += 1)

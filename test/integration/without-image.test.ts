@@ -1,6 +1,7 @@
 /**
- * Runs the command of an agent pod that doesn't use our image. Builds its root as a container runtime would: an empty
- * directory with the host mounts from the DaemonSet. Only the agent program is fake; the lab tests the real one.
+ * Runs the command of an agent pod that doesn't use our image. The pod's root file system is built as a container
+ * runtime would build it: an empty directory with the host mounts from the DaemonSet. Only the agent program is fake;
+ * the lab tests the real one.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFile, spawn } from 'node:child_process';
@@ -98,13 +99,13 @@ function bridge(): Promise<{ readonly stdout: string; readonly stderr: string }>
   });
 }
 
-test('an exec suggests install while the program is missing', async () => {
+test('an exec into the pod suggests running install while the program is missing', async () => {
   const { stderr } = await bridge();
   expect(stderr).toBe('the program is not yet on this node: kubectl etcd install\n');
   expect(exitedWith('', stderr, 'cp1')).toMatchObject({ next: 'kubectl etcd install', node: 'cp1' });
 });
 
-test('runs the keeper and the bridge as soon as the program arrives', async () => {
+test('runs the keeper and the bridge as soon as the program has been delivered', async () => {
   program(onNodes.program, 'new');
   await untilSaid('new: /usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs keep');
   expect((await bridge()).stdout).toBe('new: /usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs bridge\n');

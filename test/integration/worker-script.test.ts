@@ -55,7 +55,7 @@ test.each([
   ['another node', () => run('worker-1', ca), /is not worker-1;/],
   ['another cluster', () => run('worker-10', makeAuthority({ clusterName: 'kubernetes' })), /another cluster/],
   ['a truncated script', () => run('worker-10', ca, 150), /syntax error/i],
-])('changes nothing for %s', (_, attempt, said) => {
+])('changes nothing when run with %s', (_, attempt, said) => {
   const before = filesBelow(root);
   const { status, stderr } = attempt();
   expect({ failed: status !== 0, stderr }).toEqual({ failed: true, stderr: expect.stringMatching(said) });

@@ -138,7 +138,7 @@ test('takes every scheduled backup, and none from the split-off member', async (
   for (let atMs = firstMs; atMs < firstMs + threeHoursMs; atMs += tickMs) expect(ticks).toContain(atMs);
   // The split-off node records why it can't take a backup.
   const refused = () => backups[0]?.records.all.find(({ result }) => result === 'failed')?.failure;
-  // n1 only tries when it is first in line, which depends on the time of day.
+  // n1 attempts a backup only when it is first in the order of nodes, and that order depends on the time of day.
   while (refused() === undefined && Date.now() < firstMs + 8 * threeHoursMs) await jump();
   const why = 'n1 has its own cluster; the main cluster is n2, n3';
   expect(refused()).toMatchObject({ reason: 'member-outside', why });

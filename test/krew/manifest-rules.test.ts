@@ -48,7 +48,7 @@ describe('rejects what krew would reject', () => {
     [['spec', 'platforms', 0, 'files', 3, 'from'], 'COPYING', 'spec.platforms.0.files: LICENSE is missing'],
     [['spec', 'platforms', 0, 'bin'], 'kubectl-other', 'spec.platforms.0.bin: kubectl-other is not among'],
     [['spec', 'platforms', 0, 'checksum'], 'x', 'spec.platforms.0.checksum: Invalid key'],
-  ])('%j = %j', (path, value, problem) => {
+  ])('the field %j set to %j', (path, value, problem) => {
     const broken: unknown = structuredClone(parse(text));
     setIn(broken, path, value);
     expect(manifestProblems('etcd.yaml', broken)).toContainEqual(expect.stringContaining(problem));

@@ -9,7 +9,10 @@ import type { Reach } from '../../plugin/connect/agent/reach.ts';
 
 const within = () => AbortSignal.timeout(30_000);
 
-/** @param reach called for each request, because it doesn't exist yet when the tests are declared. */
+/**
+ * @param reach returns the way to reach the agents. It is called for each request, because the agents aren't running
+ * yet when the tests are declared.
+ */
 export function asking(reach: () => Reach) {
   async function ask<Schema extends v.GenericSchema>(
     node: string,

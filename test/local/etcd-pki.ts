@@ -8,7 +8,11 @@ import { clientNames, clientProfile, memberProfile } from '../../core/operation/
 
 const yearMs = 365 * 24 * 3_600_000;
 
-/** Backdates the CA by three years, so that it can issue expired certificates. @param folders one per member. */
+/**
+ * Creates the CA and each member's certificates. The CA is backdated by three years, so that it can issue expired
+ * certificates.
+ * @param folders one per member.
+ */
 export function makeEtcdPki(folders: readonly string[]): void {
   const authority = makeAuthority({ clusterName: 'etcd', nowMs: Date.now() - 3 * yearMs });
   for (const folder of folders) {

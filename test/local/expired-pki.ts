@@ -7,7 +7,8 @@ const dayMs = 24 * 3_600_000;
 const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n?/g;
 
 /**
- * Rewrites every certificate in a PEM file or kubeconfig that `change` selects, so that it has `daysLeft`.
+ * Re-signs the certificates in a PEM file or kubeconfig for which `change` returns true, so that they expire in
+ * `daysLeft` days.
  * @param authorities the CAs that may have signed them.
  */
 export function expired(

@@ -1,9 +1,9 @@
 /**
- * Ports for programs that can't choose their own.
+ * Reserves ports for programs that can't pick a free port themselves.
  *
- * A test may keep a server stopped for seconds. The kernel would meanwhile give its port to any other listener or
- * outgoing connection, so these ports are below the kernel's own range. An abstract Unix socket reserves each one
- * against other test processes until this process exits.
+ * A test may keep a server stopped for seconds, during which the kernel could give its port to another listener or to
+ * an outgoing connection. So these ports lie below the range that the kernel assigns from. An abstract Unix socket
+ * reserves each port against other test processes until this process exits.
  */
 import { randomInt } from 'node:crypto';
 import { once } from 'node:events';

@@ -14,7 +14,7 @@ export async function killInPhase(
   let said = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     said += text;
-    // Progress lines begin with the time, unlike the plan.
+    // Progress lines begin with a timestamp, which distinguishes them from the lines of the plan.
     if (said.split('\n').some((line) => /^\d{4}-/.test(line) && line.includes(phase))) child.kill('SIGKILL');
   });
   await once(child, 'close');

@@ -1,4 +1,7 @@
-/** The files of a kubeadm control-plane node, below a directory. Uses EC keys, because RSA keys are slow to generate. */
+/**
+ * Writes the files of a kubeadm control-plane node into a directory. Uses EC keys, because RSA keys are slow to
+ * generate.
+ */
 import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { issueCertificate, makeAuthority, newKeys, type Credentials } from '../../core/access/certificates.ts';

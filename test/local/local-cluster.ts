@@ -166,7 +166,7 @@ export class LocalCluster implements AsyncDisposable {
     await writeFile(file, JSON.stringify({ ...description, ...described }, null, 2));
   }
 
-  /** Starts etcd without waiting for health, which a member without its cluster never reaches. */
+  /** Starts etcd without waiting for it to become healthy, which never happens if the rest of its cluster is down. */
   async launchEtcd(name: string): Promise<void> {
     const member = this.member(name);
     member.etcd = await this.#startEtcd(name, member.directory);
@@ -307,7 +307,7 @@ export class LocalCluster implements AsyncDisposable {
 
 /** Builds the description that the agent reads: etcd's command line and process identity. */
 async function describeProcess(command: string[], logFile: string, { pid }: ChildProcess): Promise<ProcessDescription> {
-  // An etcd that cannot start may be gone already.
+  // If etcd failed to start, its process may already have exited.
   const startTime = await startTimeTicks(pid ?? 0).catch(() => 1);
   return { command, logFile, process: { pid: pid ?? 0, startTime } };
 }

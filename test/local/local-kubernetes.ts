@@ -23,7 +23,7 @@ export class LocalKubernetes implements AsyncDisposable {
   readonly #kubeconfig: string;
   readonly #processes: ChildProcess[] = [];
 
-  /** Starts etcd and its agent; `startApiServer` is next. */
+  /** Starts etcd and its agent. Call `startApiServer` next. */
   static async start(members = 1): Promise<LocalKubernetes> {
     const [binaries, etcdDirectory] = [await kubernetesBinaries(), await directoryOfEtcd('3.5')];
     const cluster = await startLocalCluster({ directory: mkdtempSync('/tmp/kek-'), etcdDirectory, members });
@@ -98,7 +98,7 @@ export class LocalKubernetes implements AsyncDisposable {
     ]);
   }
 
-  /** @returns its standard output. Rejects if it fails. */
+  /** Runs kubectl, and rejects if it fails. @returns its standard output. */
   async kubectl(...argv: string[]): Promise<string> {
     const flags = [`--kubeconfig=${this.#kubeconfig}`, `--cache-dir=${join(this.directory, 'cache')}`];
     return (await run(this.#binaries.kubectl, [...flags, ...argv], { cwd: this.directory, maxBuffer: 64 * 1024 ** 2 }))
@@ -136,7 +136,9 @@ export class LocalKubernetes implements AsyncDisposable {
   }
 }
 
-/** Repeats a check until it passes; controllers take a moment. Rejects with its last error. */
+/**
+ * Repeats a check until it passes, because controllers take a moment. On timeout, rejects with the check's last error.
+ */
 export async function eventually(check: () => unknown, timeoutMs = 60_000): Promise<void> {
   const endMs = Date.now() + timeoutMs;
   for (;;)

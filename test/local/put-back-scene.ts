@@ -1,4 +1,7 @@
-/** A real API server with the controllers that bind, release and delete, and namespaces on it for the tests of `put-back`. */
+/**
+ * Fixtures for the tests of `put-back`: a real API server, the controllers that bind, release and delete volumes, and
+ * test namespaces.
+ */
 import { expect } from '@jest/globals';
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -57,7 +60,10 @@ export const pods = {
   template: { metadata: { labels: { app: 'a' } }, spec: { containers: [{ name: 'c', image: 'example.com/a' }] } },
 };
 
-/** A new namespace, and commands for it. Volumes and their storage class are named after it. */
+/**
+ * Creates a namespace, and returns helpers that work in it. Volumes and their storage class are named after the
+ * namespace.
+ */
 export async function sceneOn(kubernetes: LocalKubernetes, namespace: string) {
   await kubernetes.kubectl('create', 'namespace', namespace);
   const kubectl = (...argv: string[]) => kubernetes.kubectl('-n', namespace, ...argv);

@@ -43,7 +43,7 @@ interface Shop {
   /** The volume's directory, and the node that has it. */
   readonly path: string;
   readonly node?: string;
-  /** A container that ends at once. */
+  /** A container that exits immediately. */
   readonly job?: object;
 }
 
@@ -84,7 +84,10 @@ export function shopObjects({ image, path, node, job }: Shop): object[] {
   ];
 }
 
-/** The output of `kubectl get -o json` without UIDs, status, and what the API server records about each write. */
+/**
+ * Strips the output of `kubectl get -o json` of UIDs, status, and the metadata that the API server records for each
+ * write.
+ */
 export function comparable(json: string): unknown {
   const ignored =
     /^(status|uid|resourceVersion|generation|creationTimestamp|managedFields)$|controller-uid$|bound-by-controller$/;

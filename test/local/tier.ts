@@ -1,4 +1,7 @@
-/** Cases that only `hack/test.sh --all` runs. They are always declared, so that the faster tiers count them as skipped. */
+/**
+ * Declares test cases that only `hack/test.sh --all` runs. They are declared in every run, so that the faster runs
+ * count them as skipped.
+ */
 import { describe, test } from '@jest/globals';
 
 export const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';

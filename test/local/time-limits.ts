@@ -4,8 +4,9 @@ import { expect } from '@jest/globals';
 const spare = 1.5;
 
 /**
- * A limit on wall-clock time. Only the benchmark `hack/test.sh --timed` enforces it, by running one file at a time: next to
- * other tests, it would measure the machine's load. A test must also assert the outcome.
+ * Asserts a limit on wall-clock time. The limit is enforced only by the benchmark `hack/test.sh --timed`, which runs
+ * one file at a time; alongside other tests, it would just measure the machine's load. A test must therefore also
+ * assert the outcome.
  */
 export function expectInTime(tookMs: number, limitMs: number): void {
   if (process.env['KUBECTL_ETCD_TEST_TIMED'] === 'yes') expect(tookMs).toBeLessThan(limitMs * spare);

@@ -1,4 +1,4 @@
-/** The kinds that real namespaces hold, each in a form that is easy to get wrong. */
+/** Objects of the kinds found in real namespaces, each in a form that is easy to restore incorrectly. */
 const object = (apiVersion: string, kind: string, name: string, fields: object = {}) => {
   return { apiVersion, kind, metadata: { name }, ...fields };
 };
@@ -54,7 +54,7 @@ export const usualObjects: readonly object[] = [
   }),
   object('v1', 'Secret', 'empty', { data: { nothing: '' } }),
   object('v1', 'ServiceAccount', 'quiet', { automountServiceAccountToken: false }),
-  // The pod is older than these two, which would have changed it or rejected it.
+  // The pod is created before this LimitRange and ResourceQuota, which would otherwise change or reject it.
   object('v1', 'LimitRange', 'defaults', { spec: { limits: [{ type: 'Container', default: { memory: '1Gi' } }] } }),
   object('v1', 'ResourceQuota', 'none', { spec: { hard: { pods: '0', services: '0' } } }),
 ];

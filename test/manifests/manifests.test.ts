@@ -40,7 +40,7 @@ test('the manifests contain exactly the objects of an installation', () => {
 });
 
 describe.each(objects.map((object) => [object.kind, object] as const))('%s', (_kind, object) => {
-  // The generated client keeps the fields that Kubernetes' API describes and drops the others, as an API server would.
+  // The generated client drops any field that isn't in the Kubernetes API, as an API server would.
   test('has no field that Kubernetes does not know', () => {
     const known: unknown = JSON.parse(JSON.stringify(loadYaml(JSON.stringify(object))));
     expect(known).toEqual(object);

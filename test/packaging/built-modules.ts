@@ -10,7 +10,7 @@ export interface BuiltModule {
   readonly file: string;
   /** The source file, for a program's main module and for the target of an `import()`. Undefined for shared code. */
   readonly source: string | undefined;
-  /** False if only libraries import it. */
+  /** False if this module is imported only by third-party libraries. */
   readonly isLoadedByUs: boolean;
   /** The files that it imports statically. */
   readonly imports: readonly string[];

@@ -80,7 +80,7 @@ async function compareConfiguration(buildah: Buildah): Promise<void> {
     throw failure(`it runs as ${JSON.stringify(config)}, not as ${JSON.stringify(expected)}`);
 }
 
-/** Uses chroot, so that the program starts only if the image has every shared library. */
+/** Starts the program under chroot, so that it runs only if the image contains every shared library that it needs. */
 async function startProgram(image: string): Promise<void> {
   const program = '/usr/local/lib/kubectl-etcd/kubectl-etcd.cjs';
   const help = await run(['chroot', image, nodePath, program, '--help'], {

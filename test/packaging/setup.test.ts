@@ -32,7 +32,7 @@ async function setUp(failures: number) {
   return { ...ran, calls };
 }
 
-test('retries until the registry responds, and names it', async () => {
+test('retries until the registry responds, and names the registry in its message', async () => {
   const { code, stderr, calls } = await setUp(2);
   expect({ code, calls }).toEqual({ code: 0, calls: 3 });
   expect(stderr).toContain("the download from npm's registry https://registry.example failed; trying again in 0 s");

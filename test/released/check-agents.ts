@@ -1,4 +1,4 @@
-/** Gives today's agents the state that released agents wrote, and restores the sample backups. */
+/** Runs the current agents on the state that released agents wrote, and restores the sample backups. */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,8 +11,8 @@ import type { Trial } from './trial.ts';
 import { chains, from } from './check-files.ts';
 
 /**
- * Sets up a node from its sample, with an empty etcd and the original certificates: the ones that the product issues
- * expire after a year.
+ * Sets up a node from its sample, with an empty etcd. Uses the original certificates, because those issued by the
+ * product expire after a year.
  */
 export function furnish(node: string, sample: string): void {
   mkdirSync(folderOf(node));
@@ -23,8 +23,8 @@ export function furnish(node: string, sample: string): void {
 }
 
 /**
- * Two members have lost their data. The agent of n2 has only its member.json, and that of n3 only the file that blocks
- * etcd. Both must keep etcd from starting.
+ * Checks that agents keep etcd from starting after two members have lost their data. The agent of n2 has only its
+ * member.json, and the agent of n3 has only the file that blocks etcd.
  */
 export async function dataGone(trial: Trial, sample: string): Promise<void> {
   const gone = ['n2', 'n3'];
@@ -88,7 +88,7 @@ export async function agentState(trial: Trial): Promise<void> {
   );
 }
 
-/** The agent still knows what it last sent to each webhook, so it won't notify twice. */
+/** Checks that the agent still knows what it last sent to each webhook, so that it won't notify twice. */
 async function told(trial: Trial): Promise<void> {
   for (const node of nodes) {
     const file = join(samples, trial.version, node, 'state/backup/told.json');
@@ -105,7 +105,7 @@ async function told(trial: Trial): Promise<void> {
   }
 }
 
-/** The samples hold an interrupted restore. After `resume`, the cluster serves that snapshot. */
+/** Resumes the interrupted restore in the samples, and checks that the cluster then serves the restored snapshot. */
 export async function resumeOpenOperation(trial: Trial): Promise<void> {
   const { operations } = JSON.parse(readFileSync(join(root, 'said/operation-list.json'), 'utf8')) as {
     operations: { id: string; open: boolean }[];
@@ -128,7 +128,7 @@ export async function restoreSealed(trial: Trial): Promise<void> {
   await trial.expectContents('restore');
 }
 
-/** Restores to the middle of one chain, then to the end of the other. */
+/** Restores to the middle of one chain, then to the end of the other chain. */
 export async function restoreIncrements(trial: Trial): Promise<void> {
   const [, middle, last] = readJson('moments.json') as readonly [Moment, Moment, Moment];
   for (const [name, store, { contents }] of [
@@ -140,7 +140,10 @@ export async function restoreIncrements(trial: Trial): Promise<void> {
   }
 }
 
-/** The old values that `put` and `del` saved bring etcd back to the middle of the chains. */
+/**
+ * Puts back the old values that `put` and `del` saved, and checks that etcd then has the same contents as in the middle
+ * of the chains.
+ */
 export async function oldValues(trial: Trial): Promise<void> {
   for (const name of readdirSync(join(root, 'old-values'))) {
     const key = `/${name.replace(/\.\d+\.value$/, '').replace('-', '/')}`;
@@ -149,7 +152,7 @@ export async function oldValues(trial: Trial): Promise<void> {
   await trial.expectContents('put of the old values', (readJson('moments.json') as readonly Moment[])[1]?.contents);
 }
 
-/** An access file still has exactly the rights of its role. */
+/** Checks that each access file still has exactly the rights of its role. */
 export async function roles(trial: Trial): Promise<void> {
   const as = (role: string) => ['--access', `access-${role}.json`];
   await each(

@@ -9,7 +9,7 @@ import { root } from './processes.ts';
 import { has, each } from './trial.ts';
 import type { Trial } from './trial.ts';
 
-/** Stores with a full snapshot and its increments. */
+/** The sample stores that contain a full snapshot and its increments. */
 export const chains = ['./chain-store', './sealed-chain-store'] as const;
 
 /** etcd's contents right after a full snapshot or an increment was saved. */
@@ -18,7 +18,7 @@ export interface Moment {
   readonly contents: Contents;
 }
 
-/** Every snapshot is intact and signed, and has the contents that etcd reported. */
+/** Checks that every snapshot is intact and signed, and has the contents that etcd reported. */
 export async function checkFiles(trial: Trial): Promise<void> {
   const contents = JSON.parse(readFileSync(join(root, 'contents.json'), 'utf8')) as Record<string, string>;
   const snapshots = ['files', 'store', 'plain-store'].flatMap((folder) =>
@@ -32,7 +32,7 @@ export async function checkFiles(trial: Trial): Promise<void> {
     const listed = await trial.json('snapshot keys', [file, ...key(file), '--values']);
     trial.same(`the contents of ${file}`, contents, withoutBump(contentsOf(listed)), 'exactly');
   };
-  // Run the first alone, so that the others find a warm compile cache.
+  // Run the first command alone, so that the others find a warm compile cache.
   await look(first);
   await each(others, look);
   // Verify one plain and one encrypted snapshot.
@@ -60,7 +60,7 @@ export async function checkFiles(trial: Trial): Promise<void> {
   if (has('moments.json')) await increments(trial);
 }
 
-/** `latest@TIME` gives etcd's contents at each recorded moment of each chain. */
+/** Checks that `latest@TIME` gives etcd's contents at each recorded moment of each chain. */
 async function increments(trial: Trial): Promise<void> {
   const moments = readJson('moments.json') as readonly Moment[];
   const wanted = [

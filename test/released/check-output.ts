@@ -17,7 +17,7 @@ export async function otherCommands(trial: Trial): Promise<void> {
       () => trial.json('snapshot save', ['--store', 'fresh']),
       () => trial.json('schedule run', ['fresh']),
       () => trial.json('store test', ['fresh']),
-      // This schedule is new, so nothing is overdue in any year.
+      // This schedule is new, so it is never overdue, whenever the check runs.
       () => trial.json('schedule status', ['fresh'], { codes: [0, 3] }),
       () => trial.json('snapshot copy', ['latest', '--store', './plain-store', './copied']),
       () => trial.json('snapshot import', ['files/plain.db', './imported']),
@@ -27,7 +27,8 @@ export async function otherCommands(trial: Trial): Promise<void> {
       () => trial.json('member remove', ['n3', ...dry]),
       async () => {
         const plan = await trial.json('member rejoin', ['n3', ...dry]);
-        // These print the same type of plan. Running them needs a node without a member, which is slow to set up.
+        // These commands print the same type of plan as `member rejoin`, so reuse its fields. Running them needs a node
+        // without a member, which is slow to set up.
         for (const command of ['member add', 'member replace'])
           for (const field of fieldsOf(plan)) trial.lines.add(`kubectl etcd ${command} -o json: ${field}`);
       },

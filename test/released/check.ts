@@ -1,4 +1,7 @@
-/** The compatibility check. Prints a line for each break, and exits with 1 if there is any. */
+/**
+ * Checks compatibility with the released versions. Prints a line for each incompatibility, and exits with 1 if there
+ * are any.
+ */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { checkout } from './cluster.ts';

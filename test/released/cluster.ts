@@ -93,7 +93,7 @@ export class Cluster {
     const session = connectHttp2('http://agent', {
       createConnection: () => connect(join(folderOf(node), 'agent.sock')),
     });
-    // The request reports the error.
+    // Ignore session errors, because the request reports them too.
     session.on('error', () => undefined);
     try {
       return await json(session.request({ ':path': path }, { signal: AbortSignal.timeout(20_000) }));
@@ -199,7 +199,7 @@ export class Cluster {
   }
 }
 
-/** Copies with modes 0600 and 0700, which git does not keep. */
+/** Copies files with mode 0600 and directories with mode 0700, because git does not keep these modes. */
 export function copyPrivately(from: string, to: string): void {
   cpSync(from, to, { recursive: true });
   const close = (path: string): void => {

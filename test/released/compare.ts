@@ -1,4 +1,4 @@
-/** Compares today's JSON output with what a released version printed. */
+/** Compares the current JSON output with what a released version printed. */
 
 /** Lists fields as `.members[].node string`. Node names become `*`. */
 export function fieldsOf(value: unknown, path = ''): string[] {
@@ -7,10 +7,10 @@ export function fieldsOf(value: unknown, path = ''): string[] {
   return Object.entries(value).flatMap(([name, each]) => fieldsOf(each, `${path}.${/^n\d$/.test(name) ? '*' : name}`));
 }
 
-/** The first difference. Added fields count only with `exactly`. */
+/** Describes the first difference between two values. Added fields count as differences only with `exactly`. */
 export function differenceOf(expected: unknown, is: unknown, exactly: boolean, path = ''): string | undefined {
   const shown = (value: unknown) => (value === undefined ? 'nothing' : JSON.stringify(value).slice(0, 80));
-  // Sentences may be reworded.
+  // Don't compare strings that contain a space, because sentences may be reworded between versions.
   if (!exactly && typeof expected === 'string' && typeof is === 'string' && expected.includes(' ')) return undefined;
   if (typeof expected !== 'object' || expected === null || typeof is !== 'object' || is === null)
     return Object.is(expected, is) ? undefined : `${path || 'it'} is ${shown(is)}, and was ${shown(expected)}`;

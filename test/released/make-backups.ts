@@ -68,7 +68,7 @@ export async function increments(recipient: string): Promise<void> {
     if (name.endsWith('.value')) renameSync(join(root, name), join(root, 'old-values', name));
 }
 
-/** Lets a schedule fail on every node until the agents have recorded a notification. */
+/** Lets a schedule fail on every node, and waits until the agents have recorded a notification. */
 export async function notified(): Promise<void> {
   const webhook = createServer((request, response) => request.resume().once('end', () => response.end())).listen(
     12384,
@@ -125,7 +125,7 @@ export async function snapshots(recipient: string): Promise<void> {
   await plugin(['snapshot', 'import', 'files/plain.db', './store', '--compress', 'zstd']);
 }
 
-/** Names in a store are unique only to the second. */
+/** Waits for the next second, because snapshot names in a store have a resolution of one second. */
 async function secondPasses(): Promise<void> {
   const second = Math.floor(Date.now() / 1000);
   await until('the next second', () => Math.floor(Date.now() / 1000) > second);
@@ -270,7 +270,7 @@ export async function stores(recipient: string): Promise<void> {
   await plugin(['snapshot', 'save', '--store', 'plain', '--compress', 'none']);
   await plugin(['drill', 'latest', '--store', 'plain']);
   await plugin(['drill', 'latest', '--store', 'nas', '--identity', 'key.txt']);
-  // The agent records that this directory is a mounted volume.
+  // Use a mounted volume, so that the agent records the directory as one.
   const volume = join(root, 'volume');
   mkdirSync(volume);
   execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', volume]);
@@ -279,6 +279,6 @@ export async function stores(recipient: string): Promise<void> {
   } finally {
     execFileSync('umount', [volume]);
   }
-  // Record a failed backup too: the path leads through a file.
+  // Record a failed backup too. It fails because a component of the path is a file.
   await plugin(['snapshot', 'save', `node://${root}/sockets.json/place`], 1);
 }

@@ -1,4 +1,4 @@
-/** Makes the samples of operations, and of the agents' memory of their member. */
+/** Makes the samples of operations, and of the record that each agent keeps about its member. */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { nodes, folderOf, consent } from './cluster.ts';
@@ -25,7 +25,10 @@ async function untilRemembered(): Promise<void> {
     );
 }
 
-/** Starts an empty cluster with the original member IDs, as `check` does. The open plan assumes these IDs. */
+/**
+ * Starts an empty cluster with the original member IDs, as `check` does. The plan of the interrupted restore assumes
+ * these IDs.
+ */
 async function asInTheBeginning(): Promise<void> {
   for (const node of nodes) await cluster.powerOff(node);
   for (const node of nodes) {
@@ -45,7 +48,7 @@ export async function operations(): Promise<void> {
   await plugin(['restore', 'files/plain.db', ...consent]);
   await cluster.untilServing(...nodes);
 
-  // A node dies half-way: the others resume with a second plan and fence it.
+  // A node dies half-way: the other nodes resume with a second plan, and fence the dead node.
   await killedAt('exchange', ['restore', 'latest', '--store', './store', '--identity', 'key.txt', ...consent]);
   await cluster.powerOff('n3');
   for (const id of openOperations()) await plugin(['operation', 'resume', id, '--dead', 'n3']);
@@ -69,7 +72,7 @@ export async function operations(): Promise<void> {
   }
   await cluster.untilServing(...nodes);
   await plugin(['member', 'remove', 'n3', ...consent]);
-  // Without the CA's key and certificates, `member add` has to fetch and issue them.
+  // Delete the CA's key and the certificates, so that `member add` has to fetch the key and issue new certificates.
   for (const name of readdirSync(join(folderOf('n3'), 'pki')))
     if (name !== 'ca.crt') rmSync(join(folderOf('n3'), 'pki', name), { recursive: true });
   await plugin(['member', 'add', 'n3', ...consent]);

@@ -82,7 +82,7 @@ function keep(): void {
     for (const name of ['state', 'pki'])
       cpSync(join(folderOf(node), name), join(target, node, name), { recursive: true });
     cpSync(join(folderOf(node), 'etcd.json'), join(target, node, 'etcd.json'));
-    // Pack the data that the open operation built: its 64 MiB logs are almost empty.
+    // Compress the data that the open operation built, because its 64 MiB logs are almost empty.
     if (existsSync(join(folderOf(node), built)))
       execFileSync('tar', ['-C', folderOf(node), '-czSf', join(target, node, `${built}.tar.gz`), built]);
   }

@@ -5,7 +5,7 @@ import { connect, createServer } from 'node:net';
 import type { Server } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Fixed, because the samples name it. */
+/** The sample cluster's directory. The path is fixed, because the samples contain it. */
 export const root = '/tmp/kubectl-etcd-released';
 
 export interface Ran {

@@ -21,7 +21,7 @@ import { samples, Trial, has } from './trial.ts';
 export interface Found {
   /** The printed fields, as lines of surface.txt. */
   readonly lines: ReadonlySet<string>;
-  /** One line for each break. */
+  /** One line for each incompatibility. */
   readonly breaks: readonly string[];
 }
 
@@ -45,7 +45,10 @@ export async function runAll(): Promise<Found> {
   return { lines, breaks };
 }
 
-/** @param isNewest also run the commands that need no samples; once is enough. */
+/**
+ * @param isNewest whether this is the newest version. The commands that need no samples run only then, because once is
+ * enough.
+ */
 async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
   const sample = join(samples, trial.version);
   for (const name of readdirSync(sample)) if (!/^n\d$/.test(name)) copyPrivately(join(sample, name), join(root, name));
@@ -57,7 +60,7 @@ async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
     trial.cluster.startEtcd(node, '--unsafe-no-fsync=true');
     trial.cluster.startAgent(node);
   }
-  // Operations mostly wait, so the file checks can run beside them.
+  // Operations spend most of their time waiting, so the file checks can run in parallel with them.
   const both = await Promise.allSettled([checkFiles(trial), checkCluster(trial, isNewest)]);
   for (const result of both) if (result.status === 'rejected') throw result.reason;
 }

@@ -166,7 +166,7 @@ function objects(): string[] {
         ...each(/"alert":"(\w+)"/g, 'alert'),
         ...each(/"hostPath":\{"path":"([^"]+)"/g, 'host path'),
         ...each(/"name":"((?:KUBECTL_ETCD|NODE)_\w+)"/g, 'variable'),
-        // The image changes with every version.
+        // Skip the image variable, because it changes with every version.
         ...each(/"name":"(KUBECTL_ETCD_(?!IMAGE)\w+","value":"[^"]+)"/g, 'value').map((line) =>
           line.replace('","value":"', '='),
         ),
@@ -175,7 +175,7 @@ function objects(): string[] {
   );
 }
 
-/** Metric names, including those that no run produces. Labels come from the runs. */
+/** Metric names, including metrics that no test run produces. Their labels are collected from the runs. */
 function metrics(): string[] {
   return filesIn(join(checkout, 'agent')).flatMap((file) => {
     const text = readFileSync(file, 'utf8');

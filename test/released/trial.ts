@@ -27,17 +27,19 @@ const changing: ReadonlySet<string> = new Set([
   'bundle extract',
   'drill',
 ]);
-/** More parallel commands would only wait for the CPU. */
+/** How many commands run in parallel. Any more would only wait for the CPU. */
 const atOnce = 4;
 
 interface Expected {
   /** Acceptable exit codes. */
   readonly codes?: readonly number[];
-  /** The name of the released version's output in said/. Today's output must contain all of it. */
+  /**
+   * The name under which said/ holds the released version's output. The current output must contain all of that output.
+   */
   readonly said?: string;
 }
 
-/** One run on the samples of one version. Collects the breaks, and the fields that commands print. */
+/** One run on the samples of one version. Collects the incompatibilities, and the fields that commands print. */
 export class Trial {
   readonly cluster: Cluster;
   readonly version: string;

@@ -9,9 +9,9 @@ const root = join(import.meta.dirname, '../..');
 const files = ['core', 'plugin', 'agent'].flatMap((room) => globSync(`${room}/**/*.ts`, { cwd: root }));
 
 /**
- * Matches the text before a value that is a command argument: for a program that takes files, or for one of our
- * commands that takes files, people, snapshots or addresses. Our other commands take only nodes, members, schedules and
- * operations. A command ends at a semicolon or where the sentence continues.
+ * Matches the text that precedes a command argument. It covers programs that take files, and those of our commands that
+ * take files, people, snapshots or addresses. Our other commands take only nodes, members, schedules and operations. A
+ * command ends at a semicolon or where the sentence continues.
  */
 const inCommand = new RegExp(
   [

@@ -1,4 +1,4 @@
-/** The source files of the product and their imports, including those of types and dynamic ones. */
+/** The product's source files and their imports, including type-only and dynamic imports. */
 import { globSync, readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import ts from 'typescript';

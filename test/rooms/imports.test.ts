@@ -35,7 +35,10 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
   tar: ['core/files/archive'],
 };
 
-/** A loose file, such as agent/main.ts, counts as its own room. */
+/**
+ * Returns the room (a folder such as agent/etcd) of a path. A file outside any such folder, like agent/main.ts, counts
+ * as a room by itself.
+ */
 const roomOf = (path: string): string => path.split('/').slice(0, 2).join('/');
 const arrow = ({ from, to }: Import): string => `${from} -> ${to}`;
 const isOurs = (path: string): boolean => sides.some((side) => within(path, side));
@@ -72,16 +75,19 @@ describe('rooms', () => {
     expect(upwards.map(arrow)).toEqual([]);
   });
 
-  test.each(rooms)('%s is imported only through its DOORS, and each door is used', (room) => {
-    const [purpose, ...lines] = read(`${room}/DOORS`).split('\n');
-    const doors = lines.filter(Boolean).map((line) => `${room}/${line}`);
-    const incoming = betweenRooms.filter(({ to }) => within(to, room));
-    expect(purpose).toMatch(/^[A-Z].* .*\.$/);
-    expect({
-      pastTheDoors: incoming.filter(({ to }) => !doors.includes(to)).map(arrow),
-      unusedDoors: doors.filter((door) => !incoming.some(({ to }) => to === door)),
-    }).toEqual({ pastTheDoors: [], unusedDoors: [] });
-  });
+  test.each(rooms)(
+    '%s is imported only through the files listed in its DOORS, and each of those files is used',
+    (room) => {
+      const [purpose, ...lines] = read(`${room}/DOORS`).split('\n');
+      const doors = lines.filter(Boolean).map((line) => `${room}/${line}`);
+      const incoming = betweenRooms.filter(({ to }) => within(to, room));
+      expect(purpose).toMatch(/^[A-Z].* .*\.$/);
+      expect({
+        pastTheDoors: incoming.filter(({ to }) => !doors.includes(to)).map(arrow),
+        unusedDoors: doors.filter((door) => !incoming.some(({ to }) => to === door)),
+      }).toEqual({ pastTheDoors: [], unusedDoors: [] });
+    },
+  );
 
   test('files do not import each other in a cycle, not even for types', () => {
     expect(cyclesIn(imports)).toEqual([]);
@@ -90,7 +96,7 @@ describe('rooms', () => {
   test.each([
     ['ab ac bd cd', []],
     ['ab bc cd db', ['b -> c -> d -> b']],
-  ])('the cycle search for the imports %s finds %j', (pairs, cycles) => {
+  ])('given the imports %s, finds the cycles %j', (pairs, cycles) => {
     expect(cyclesIn(pairs.split(' ').map(([from = '', to = '']) => ({ from, to })))).toEqual(cycles);
   });
 
@@ -109,7 +115,7 @@ describe('packages', () => {
   });
 
   test('package.json lists exactly the packages that are imported', () => {
-    // The programs bundle them all, so they are development dependencies.
+    // The programs bundle every package, so all packages are development dependencies.
     const { devDependencies } = JSON.parse(read('package.json')) as { devDependencies: Record<string, string> };
     const bundled = Object.keys(devDependencies).filter((name) => !name.startsWith('@types/') && !tools.includes(name));
     const used = imports

@@ -46,7 +46,8 @@ export function perform(world: World, { text, killedAfter, killedWhen, thinksMs 
     const end = exit === undefined ? (failure?.message.split('\n')[0] ?? 'killed') : `exit ${exit}`;
     world.tell(`  ${line}: ${end}`);
     if (exit === 0) world.judge(() => judgeSuccess(world, line));
-    // Skip `operation` commands, because they start from whatever state the interrupted operation left.
+    // Whether the command ran undisturbed. `operation` commands are excluded, because they start from whatever state
+    // the interrupted operation left.
     const isAlone =
       !line.startsWith('operation') &&
       world.acts === count &&
@@ -123,7 +124,7 @@ export function storyOf(seed: number): Story {
   for (let left = chance.below(3); left > 0; left -= 1) acts.push({ afterMs: pause(chance), text: happens() });
   for (let left = 1 + chance.below(4); left > 0; left -= 1) {
     const killed = chance.oneIn(3) ? { killedAfter: 10 + chance.below(chance.one([40, 150])) } : {};
-    // About a minute later, or occasionally an hour.
+    // Wait about a minute, or occasionally an hour.
     const restMs = chance.oneIn(8) ? 3_600_000 : 60_000;
     acts.push({ afterMs: restMs * (0.5 + chance.next()), text: commandAt(chance, names), ...killed });
     // Acts that happen while the command runs or its prompt is open.

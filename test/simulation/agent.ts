@@ -149,7 +149,7 @@ export class Agent {
     return { told: reached.map(({ node }) => node), unreached };
   }
 
-  /** Spreads fences periodically, so that a node learns of them when it returns. */
+  /** Periodically sends fences to the other agents, so that a node that was off learns of them when it returns. */
   async #tellOthers(): Promise<void> {
     while (this.program.isAlive) {
       if ((this.register.fences ?? []).length > 0) this.#spread();

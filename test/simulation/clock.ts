@@ -7,7 +7,7 @@ interface Alarm {
   ring: (() => void) | undefined;
 }
 
-/** Longer than any timeout in the product, so waiting this long means a deadlock. */
+/** The limit on simulated waiting. It is longer than any timeout in the product, so reaching it means a deadlock. */
 const mostMs = 6 * 3_600_000;
 
 export class Clock {

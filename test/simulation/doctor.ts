@@ -30,7 +30,10 @@ const { runDoctor } = await import('../../plugin/commands/doctor/run-doctor.ts')
 export const remediesSeen = new Set<string>();
 
 const settledAfterMs = 40_000;
-/** The first run repairs, the second may apply preventive remedies, and the third must find nothing to do. */
+/**
+ * The limit on runs of doctor. The first run repairs, the second may apply preventive remedies, and the third must find
+ * nothing to do.
+ */
 const mostRuns = 3;
 
 /**

@@ -134,7 +134,7 @@ export class SimulatedClient implements Client {
     this.#change(leader, ({ alarms }) => ({ alarms: alarms.filter((id) => id !== memberId) }));
   });
 
-  /** Counts the writes, so a restored cluster has the same count as its snapshot. */
+  /** Counts one key per write, so that a restored cluster has the same count as its snapshot. */
   countKeys = outsideWithin(async (_revision: number, timeoutMs: number) => {
     const { held } = await this.#reached(timeoutMs);
     return keysIn(held.commit);
@@ -172,7 +172,7 @@ export class SimulatedClient implements Client {
   }
 
   [Symbol.dispose](): void {
-    // There is no connection.
+    // There is no connection to close.
   }
 
   /** Returns the etcd at the URL. An etcd that has had no leader since it started doesn't respond. */

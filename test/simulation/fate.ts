@@ -36,7 +36,7 @@ export const fate: Readonly<Record<string, (world: World, node: string) => void>
     const commit = world.machine(node).etcd?.held.commit;
     if (commit !== undefined) world.files.write('/laptop/a.db', world.snapshots.take({ ...commit, wantsUser: true }));
   },
-  // Caused by an upgrade or by configuration management.
+  // An upgrade or configuration management puts the original manifest back.
   'has the first manifest of its etcd again': (world, node) => {
     const machine = world.machine(node);
     // With no operation open, the administrator is responsible for what the emptied node does next.

@@ -1,6 +1,6 @@
 /**
- * All nodes' disks in memory, one directory each, with the parts of node:fs/promises that agents use. A member's
- * database is an ordinary file, so it is moved or deleted along with its directory.
+ * Simulates all nodes' disks in memory, one directory per node, with the parts of node:fs/promises that agents use. A
+ * member's database is an ordinary file, so it is moved or deleted along with its directory.
  */
 import { posix } from 'node:path';
 import type { Clock } from './clock.ts';
@@ -253,7 +253,10 @@ export class Files {
   }
 }
 
-/** Also serves `bigint` stats, because those callers only convert sizes and times to text. */
+/**
+ * Builds the result of `stat`. It also works for callers that ask for `bigint` stats, because they only convert sizes
+ * and times to text.
+ */
 function statusOf(entry: Entry) {
   const size = isFolder(entry) ? 4096 : entry.bytes.length;
   const changedMs = isFolder(entry) ? entry.changedMs : (entry.held?.changedMs ?? entry.changedMs);

@@ -12,7 +12,10 @@ export interface Site {
 
 export interface FirstDisks {
   readonly nodes: number;
-  /** Each manifest lists only its own node, as after a kubeadm upgrade, so a wiped node starts its own cluster. */
+  /**
+   * Whether each manifest lists only its own node, as after a kubeadm upgrade. A wiped node then starts its own
+   * cluster.
+   */
   readonly namesItselfAlone: boolean;
 }
 
@@ -38,7 +41,7 @@ export function manifestsFor(site: Site, { nodes, namesItselfAlone }: FirstDisks
   ]);
 }
 
-/** @returns the entry that all members start with. */
+/** Writes the initial disks. @returns the log entry that all members start with. */
 export function writeFirstDisks(files: Files, wanted: FirstDisks, atMs: number): Entry {
   const sites = sitesOf(wanted.nodes);
   const members = sites.map(({ name, address }) => ({ name, peerUrls: [peerUrl(address)] }));

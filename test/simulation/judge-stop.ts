@@ -18,7 +18,8 @@ export function judgeStop(world: World, node: string, id: string): void {
   const plan = operationsOn(world, node).find((kept) => kept.id === id)?.plan;
   const leader = etcd === undefined ? undefined : world.raft.leaderOf(etcd);
   if (etcd === undefined || plan === undefined || leader === undefined || outages.has(plan.kind)) return;
-  // A fault can always happen between the check and the stop.
+  // Excuse the stop if a fault has just happened, because one can always strike between the product's check and the
+  // stop.
   if (world.clock.nowMs - world.struckAtMs < noticedAfterMs) return;
   // A cluster that a wiped node started on its own needs no protection.
   if (leader.held.commit === undefined || world.ledger.isStray(leader.held.commit)) return;

@@ -82,7 +82,8 @@ export const answered: typeof consent = outsideWithin(async ({ yes }, { cluster 
   if (yes !== true) await world().sleep(program?.thinksMs ?? 1_000 + world().random.below(20_000));
   if (program !== undefined) program.isAgreed = true;
   const resumed = /^operation resume (\S+)/.exec(program?.name ?? '')?.[1];
-  // Confirming a resume counts as agreeing to the loss. Without the product's checks there would be no such prompt.
+  // Confirming a resume counts as agreeing to the data loss, except when the product's checks are disabled: there would
+  // then be no such prompt.
   if (program !== undefined && resumed !== undefined && !world().isTrusting)
     world().ledger.agree(resumed, 'restore', program);
   if (cluster !== clusterName) throw new Error(`the cluster is ${clusterName}, not ${cluster}`);

@@ -1,6 +1,7 @@
 /**
  * Records acknowledged writes and checks that none is lost. A "line" is a cluster history that accepts writes. If there
- * are several, the ledger checks who created each, because a wiped node can start a cluster by itself.
+ * are several lines, the ledger checks what created each of them, because a wiped node can start a cluster without any
+ * operation.
  */
 import { posix } from 'node:path';
 import type { Plan } from '../../core/operation/plan.ts';
@@ -34,7 +35,10 @@ export type Rule =
   | 'wrong-member'
   /** A command reported success, but the cluster accepts no writes. */
   | 'no-writes'
-  /** A command stopped etcd and then failed although nothing had changed since it began, so it should have refused. */
+  /**
+   * A command stopped etcd and then failed, although nothing had changed since it began. It should have refused to
+   * start.
+   */
   | 'stopped-in-vain'
   /** `doctor` recommended a command that was then refused. */
   | 'advice-refused'
@@ -54,7 +58,7 @@ interface Line {
 /** A loss that a user has accepted by typing the cluster's name. */
 interface Agreement {
   readonly kind: Plan['kind'];
-  /** Covers writes up to this time: while the confirmed command runs, plus a grace period. */
+  /** Returns the time up to which lost writes are accepted: the end of the confirmed command, plus a grace period. */
   until: () => number;
 }
 
@@ -138,7 +142,7 @@ export class Ledger {
     return known;
   }
 
-  /** When one history replaces others, it must contain all their writes except those that a user agreed to lose. */
+  /** Checks that a history that replaces others contains all their writes, except those that a user agreed to lose. */
   #judgeNew(entry: Entry): void {
     for (const { last } of this.#lines) {
       if (holds(entry, last) || holds(last, entry) || this.isStray(last)) continue;
@@ -188,8 +192,8 @@ export class Ledger {
   }
 
   /**
-   * A user who confirmed a restore was told about the newer writes, and deleting the old data needs another
-   * confirmation.
+   * Whether a user accepted the loss of this entry by confirming a restore. That user was told about the newer writes,
+   * and deleting the old data needs another confirmation.
    */
   #isGivenUp(entry: Entry): boolean {
     return [...this.#agreements.values()].some(({ kind, until }) => kind === 'restore' && entry.atMs <= until());

@@ -15,7 +15,7 @@ import { current, outsideWithin } from './programs.ts';
 import { decodeJson } from './remembered.ts';
 import { world } from './stage.ts';
 
-/** Used instead of a stream: the agent that it would connect to. */
+/** Stands in for a stream, and holds the agent that the stream would connect to. */
 export interface Way {
   readonly agent: Agent;
 }
@@ -62,7 +62,7 @@ export class SimulatedSession implements Disposable {
     }
   }
 
-  /** Records the plan that is sent to an agent as the one that the user confirmed. */
+  /** When a plan is sent to an agent, records it as the plan that the user confirmed. */
   #keepAgreement(target: string, body: unknown): void {
     const program = current();
     if (target !== operationPath.operations || body === undefined || program?.isAgreed !== true) return;
@@ -96,7 +96,7 @@ export class SimulatedSession implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    // There is no connection.
+    // There is no connection to close.
   }
 }
 

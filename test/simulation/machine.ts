@@ -15,10 +15,10 @@ import type { Etcd, Raft } from './raft.ts';
 export interface Container {
   readonly id: string;
   readonly component: string;
-  /** The manifest that the kubelet read. A changed manifest is a new pod. */
+  /** The manifest that the kubelet read. If the manifest changes, the kubelet treats it as a new pod. */
   readonly text: string;
   isRunning: boolean;
-  /** The sandbox outlives the container. */
+  /** Whether the pod's sandbox exists. It outlives the container. */
   hasSandbox: boolean;
   restarts: number;
   etcd: Etcd | undefined;

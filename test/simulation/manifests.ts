@@ -4,8 +4,8 @@ export interface EtcdFlags {
   readonly name: string;
   readonly address: string;
   /**
-   * For example `cp1=http://10.0.0.1:2380`. kubeadm lists only the node itself on the first node and on every upgraded
-   * one.
+   * For example `cp1=http://10.0.0.1:2380`. On the first node and on every upgraded node, kubeadm lists only the node
+   * itself.
    */
   readonly initialCluster: string;
   readonly state?: 'existing';
@@ -68,7 +68,7 @@ interface Manifest {
 
 const read = new Map<string, Manifest>();
 
-/** Cached across runs, because there are only a few distinct manifests. */
+/** Parses a manifest. The result is cached across runs, because there are only a few distinct manifests. */
 function manifestIn(text: string): Manifest {
   const known = read.get(text) ?? (JSON.parse(text) as Manifest);
   read.set(text, known);

@@ -17,8 +17,8 @@ export class GrpcError extends Error {
 }
 
 /**
- * A machine that is off never responds. A running machine refuses the connection if nothing listens, and otherwise
- * sends data immediately.
+ * A simulated connection. A machine that is off never responds. A running machine refuses the connection if nothing
+ * listens, and otherwise sends data immediately.
  */
 class Connection extends EventEmitter {
   constructor({ host, port }: Address) {
@@ -36,7 +36,7 @@ class Connection extends EventEmitter {
   }
 
   destroy(): void {
-    // There is no real connection.
+    // There is no real connection to close.
   }
 }
 

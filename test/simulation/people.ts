@@ -29,7 +29,7 @@ export interface Running {
   readonly ended: Promise<Outcome>;
 }
 
-/** @param title the command line. */
+/** Runs a command as a new program, as if a user had typed it. @param title the command line. */
 export function type(world: World, title: string, command: (typed: Typed) => Promise<number>): Running {
   const program = new Program(title);
   world.commands.add(program);

@@ -1,4 +1,7 @@
-/** Passes transfers through unchanged. Blocks, compression and checksums have their own tests. */
+/**
+ * Replaces the transfer encoding with one that passes bytes through unchanged. Blocks, compression and checksums have
+ * their own tests.
+ */
 import type { Reply } from '../../agent/serve/server.ts';
 import { isFolder } from './files.ts';
 import { world } from './stage.ts';

@@ -63,8 +63,8 @@ export class Program {
 }
 
 /**
- * Returns a promise that never settles, to halt a killed program. A shared promise would keep every halted program in
- * memory.
+ * Returns a promise that never settles, to halt a killed program. Each call makes a new promise, because a shared one
+ * would keep every halted program in memory.
  */
 function never(): Promise<never> {
   return new Promise(() => undefined);
@@ -87,7 +87,7 @@ export function isOperation(name: string): boolean {
 
 const napsOfOneLook = 30;
 
-/** Slows down long polling loops, which only skips redundant polls. */
+/** Lengthens a delay once the program has been polling for a long time. This only skips redundant polls. */
 export function napMs(delayMs: number): number {
   const doing = running.getStore();
   if (doing === undefined) return delayMs;

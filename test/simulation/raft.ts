@@ -18,7 +18,7 @@ export interface Etcd {
   leader: Etcd | undefined;
   /** Whether it has had a leader since it started. Until then it doesn't respond. */
   hasServed: boolean;
-  /** On a leader: the last index seen on each follower. */
+  /** Set on a leader only: the last log index that it has seen on each follower. */
   readonly seen: Map<string, number>;
 }
 

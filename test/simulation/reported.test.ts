@@ -1,6 +1,6 @@
 /**
- * Checks that the simulation detects harm: each story ends in harm without the product's checks, and none does with
- * them.
+ * Checks that the simulation detects harm: each story ends in harm when the product's checks are disabled, and no story
+ * does when they are enabled.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { play } from './play.ts';
@@ -16,7 +16,8 @@ afterAll(() => giveBack());
 test.each(reported)(
   '$title: violates $rule without the safety checks, and does no harm with them',
   async ({ rule, ...story }) => {
-    // Some stories are races, and one more request in the product shifts every random delay after it.
+    // Try several seeds, because some stories are races, and one extra request in the product shifts every later random
+    // delay.
     for (let seed = 1; seed <= 20; seed += 1) {
       const whole = { seed, nodes: 3, namesItselfAlone: true, ...story };
       if ((await play({ ...whole, isTrusting: true })).harm?.rule !== rule) continue;

@@ -10,7 +10,7 @@ export interface Reported {
 }
 
 const soonMs = 5_000;
-/** A prompt stays open this long, and `meanwhileMs` falls in the middle of it. */
+/** How long a prompt stays open. `meanwhileMs` falls in the middle of this time. */
 const thinksMs = 60_000;
 const meanwhileMs = 30_000;
 const laterMs = 3_600_000;

@@ -45,7 +45,7 @@ export class SimulatedRuntime implements Runtime {
   imageFolder = outside(() => undefined);
 
   [Symbol.dispose](): void {
-    // There is no connection.
+    // There is no connection to close.
   }
 }
 
@@ -64,7 +64,7 @@ export const containerState = outside((): EtcdProcess => {
   return { state: 'exited', exitCode: 1, restarts, ...(lastError === undefined ? {} : { lastError }) };
 });
 
-/** Treats every host command as a kubelet restart, the only one that has an effect here. */
+/** Treats every host command as a kubelet restart, because no other command has an effect in the simulation. */
 export const runOnHost = outside((): string => {
   ownMachine().inspection();
   return '';

@@ -1,4 +1,4 @@
-/** Holds the current world for the stand-ins, because modules load once but each run has its own world. */
+/** Holds the current world for the simulated modules, because modules load only once but each run has its own world. */
 import type { World } from './world.ts';
 
 export const clusterName = 'prod';

@@ -2,7 +2,7 @@
 import { jest } from '@jest/globals';
 import { readFileSync } from 'node:fs';
 
-/** Any export that isn't provided throws when it is called. */
+/** Replaces a module. Any export that the replacement doesn't provide throws when it is called. */
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- the type parameter rejects names that the module doesn't export
 export function standIn<Module extends object>(
   path: string,

@@ -5,14 +5,17 @@ import { play } from './play.ts';
 import { simulateTime } from './time.ts';
 import { testAll } from '../local/tier.ts';
 
-/** The last seed that every run plays, and the last one that `--all` plays. */
+/** The highest seed that a normal run plays, and the highest seed that `--all` plays. */
 const [usually, withAll] = [400, 20_000];
 
 /** `SIMULATION_SEEDS=17` plays one story and prints it, `SIMULATION_SEEDS=1-100000` plays many. */
 export const asked = /^(\d+)(?:-(\d+))?$/.exec(process.env['SIMULATION_SEEDS'] ?? '');
 const [first, last] = asked === null ? [1, usually] : [Number(asked[1]), Number(asked[2] ?? asked[1])];
 
-/** Two files play half of the seeds each, so that Jest can run them in parallel. @param rest 0 for the even seeds. */
+/**
+ * Declares tests for half of the seeds. Two files take one half each, so that Jest can run them in parallel.
+ * @param rest 0 for the even seeds, 1 for the odd ones.
+ */
 export function testStories(rest: 0 | 1): void {
   const declare = (run: typeof testAll, from: number, to: number) => {
     const seeds = Array.from({ length: to - from + 1 }, (_, at) => from + at).filter((seed) => seed % 2 === rest);

@@ -40,7 +40,7 @@ const simulated = {
   performance: { now: () => world().clock.nowMs },
   setTimeout: (ring: () => void, afterMs: number) => new Timer(world().clock.after(afterMs, ring)),
   clearTimeout: clear,
-  // Intervals only redraw progress, which nobody watches here.
+  // Intervals never fire: the product uses them only to redraw progress, which nobody watches here.
   setInterval: () => new Timer(() => undefined),
   clearInterval: clear,
 };
@@ -55,7 +55,7 @@ export function simulateTime(): () => void {
     world().clock.after(afterMs, () => late.abort(tooLate));
     return late.signal;
   };
-  // Node's version keeps its listeners until it is aborted, which would keep every world in memory.
+  // Node's `AbortSignal.any` keeps its listeners until the signal is aborted, which would keep every world in memory.
   AbortSignal.any = (signals) => {
     const first = new AbortController();
     for (const signal of signals) {
@@ -65,7 +65,7 @@ export function simulateTime(): () => void {
     }
     return first.signal;
   };
-  // Stack traces of expected failures would take half of the run time.
+  // Disable stack traces, because building them for expected failures would take half of the run time.
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
   return () => {

@@ -119,7 +119,7 @@ export const findTool = outside(() => ({
 
 export const findEtcd = outside(() => ({ version: etcdVersion, path: '/usr/local/bin/etcd', argvPrefix: [] }));
 
-/** `etcdutl snapshot restore`. */
+/** Simulates `etcdutl snapshot restore`. */
 export const buildData = outsideWithin(async (options: BuildOptions): Promise<BuiltData> => {
   const { snapshot, into, name, initialCluster, token, bumpRevision = 0 } = options;
   const { clock, random, files, snapshots } = world();
@@ -182,7 +182,10 @@ export const withLoneMember = outsideWithin(
   },
 );
 
-/** An operation keeps its data in a directory named after its ID. */
+/**
+ * Returns the ID of the operation that a path belongs to. An operation keeps its data in a directory named after its
+ * ID.
+ */
 function operationAt(path: string): string | undefined {
   return path.split('/').find(isOperation);
 }
@@ -250,7 +253,7 @@ export const untilReady = outsideWithin(async (): Promise<void> => {
       });
 });
 
-/** A restore's canary request, which counts as an ordinary write. */
+/** Simulates the test request that a restore sends to an API server. It counts as an ordinary write. */
 export const askApiServer = outside(
   (_place: ApiServerPlace, { method, path }: { readonly method?: string; readonly path: string }) => {
     const isDone = world().write(current()?.node ?? '') !== undefined;

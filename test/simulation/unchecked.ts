@@ -17,7 +17,7 @@ function unlessTrusted<Words extends readonly unknown[], Value>(
 
 const nothing = () => Promise.resolve();
 
-// Check that a plan's assumptions still hold.
+// Disables the check that a plan's assumptions still hold.
 const onNodes = await import('../../agent/operation/verify.ts');
 standIn<typeof onNodes>('../../agent/operation/verify.ts', {
   ...onNodes,
@@ -28,7 +28,7 @@ standIn<typeof fromHere>('../../plugin/operation/verify.ts', {
   verifyPhase: unlessTrusted(fromHere.verifyPhase, nothing),
 });
 
-// Check that there is something to resume, and that nobody changed the operation during the prompt.
+// Disables the checks that there is something to resume, and that nobody changed the operation during the prompt.
 const one = await import('../../plugin/operation/find-operation.ts');
 const firstLooks = new WeakMap<Program, ReturnType<typeof one.findOperation>>();
 standIn<typeof one>('../../plugin/operation/find-operation.ts', {
@@ -47,14 +47,14 @@ standIn<typeof sessions>('../../plugin/operation/session.ts', {
   startRollback: unlessTrusted(sessions.startRollback, nothing),
 });
 
-// Check that a cluster has at least as much data as is being deleted.
+// Disables the check that the cluster has at least as much data as is being deleted.
 const kept = await import('../../agent/operation/kept.ts');
 standIn<typeof kept>('../../agent/operation/kept.ts', {
   ...kept,
   deleteKept: unlessTrusted(kept.deleteKept, (operations, ids) => kept.deleteKept(operations, ids)),
 });
 
-// Check whether a node's data comes from a larger cluster than the one it would join.
+// Disables the check for a node whose data comes from a larger cluster than the one it would join.
 const may = await import('../../plugin/plans/member/check-rejoin.ts');
 standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   ...may,
@@ -64,7 +64,7 @@ standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   }),
 });
 
-// Skip revisions that clients may have seen, and clear the alarms of removed members.
+// Disables two precautions: skipping revisions that clients may have seen, and clearing the alarms of removed members.
 const raise = await import('../../plugin/plans/recover/raise.ts');
 standIn<typeof raise>('../../plugin/plans/recover/raise.ts', {
   chooseRaise: unlessTrusted(raise.chooseRaise, () => ({ by: undefined, why: undefined })),

@@ -37,7 +37,7 @@ export async function findWayOut(world: World): Promise<void> {
     throw new Harm('no-way', 'no command that the product names leads to a cluster that takes writes');
 }
 
-/** @returns the commands that the output suggests. */
+/** Runs a command. @returns the commands that its output suggests. */
 async function follow(world: World, text: string): Promise<string[]> {
   const command = commandOf(text);
   if (command === undefined) {
@@ -55,7 +55,10 @@ async function follow(world: World, text: string): Promise<string[]> {
   return adviceIn(`${failure?.next ?? ''}\n${said}`);
 }
 
-/** Whether no operation is open and a cluster accepts writes, not counting one that a wiped node started. */
+/**
+ * Whether no operation is open and a cluster accepts writes. A cluster that a wiped node started by itself doesn't
+ * count.
+ */
 export function isWell(world: World): boolean {
   const written = [...world.machines.keys()].flatMap((node) => world.write(node) ?? []);
   return openOperation(world) === undefined && written.some((entry) => !world.ledger.isStray(entry));

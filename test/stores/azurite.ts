@@ -13,7 +13,7 @@ import { end } from './service.ts';
 import { freePorts } from '../local/free-ports.ts';
 
 const version = '3.37.0';
-/** A small package that is installed anyway, used in place of the unneeded ones. */
+/** A small package that is installed anyway. It is substituted for the packages that we don't need. */
 const nothing = 'npm:tslib@2.8.1';
 const account = 'backups';
 

@@ -47,7 +47,7 @@ test("prompts for a key's passphrase, and refuses the key without a terminal", a
   expect(wrong.screen + right.screen).not.toMatch(/hunter2|sesame/);
 }, 60_000);
 
-test('every node logs in with that key, trusts the host key from this machine, and can save', async () => {
+test('every node logs in with the unlocked key, trusts the host key known to this machine, and can save a snapshot', async () => {
   const tried = await runPlugin(['store', 'test', 'vault', '-o', 'json'], options());
   expectCode(tried, 0);
   const { tried: rows } = JSON.parse(tried.stdout) as { tried: { from: string; works: boolean }[] };

@@ -1,6 +1,6 @@
 /**
- * A second real S3 server, the only one in Debian with versioning and object lock: Ceph's gateway, with a monitor and
- * one in-memory disk. All its files are in a temporary directory that is deleted when it stops.
+ * Runs Ceph's gateway, with a monitor and one in-memory disk, as a second real S3 server. It is the only S3 server in
+ * Debian with versioning and object lock. All its files are in a temporary directory that is deleted when it stops.
  */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';

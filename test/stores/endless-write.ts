@@ -13,7 +13,7 @@ const store = await openStore(definition, { signal, onNode: definition.url.start
 async function* endless() {
   const piece = Buffer.alloc(1024 * 1024, 7);
   for (let sent = 0; ; sent += 1) {
-    // This is more than three S3 parts, so at least one has arrived.
+    // 70 MiB is more than three S3 parts, so at least one part has reached the server.
     if (sent === 70) process.stdout.write('writing\n');
     // Slow down so that the disk doesn't fill up before the kill.
     if (sent > 70) await new Promise((resolve) => setTimeout(resolve, 100));

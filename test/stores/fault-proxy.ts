@@ -68,7 +68,8 @@ export async function startHttpProxy(
       pipeline(reply, to, () => undefined);
     });
     onward.on('error', () => {
-      // Swift sends a few stray bytes after a HEAD response, which has been forwarded by then.
+      // Swift sends a few stray bytes after a HEAD response. Ignore the resulting error if the response has already
+      // been forwarded.
       if (!answered) from.socket.destroy();
     });
     if (fault !== undefined && 'cutRequestAfter' in fault) cutAfter(from, fault.cutRequestAfter, from.socket);

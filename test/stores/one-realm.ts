@@ -1,6 +1,6 @@
 /**
  * Jest runs tests in a separate realm, where errors from Node's own modules fail `instanceof Error`. The S3 client
- * relies on that check to decide what to retry, so make it pass as it does in the real programs.
+ * relies on that check to decide what to retry, so this file makes the check pass, as it does in the real programs.
  */
 
 export {};

@@ -75,7 +75,7 @@ describe('a server with a private CA', () => {
     expect(proxy.asked).toEqual([]);
   });
 
-  test('is distinguished from a server without TLS', async () => {
+  test('gets a different error than a server without TLS', async () => {
     const { stderr } = await list({ ...keys(), AWS_ENDPOINT_URL_S3: swift.endpoint.replace('http:', 'https:') });
     expect(stderr).toMatch(/does not use TLS(.|\n)*http:\/\//);
   });
@@ -101,18 +101,18 @@ describe('temporary credentials', () => {
     ['of this shell', () => ({ ...keys(), AWS_SESSION_TOKEN: sessionToken })],
     ['of a profile', () => ({ AWS_PROFILE: 'backup' })],
     [
-      'of the role of the machine',
+      "of the machine's role",
       () => ({ AWS_EC2_METADATA_DISABLED: 'false', AWS_EC2_METADATA_SERVICE_ENDPOINT: roles.endpoint }),
     ],
     [
-      'of the role of a pod, by its identity',
+      "of a pod's role, through Pod Identity",
       () => ({
         AWS_CONTAINER_CREDENTIALS_FULL_URI: `${roles.endpoint}/pod`,
         AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE: join(home, 'token'),
       }),
     ],
     [
-      'of the role of a service account',
+      "of a service account's role",
       () => ({
         AWS_WEB_IDENTITY_TOKEN_FILE: join(home, 'token'),
         AWS_ROLE_ARN: 'arn:aws:iam::123456789012:role/backup',

@@ -107,7 +107,7 @@ describe('under faults', () => {
     expect(askedFor(/^GET/)).toBe(4);
   });
 
-  test("relies on the server's sha256 check only if the server rejects a wrong hash", async () => {
+  test("relies on the server's sha256 check only after seeing the server reject a wrong hash", async () => {
     let md5s = 0;
     proxy.fault = (_line, headers) => void (md5s += headers['content-md5'] === undefined ? 0 : 1);
     expect(await put('sound')).toMatchObject({ checkedByStore: true });
@@ -119,7 +119,7 @@ describe('under faults', () => {
     expect((await readAll(behind, 'other')).equals(large)).toBe(true);
   });
 
-  test('finds the newest snapshot by reading few manifests, and caches them', async () => {
+  test('finds the newest snapshot by reading only a few manifests, and caches them', async () => {
     const save = async (age: number) => {
       const name = `prod-202611${String(30 - age).padStart(2, '0')}T100000Z.db`;
       const text = manifestText({
@@ -165,7 +165,7 @@ describe('under faults', () => {
   });
 
   test.each<[string, number, string, string]>([
-    ['a part may not be written', 403, 'AccessDenied', 'store-forbidden'],
+    ['access is denied for a part', 403, 'AccessDenied', 'store-forbidden'],
     ['the token has expired', 400, 'ExpiredToken', 'store-credentials-expired'],
     ['the key is not known', 403, 'InvalidAccessKeyId', 'store-credentials-refused'],
     ['there is no room', 507, 'InsufficientStorage', 'store-full'],
@@ -278,7 +278,10 @@ test('lists no file from a killed writer, and a sweep removes the leftovers', as
   await store.close();
 });
 
-/** Swift rounds an upload's start time up to a whole second, so a new upload appears to start in the future. */
+/**
+ * Waits for the next second. Swift rounds an upload's start time up to a whole second, so a new upload appears to start
+ * in the future.
+ */
 async function pastTheSecond(): Promise<void> {
   await sleep(1_100);
 }

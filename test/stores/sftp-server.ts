@@ -43,7 +43,7 @@ export async function startSftp(
     readonly port?: number;
     readonly directory?: string;
     readonly passwordUser?: PasswordUser;
-    /** Runs instead of every command, with the original in SSH_ORIGINAL_COMMAND. */
+    /** A command that runs in place of every requested command. The requested one is in SSH_ORIGINAL_COMMAND. */
     readonly forceCommand?: string;
   } = {},
 ): Promise<SftpServer> {
@@ -71,7 +71,7 @@ export async function startSftp(
       'UsePAM no',
       `PasswordAuthentication ${options.passwordUser === undefined ? 'no' : 'yes'}`,
       'KbdInteractiveAuthentication no',
-      // The directory is under the world-writable /tmp.
+      // sshd would otherwise reject the directory, because it is under the world-writable /tmp.
       'StrictModes no',
       'PermitRootLogin yes',
       'MaxStartups 100',

@@ -52,7 +52,7 @@ describe('SFTP', () => {
     expect(await readdir(join(server.files, 'modes'))).toEqual(['secret']);
   });
 
-  test('gets a checksum from a server that runs commands, and still writes to one that does not', async () => {
+  test('gets a checksum from a server that can run commands, and still writes to a server that cannot', async () => {
     const bytes = randomBytes(17 * 1024 ** 2);
     const whole = { sizeBytes: bytes.length, exclusive: 'by-store' };
     const sha256 = createHash('sha256').update(bytes).digest('hex');

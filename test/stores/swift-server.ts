@@ -153,7 +153,7 @@ use = egg:swift#healthcheck
   await run(['/usr/bin/python3', '-c', makeRings, directory, ...ports.map(String)]);
 }
 
-/** Does the work of swift-ring-builder in one process instead of nine. */
+/** A script that does the work of swift-ring-builder in one process instead of nine. */
 const makeRings = `
 import sys
 from swift.common.ring import RingBuilder

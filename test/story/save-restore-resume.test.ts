@@ -1,4 +1,7 @@
-/** The first tier's only test of the built program, with three real etcd members and agents. It doesn't need root. */
+/**
+ * The only test of the built program in the fastest test tier. It uses three real etcd members and agents, and doesn't
+ * need root.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { consent, Scene } from '../crash/scene.ts';
 import { expectCode } from '../local/expect-code.ts';

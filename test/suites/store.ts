@@ -3,7 +3,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } fr
 import { createHash, randomBytes } from 'node:crypto';
 import type { Store } from '../../core/store/store.ts';
 
-/** Larger than any driver's part size, and not a multiple of any block size. */
+/** A file size that is larger than any driver's part size, and not a multiple of any block size. */
 const largeBytes = 17 * 1024 ** 2 + 12_345;
 const never = new AbortController().signal;
 

@@ -58,11 +58,11 @@ describe.each(leaves)('$path', ({ path, command }) => {
   });
 });
 
-test('a flag that is a list in one command is a list in all', () => {
+test('a flag that takes a list in one command takes a list in every command', () => {
   const all = leaves.flatMap(({ path, command }) => flagsOf(command).map((flag) => ({ path, flag })));
   const lists = new Set(all.filter(({ flag }) => flag.isList).map(({ flag }) => flag.long));
   const single = all.filter(({ flag }) => lists.has(flag.long) && !flag.isList);
-  // These commands set up exactly one machine.
+  // The exceptions are commands that set up exactly one machine.
   expect(single.map(({ path, flag }) => `${path} ${flag.long}`)).toEqual(['member add --ssh', 'member replace --ssh']);
   expect([...lists]).toEqual(expect.arrayContaining(['--dead', '--nodes', '--ssh', '--identity', '--encrypt-to']));
 });
@@ -129,7 +129,7 @@ test.each([
   expect(await parse(other)).toEqual(await parse(shown));
 });
 
-test('the help shows no old spelling', () => {
+test('the help omits the old spellings', () => {
   const help = (command: Command): string => [command.helpInformation(), ...command.commands.map(help)].join('');
   const text = help(newProgram()).replace(/--force +Roll back/, '');
   expect(text.match(/--(?:from|force|replace|no-encrypt)\b.*|snapshot ls .*\.db/g)).toBeNull();
@@ -142,6 +142,6 @@ test.each([
   ['endpoint status --cluster -w table', 'kubectl etcd status -o wide'],
   ['endpoint health', 'kubectl etcd status'],
   ['constructor', 'kubectl etcd --help'],
-])('"%s" gets a hint', async (line, next) => {
+])('suggests the right command for "%s"', async (line, next) => {
   await expect(parse(line)).rejects.toMatchObject({ exit: exitCode.usage, next: expect.stringContaining(next) });
 });

@@ -42,7 +42,7 @@ function isGroup(path: readonly string[]): boolean {
 
 describe('building only the commands named in the arguments', () => {
   test.each([[[]], [['--help']], [['--version']], [['stauts']]])(
-    '%j builds none and prints the same output',
+    'the arguments %j build no command, and print the same output as a full build',
     async (argv) => {
       const { program, stdout, stderr, thrown } = await saidBy(argv, argv);
       expect(program.commands.flatMap((command) => command.options)).toEqual([]);
@@ -51,15 +51,18 @@ describe('building only the commands named in the arguments', () => {
     },
   );
 
-  test.each(commands.filter((path) => path.length > 0))('%s %s prints the same help', async (...path) => {
-    const argv = ['--verbose', ...path, '--help'];
-    const { program, stdout } = await saidBy(argv, argv);
-    expect(stdout).toBe((await said(...argv)).stdout);
-    const others = program.commands.filter(
-      (each) => !path.some((word) => [each.name(), ...each.aliases()].includes(word)),
-    );
-    expect(others.flatMap((command) => [...command.options, ...command.commands])).toEqual([]);
-  });
+  test.each(commands.filter((path) => path.length > 0))(
+    '%s %s prints the same help as a full build',
+    async (...path) => {
+      const argv = ['--verbose', ...path, '--help'];
+      const { program, stdout } = await saidBy(argv, argv);
+      expect(stdout).toBe((await said(...argv)).stdout);
+      const others = program.commands.filter(
+        (each) => !path.some((word) => [each.name(), ...each.aliases()].includes(word)),
+      );
+      expect(others.flatMap((command) => [...command.options, ...command.commands])).toEqual([]);
+    },
+  );
 });
 
 test.each([[[]], [['snapshot']]])('the group %j without a command prints its help to stdout', async (argv) => {

@@ -17,7 +17,7 @@ test.each([
   ['on-demand-cp1-1700000000.zip', 'on-demand-cp1-1700000000.db'],
   ['my snapshot; rm -r $HOME', 'my-snapshot--rm--r--HOME.db'],
   ['.db', 'cluster.db'],
-])('%s is handed over as %s', (title, name) => {
+])('gives the snapshot %s the file name %s', (title, name) => {
   expect(snapshotFileName(title)).toBe(name);
 });
 

@@ -49,14 +49,17 @@ describe('restore', () => {
     expect(typed(restore('openshift', 1))).toHaveLength(3);
   });
 
-  test.each(['openshift', 'k0s'] as const)('%s: mentions an existing native backup', (installer) => {
-    const backups = [{ path: '/backups/own', writtenAt: '2026-11-20T00:00:00.000Z' }];
-    const situation = { ...situationOf(installer), first: serverOfTest(installer, 1, { backups }) };
-    const { missing } = guides[installer].restore({ ...situation, snapshot: snapshotFor(installer) });
-    expect(missing.join('\n')).toMatch(
-      /the better choice if it is recent enough: \/backups\/own on cp1, from 2026-11-20T00:00Z/,
-    );
-  });
+  test.each(['openshift', 'k0s'] as const)(
+    '%s: mentions an existing backup made by the distribution itself',
+    (installer) => {
+      const backups = [{ path: '/backups/own', writtenAt: '2026-11-20T00:00:00.000Z' }];
+      const situation = { ...situationOf(installer), first: serverOfTest(installer, 1, { backups }) };
+      const { missing } = guides[installer].restore({ ...situation, snapshot: snapshotFor(installer) });
+      expect(missing.join('\n')).toMatch(
+        /the better choice if it is recent enough: \/backups\/own on cp1, from 2026-11-20T00:00Z/,
+      );
+    },
+  );
 
   test('k0s: wraps the snapshot in a k0s archive', () => {
     expect(typed(restore('k0s', 1))).toEqual([
@@ -101,7 +104,7 @@ describe('K3s and RKE2: known causes of a failed restore', () => {
     expect(withHashes(['bbbb'])[0]).toMatch(
       /^the server token from when the snapshot was taken: the token on cp1 is different/,
     );
-    // After a token rotation, the snapshot holds both for a while.
+    // After a token rotation, snapshots contain both the old and the new token for a while.
     expect(withHashes(['bbbb', 'aaaa'])).toEqual([]);
   });
 
@@ -151,7 +154,7 @@ describe("the unit's flags", () => {
     );
   });
 
-  test('k0s: each controller rejoins with its own flags, and a new one copies only the role flags', () => {
+  test('k0s: each controller rejoins with its own flags, and a new controller copies only the role flags', () => {
     const [first = serverOfTest('k0s', 1), ...others] = [1, 2, 3].map((number) => {
       const own = `--kubelet-extra-args=--node-ip=10.1.0.${number}`;
       const flags = ['--config=/srv/k0s.yaml', '--data-dir=/srv/k0s', '--enable-worker=true', '--token-file=/old', own];
@@ -224,7 +227,7 @@ describe('members and certificates', () => {
   });
 });
 
-test('no guide deletes data, prints a missing value, or stops the cluster without a way back', () => {
+test('no guide deletes data, prints an undefined value, or stops the cluster without saying how to restart it', () => {
   for (const installer of Object.keys(guides) as Installer[])
     for (const count of [1, 2, 3, 5]) {
       const { first, ...situation } = situationOf(installer, count);

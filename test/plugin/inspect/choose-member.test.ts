@@ -57,8 +57,12 @@ describe('choosing the member to save from', () => {
     ['the leader before a follower with an alarm', ['cp1 leader 100', 'cp2 alarmed 100'], 'cp1'],
     ['the leader before a follower that confirms no read', ['cp1 leader 100', 'cp2 unreadable 100'], 'cp1'],
     ['a follower with an alarm as a last resort', ['cp1 silent', 'cp2 alarmed 100'], 'cp2'],
-    ['without quorum the one that has applied the most', ['cp1 lonely 80', 'cp2 lonely 81', 'cp3 silent'], 'cp2'],
-    ['a voter without leader before a learner', ['cp1 lonely 80', 'cp2 learner 100'], 'cp1'],
+    [
+      'the member that has applied the most when there is no quorum',
+      ['cp1 lonely 80', 'cp2 lonely 81', 'cp3 silent'],
+      'cp2',
+    ],
+    ['a voter without a leader before a learner', ['cp1 lonely 80', 'cp2 learner 100'], 'cp1'],
     ['a learner as a last resort', ['cp1 silent', 'cp2 learner 100', 'cp3 unstarted'], 'cp2'],
   ])('picks %s', (_what, members, expected) => {
     expect(choose(members)).toBe(expected);

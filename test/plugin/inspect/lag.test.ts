@@ -8,7 +8,7 @@ import { found, member, inspected, rulesIn } from '../commands/doctor/inspection
 
 const names = ['cp1', 'cp2', 'cp3'];
 
-/** cp1 leads at index `leader`. cp3 has applied up to `applied`, and its reads time out. */
+/** Builds a cluster whose leader cp1 is at index `leader`. cp3 has applied up to `applied`, and its reads time out. */
 function cluster(applied: number, leader: number, more: Partial<NodeDetails> = {}, hears = 'a001') {
   const at = (index: number) => ({ raftIndex: leader, raftAppliedIndex: index });
   return inspected([

@@ -45,7 +45,7 @@ export class Agents implements AsyncDisposable {
   readonly folder = mkdtempSync('/tmp/keo-');
   readonly nodes: readonly string[];
   readonly #running = new Map<string, { server: Http2Server; sessions: Set<ServerHttp2Session> }>();
-  /** Promises that hold up `receive` steps. A step without a gate runs immediately. */
+  /** The gates: promises that `receive` steps wait for. A step without a gate runs immediately. */
   readonly gates = new Map<string, Promise<Buffer>>();
   /** Promises that delay a node's response to opening an operation. */
   readonly answers = new Map<string, Promise<unknown>>();

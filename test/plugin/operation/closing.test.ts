@@ -1,4 +1,7 @@
-/** What is reported when a node goes silent as an operation ends, and how the operation is closed there later. */
+/**
+ * Tests what is reported when a node goes silent as an operation ends, and how the operation is later closed on that
+ * node.
+ */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -62,7 +65,7 @@ test('reports the original failure even if withdrawing fails on a node', async (
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
 });
 
-test('withdraws from the other nodes when one goes silent during preparation, and closes it there later', async () => {
+test('withdraws from the other nodes when one goes silent during preparation, and later closes the operation on that node', async () => {
   agents.gates.set('n2 a', new Promise(() => undefined));
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);
@@ -90,7 +93,7 @@ test('advises resuming, not running the command again, after a lost connection',
   expect(next).toMatch(/^resume it: kubectl etcd operation resume r-2222\n/);
 });
 
-test('keeps the safety snapshot when abandoning, but deletes a partial one', async () => {
+test('keeps the safety snapshot when abandoning, but deletes it if it is incomplete', async () => {
   const places = { dataDir: '/etcd', besideData: '/etcd-kubectl-etcd/r-2222' };
   const does = { kind: 'safeguard', file: 'before.db', places } as const;
   const saving = { ...plan, phases: [{ name: 'prepare', what: '', steps: [{ id: 'prepare.n1', node: 'n1', does }] }] };

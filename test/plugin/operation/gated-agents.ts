@@ -13,7 +13,7 @@ export const plan = planWith('r-2222', 'a: n1 n2 n3', 'b!: n1 n2', 'c!: n3 n1', 
 export const other = planWith('r-3333', 'a: n1 n2 n3');
 
 export let agents: Agents;
-/** The closed gates, keyed like `n1 a`. */
+/** The closed gates, keyed by node and step name, such as `n1 a`. */
 let shut: Map<string, PromiseWithResolvers<Buffer>>;
 
 beforeEach(async () => {

@@ -17,7 +17,9 @@ export function step(name: string, node: string): PlacedStep {
   };
 }
 
-/** `a: n1 n2`, `b!: n1`, as in planOf. */
+/**
+ * Builds a plan of harmless steps from one line per phase, such as `a: n1 n2` or `b!: n1`. See `planOf` for the syntax.
+ */
 export function planWith(id: string, ...lines: string[]): Plan {
   const plan = planOf(...lines);
   const phases = plan.phases.map((phase): Phase => ({

@@ -1,4 +1,4 @@
-/** Which silent nodes an operation needs to resume or roll back, given the other nodes' journals. */
+/** Tests which silent nodes are needed to resume or roll back an operation, given the other nodes' journals. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import { stateOf } from '../../../core/operation/state.ts';
@@ -63,7 +63,7 @@ describe('silent nodes', () => {
     expect([...neededToRollBack(known(journals))].join()).toBe(back);
   });
 
-  test("doesn't block on a silent node that isn't needed, and lists it for later", () => {
+  test("doesn't wait for a silent node that isn't needed, and lists it as a node to deal with later", () => {
     const found = known({ ...stopped, n3: '' });
     const needs = { dead: [], needed: neededToResume(found), nextWithout: () => '' };
     expect(() => assertReached(found, needs)).not.toThrow();

@@ -12,7 +12,7 @@ const mib = 1024 ** 2;
 const gib = 1024 * mib;
 const nodeState = nodeStateOf('cp1');
 
-describe('space for a restore of 1 GiB over data of 1 GiB', () => {
+describe('the disk space for restoring 1 GiB over 1 GiB of existing data', () => {
   const request = needsRequestFor(planRestore(factsOf([nodeState])), 'cp1');
   const data = gib + 256 * mib;
   const state = 2 * gib + mib / 4;

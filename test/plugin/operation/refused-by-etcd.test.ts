@@ -7,7 +7,7 @@ const refusalOf = (reason: string, why: string) =>
 test.each([
   ['a current agent', 'etcd-wants-user'],
   ['an older agent', 'agent-defect'],
-])('stops the operation if etcd denies %s', (_, reason) => {
+])('stops the operation if etcd denies access to %s', (_, reason) => {
   const why = 'etcdserver: user name not found';
   expect(refusalOf(reason, why)).toMatchObject({ reason: 'etcd-wants-user', node: 'cp2', why, exit: 5 });
 });

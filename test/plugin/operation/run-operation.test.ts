@@ -72,7 +72,7 @@ describe('running an operation', () => {
       node: 'n2',
       next: expect.stringContaining('kubectl etcd operation resume r-2222 --dead n2') as unknown,
     });
-    // This timeout is shorter than the 40 s that we would wait for a lost agent without the interrupt.
+    // This timeout is shorter than the 40 s wait for a lost agent, so the test fails if Ctrl-C doesn't end that wait.
   }, 35_000);
 
   test('lets running steps finish on Ctrl-C, and starts no new ones', async () => {
@@ -125,7 +125,7 @@ describe('one operation at a time', () => {
     for (const node of agents.nodes) expect(await agents.store(node).open()).toBeUndefined();
   });
 
-  test('lets one of two concurrent operations run, and leaves nothing of the other open', async () => {
+  test('lets one of two concurrent operations run, and leaves the other open on no node', async () => {
     const both = [plan, other];
     const ended = await Promise.allSettled(both.map((each) => run(each)));
     const won = ended.findIndex(({ status }) => status === 'fulfilled');
@@ -154,8 +154,8 @@ describe('one operation at a time', () => {
   });
 });
 
-describe('stopped half-way', () => {
-  test('withdraws completely if nothing was touched yet', async () => {
+describe('an operation that stopped half-way', () => {
+  test('is withdrawn completely if no node has been changed yet', async () => {
     spoil('n2 a');
     await expect(run()).rejects.toMatchObject({
       reason: 'stream-damaged',
@@ -170,7 +170,7 @@ describe('stopped half-way', () => {
     ]);
   });
 
-  test('stays open once something was touched, says how to continue, and resumes where it stopped', async () => {
+  test('stays open once a node has been changed, says how to continue, and resumes where it stopped', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({
       reason: 'stopped-half-way',
@@ -231,7 +231,7 @@ describe('stopped half-way', () => {
     expect(await runResume(parts(plan.id))).toBe(0);
   });
 
-  test('resumes without an unreachable node that has no steps, and closes it there later', async () => {
+  test('resumes without an unreachable node that has no steps, and is closed on that node later', async () => {
     const mostly = planWith('r-4444', 'a: n1 n2', 'b!: n1', 'c!!: n2');
     spoil('n1 b');
     await expect(run(mostly)).rejects.toMatchObject({ exit: 6 });
@@ -295,7 +295,7 @@ describe('stopped half-way', () => {
     expect(await journals()).toEqual(before);
   });
 
-  test('closes a finished operation on the remaining nodes without repeating steps', async () => {
+  test('is closed on the remaining nodes without repeating steps if it had already finished', async () => {
     await takeUpAll(plan);
     for (const { id, node } of plan.phases.flatMap(({ steps }) => steps))
       for (const event of ['begun', 'done'] as const)
@@ -331,7 +331,7 @@ describe('stopped half-way', () => {
     }
   });
 
-  test('switches all nodes to rollback before undoing anything, while another plugin is still running it', async () => {
+  test('switches all nodes to rollback before undoing anything, if another plugin is still running the operation', async () => {
     const slow = shutGate('n1 b');
     const forward = run();
     forward.catch(() => undefined);
@@ -355,7 +355,7 @@ describe('stopped half-way', () => {
     await expect(
       startRollback(reach, plan, { nodes: plan.nodes, by: 'anna', force: false, signal }),
     ).rejects.toMatchObject({ reason: 'already-served', node: 'n1', exit: 5 });
-    // The other nodes accept a resume again.
+    // The refused rollback leaves the other nodes ready for a resume.
     expect((await journals()).map((journal) => journal?.split(', ').at(-1))).toEqual([
       'begun d.n1',
       'turned on',
@@ -365,7 +365,7 @@ describe('stopped half-way', () => {
     expect(await runResume(parts(plan.id))).toBe(0);
   });
 
-  test('refuses to resume if nothing was stopped yet, and discards it without a prompt', async () => {
+  test("can't be resumed if nothing was stopped yet, and is discarded by rollback without a prompt", async () => {
     await takeUpAll(plan);
     await expect(runResume(parts(plan.id))).rejects.toMatchObject({
       reason: 'nothing-to-resume',

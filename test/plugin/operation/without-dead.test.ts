@@ -1,4 +1,7 @@
-/** The plan for resuming or rolling back a restore without a node, for each point at which the node may have died. */
+/**
+ * Tests the plan for resuming or rolling back a restore without a dead node, for each point at which the node may have
+ * died.
+ */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { allSteps, plan as planSchema } from '../../../core/operation/plan.ts';
@@ -116,7 +119,7 @@ describe('rollback', () => {
     ['check', ['cp3'], false],
     ['start-api-server', ['cp3'], true],
   ])(
-    'after the phase %s with %s dead, knows whether an API server may have served the new data',
+    'when the phase %s is done and %s is dead, decides whether an API server may have served the new data',
     (last, dead, expected) => {
       const states = doneUpTo(three, last, dead);
       const served = [...states.keys()].some((id) => id.startsWith('start-api-server'));

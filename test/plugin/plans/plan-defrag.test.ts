@@ -1,4 +1,4 @@
-/** Which members are defragmented, in what order, and when it is refused. */
+/** Tests which members are defragmented, in what order, and when defragmentation is refused. */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
@@ -12,7 +12,7 @@ const names = ['cp1', 'cp2', 'cp3'];
 const sized = (at: number, sizeMib: number, inUseMib: number, errors: string[] = []): Change => ({
   member: member(at, names, { dbSizeBytes: sizeMib * mib, dbInUseBytes: inUseMib * mib, errors }),
 });
-/** cp2 as a learner: the others list it as one, and it lists no members. */
+/** Makes cp2 a learner: the other members list it as a learner, and cp2 itself lists no members. */
 const learner = (sizeMib: number): Change => ({
   member: { ...member(1, names, { dbSizeBytes: sizeMib * mib, dbInUseBytes: 90 * mib, learner: true }), members: [] },
 });
@@ -94,7 +94,7 @@ describe('defragment', () => {
     ['3.5.6', 0],
     ['3.5.16', 0],
     ['3.4.5', 0],
-  ])('on etcd %s, gives %i warning about applying entries twice', (version, count) => {
+  ])('warns only on etcd versions that can apply entries twice (version %s, warnings: %i)', (version, count) => {
     const { warnings = [] } = planned([{ member: member(0, names, { version }) }], 'cp1') ?? {};
     expect(warnings).toHaveLength(count);
     for (const warning of warnings) expect(warning).toMatch(/^etcd 3\.5\.\d on cp1: .*upgrade.*kubectl etcd doctor/);
@@ -111,7 +111,7 @@ describe('defragment', () => {
       });
   });
 
-  test("doesn't wait for one member of five that is down", () => {
+  test("doesn't wait for a member that is down in a five-member cluster", () => {
     const names = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5'];
     const changes = names.map((_, at): Change => (at === 4 ? exits('x') : { member: member(at, names) }));
     const [first] = planned(changes, 'cp2')?.plan.phases[0]?.steps ?? [];

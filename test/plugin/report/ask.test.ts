@@ -59,17 +59,17 @@ describe('a person', () => {
   test.each<[what: string, typed: string, says: string]>([
     ['types another name', 'prod-eu2\n', 'the cluster is "prod-eu1", not "prod-eu2"'],
     ['says yes', 'yes\n', 'the cluster is "prod-eu1", not "yes"'],
-    ['types it in capitals', 'PROD-EU1\n', 'the cluster is "prod-eu1", not "PROD-EU1"'],
+    ['types the name in capitals', 'PROD-EU1\n', 'the cluster is "prod-eu1", not "PROD-EU1"'],
     ['presses enter', '\n', 'not confirmed'],
-    ['types the right one after a wrong one', 'no\nprod-eu1\n', 'the cluster is "prod-eu1", not "no"'],
+    ['types the right name after a wrong one', 'no\nprod-eu1\n', 'the cluster is "prod-eu1", not "no"'],
     ['ends the input (Ctrl-D)', '', 'not confirmed'],
-    ['ends the input before the line', 'prod-eu1', 'not confirmed'],
+    ['ends the input without pressing enter', 'prod-eu1', 'not confirmed'],
   ])('%s, and is refused with a note that nothing was touched', async (_what, typed, says) => {
     const { outcome } = await ask({ typed });
     expect(outcome).toMatchObject({ reason: 'not-confirmed', exit: 5, what: says, next: 'nothing was touched' });
   });
 
-  test('presses Ctrl-C while asked', async () => {
+  test('presses Ctrl-C at the prompt', async () => {
     const interrupted = new AbortController();
     const asked = ask({ open: true, signal: interrupted.signal });
     await sleep(50);

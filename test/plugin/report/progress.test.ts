@@ -114,7 +114,7 @@ test('without a terminal, prints a timestamped line per state, and one every ten
   );
 });
 
-test('without a terminal, prints a long wait once', () => {
+test('without a terminal, prints only one line during a long wait', () => {
   const { terminal, written } = openScreen();
   using progress = new Progress(terminal, 'asking 3 nodes');
   jest.advanceTimersByTime(1_900);

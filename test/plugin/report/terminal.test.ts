@@ -26,10 +26,13 @@ test.each([
   { env: { FORCE_COLOR: '1' }, onTerminal: false, colours: true },
   { env: { FORCE_COLOR: '0' }, onTerminal: true, colours: false },
   { env: { FORCE_COLOR: '1', NO_COLOR: '1' }, onTerminal: false, colours: true },
-])('with $env and terminal output $onTerminal, uses colours: $colours', ({ env, onTerminal, colours }) => {
-  const { terminal } = openScreen({ env, terminals: onTerminal ? ['stdout'] : [] });
-  expect(terminal.paint('red', 'x') !== 'x').toBe(colours);
-});
+])(
+  'decides whether to use colours (environment: $env, terminal: $onTerminal, colours: $colours)',
+  ({ env, onTerminal, colours }) => {
+    const { terminal } = openScreen({ env, terminals: onTerminal ? ['stdout'] : [] });
+    expect(terminal.paint('red', 'x') !== 'x').toBe(colours);
+  },
+);
 
 test('detects a terminal separately for each stream', () => {
   const { terminal } = openScreen({ terminals: ['stderr'], columns: 50 });
@@ -41,7 +44,7 @@ test('detects a terminal separately for each stream', () => {
   expect(openScreen({ terminals: ['stderr'], env: { TERM: 'dumb' } }).terminal.isLive).toBe(false);
 });
 
-/** Arbitrary outside text, with complete, partial and single-character control sequences. */
+/** Arbitrary untrusted text, with complete, partial and single-character control sequences. */
 const foreign = fc.array(
   fc.oneof(
     fc.string(),

@@ -14,7 +14,7 @@ const once = { expectedBytes: 10, replace: false };
 const path = () => join(directory, 'x.db');
 
 describe('a file that appears only when it is complete', () => {
-  test('gets its name only on commit, with mode 0600 and no part left behind', async () => {
+  test('gets its name only on commit, with mode 0600 and no partial file left behind', async () => {
     {
       await using part = await createPartFile(path(), once);
       await part.write(Buffer.from('one '));

@@ -1,6 +1,6 @@
 /**
- * Tests enrolling cp2 while it is fenced (kept from starting etcd) after a restore. It may be a new machine, or the old
- * one without its agent's state.
+ * Tests enrolling cp2 while it is fenced (kept from starting etcd) after a restore. cp2 may be a new machine, or the
+ * old machine after losing its agent's state.
  */
 import { expect, test } from '@jest/globals';
 import { emptyRegister, standingFences } from '../../../../core/access/register.ts';
@@ -10,7 +10,7 @@ import { withoutFencesOfNewMachines } from '../../../../plugin/commands/access/n
 const fenceOf = (node: string) => ({ node, operation: 'r-2345', at: '2026-11-21T00:00:00.000Z', by: 'anna' });
 const register = { ...emptyRegister, fences: [fenceOf('cp2'), fenceOf('cp3')] };
 
-/** Parses a node's reply from `CLUSTER MEMBER: LISTED IDS`. */
+/** Builds a node's reply from text of the form `CLUSTER_ID MEMBER_ID: LISTED_MEMBER_IDS`. */
 function says(node: string, text: string): [string, MembersReply] {
   const [own = '', listed = ''] = text.split(': ');
   const [etcdClusterId = '', memberId = ''] = own.split(' ');
@@ -30,14 +30,14 @@ test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
     [says('cp1', 'c1 b1: b1'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
-  ['nobody else answers', [says('cp2', 'c2 a2: a1 a2')], ['cp2', 'cp3']],
+  ['no other node answers', [says('cp2', 'c2 a2: a1 a2')], ['cp2', 'cp3']],
   ['its own member does not answer', [says('cp1', 'c2 a1: a1 a2')], ['cp2', 'cp3']],
   [
     'only another fenced node lists it as a member',
     [says('cp3', 'c1 b3: b1 b2 b3'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
-])('lifts the fence only for a new machine: %s', (_what, answers, fenced) => {
+])('lifts the fence of cp2 only if it is a new machine: %s', (_what, answers, fenced) => {
   const after = withoutFencesOfNewMachines(register, {
     added: ['cp2'],
     members: new Map(answers),

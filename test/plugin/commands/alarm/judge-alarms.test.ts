@@ -28,7 +28,7 @@ test.each([
   ['one differs', [hash(8), hash(7), hash(7)], false],
   ['one is unknown', [hash(7), hash(7), undefined], false],
   ['equal, at different revisions', [hash(7), hash(7), hash(7, 901)], false],
-])("judges a CORRUPT alarm when the members' hashes are %s", (_, hashes, isOver) => {
+])("uses the members' hashes to judge whether a CORRUPT alarm can be cleared: %s", (_, hashes, isOver) => {
   const inspection = inspected([raised(corrupt)]);
   const nodes = inspection.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
   expect(judgeAlarms({ ...inspection, nodes })).toEqual([expect.objectContaining({ isOver })]);

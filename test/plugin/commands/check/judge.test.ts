@@ -4,7 +4,7 @@ import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
 import { exitCodeOfChecks, judge, percentileMs, type Measured } from '../../../../plugin/commands/check/judge.ts';
 import { member, inspected } from '../doctor/inspections.ts';
 
-/** `quick` samples took up to 8 ms, and the rest up to 16 ms. */
+/** Builds a latency histogram in which `quick` of the samples took up to 8 ms, and the rest up to 16 ms. */
 const histogram = (quick: number, total: number) => ({
   total,
   sumSeconds: 1,
@@ -77,8 +77,8 @@ test.each<[what: string, change: Partial<Measured>, expected: string, exit: numb
 
 test.each([
   ['in the middle of the second bucket', histogram(50, 100), undefined, 0.75, 12],
-  ['since a moment before', histogram(50, 100), histogram(0, 50), 0.5, 4],
-  ['nothing since', histogram(50, 100), histogram(50, 100), 0.99, undefined],
-])('computes a percentile %s', (_, now, before, share, expected) => {
+  ['counting only the samples since an earlier reading', histogram(50, 100), histogram(0, 50), 0.5, 4],
+  ['none if there are no new samples', histogram(50, 100), histogram(50, 100), 0.99, undefined],
+])('computes a percentile from a histogram: %s', (_, now, before, share, expected) => {
   expect(percentileMs(now, before, share)).toBe(expected);
 });

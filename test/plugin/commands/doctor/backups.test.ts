@@ -1,4 +1,4 @@
-/** The doctor's backup findings, and that following its advice clears them. */
+/** Tests doctor's findings about backups, and that following its advice clears them. */
 import { expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';

@@ -256,11 +256,11 @@ describe('advice', () => {
     expect(found(inspected(learning), 'fenced').commands.at(-1)).toBe(
       'once quorum is back: kubectl etcd member rejoin cp1',
     );
-    // A fenced node is not renewed; it gets new certificates when it rejoins.
+    // A fenced node's certificates are not renewed; it gets new ones when it rejoins.
     const stale = { certificates: certificates(certificate('etcd-peer', { notAfter: inDays(-1) })) };
     const fenced = inspected([undefined, stale, exits('x', { ...stale, fencedBy: 'r-1' })]);
     expect(found(fenced, 'certificate-expired').commands).toEqual(['kubectl etcd certs renew cp2']);
-    // An alarm stays when its member has gone.
+    // An alarm remains even after its member has left the cluster.
     const left = inspected([0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT', 0xbad)) })));
     expect(found(left, 'alarm-corrupt').commands.at(-1)).toContain('kubectl etcd alarm disarm');
   });
@@ -380,7 +380,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
     );
   });
 
-  test('advises nothing destructive when a member without a leader is among them', () => {
+  test('advises nothing destructive when one member has no leader and the other nodes are unreadable', () => {
     fc.assert(
       fc.property(fc.array(unreadable, { minLength: 2, maxLength: 2 }), (others) => {
         const { diagnosis } = diagnose(inspected([leaderless(0), ...others]));

@@ -1,4 +1,6 @@
-/** Tests the `doctor --fix` loop with remedies that are randomly refused, fail or succeed, but never fix anything. */
+/**
+ * Tests the `doctor --fix` loop with remedies that, at random, are refused, fail or succeed, but never fix anything.
+ */
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { exitCode, Failure } from '../../../../core/failure.ts';

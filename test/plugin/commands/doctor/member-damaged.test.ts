@@ -19,18 +19,18 @@ function withDamageOn(...damaged: readonly string[]) {
   return inspected([], { ofNodes });
 }
 
-test('says nothing about sound members', () => {
+test('reports nothing about undamaged members', () => {
   expect(rulesIn(withDamageOn()).join()).not.toContain('member-damaged');
 });
 
-test('advises saving from a sound member, then rejoining the damaged one', () => {
+test('advises saving from an undamaged member, then rejoining the damaged one', () => {
   const { severity, where, commands } = found(withDamageOn('cp1'), 'member-damaged');
   expect({ severity, where }).toEqual({ severity: 'critical', where: ['cp1'] });
   expect(commands[0]).toMatch(/snapshot save --\w+ cp[23]$/);
   expect(commands.at(-1)).toBe('kubectl etcd member rejoin cp1');
 });
 
-test('advises a restore only if no sound member is left', () => {
+test('advises a restore only if every member is damaged', () => {
   expect(found(withDamageOn('cp1', 'cp2'), 'member-damaged').commands.join()).not.toContain('restore');
   const { commands } = found(withDamageOn('cp1', 'cp2', 'cp3'), 'member-damaged');
   expect(commands.at(-1)).toBe('kubectl etcd restore latest');

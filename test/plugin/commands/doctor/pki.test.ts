@@ -1,4 +1,4 @@
-/** When the doctor reports that no schedule saves the PKI, and which command it advises. */
+/** Tests when doctor reports that no schedule saves the PKI, and which command it advises. */
 import { expect, test } from '@jest/globals';
 import type { BackupState } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';

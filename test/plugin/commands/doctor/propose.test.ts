@@ -122,7 +122,7 @@ test.each<[string, string, Node[], string[]]>([
 test.each([
   [-5, false],
   [5, true],
-])('rejoining a minority member that is %d revisions ahead loses data: %s', (ahead, isLoss) => {
+])('rejoining a minority member loses data only if it is ahead (lead of %d revisions: %s)', (ahead, isLoss) => {
   const holding = (at: number, revision: number): Node => [
     { member: member(at, ['cp1', 'cp2', 'cp3'], { revision, raftIndex: 5000, raftAppliedIndex: 5000 }) },
   ];

@@ -7,7 +7,7 @@ const gib = 1024 ** 3;
 test.each([
   [100 * gib, [{ args: ['config', 'set', 'quota-backend-bytes=4096MiB'] }]],
   [gib, []],
-])('with %d bytes of free disk space, a quota filled by live data gets the remedies %j', (freeBytes, remedies) => {
+])('when live data fills the quota and the disk has %d bytes free, proposes the remedies %j', (freeBytes, remedies) => {
   const disk = { dataDir: '/var/lib/etcd', totalBytes: 200 * gib, freeBytes, hasMember: true };
   const status = { dbSizeBytes: 1.9 * gib, dbInUseBytes: 1.9 * gib };
   const nodes = [0, 1, 2].map((at) => ({ disk, member: member(at, undefined, status) }));

@@ -14,7 +14,7 @@ test.each([
   ['--listen-client-urls=https://10.0.0.1:2379 --trusted-ca-file=/ca', []],
   ['--listen-peer-urls=https://10.0.0.1:2380 --client-cert-auth', ['etcd-without-client-certificates']],
   ['--listen-peer-urls=https://10.0.0.1:2380 --peer-client-cert-auth=true', []],
-])('reports etcd with the flags %s under the rules %j', (flags, rules) => {
+])('for an etcd with the flags %s, reports the findings %j', (flags, rules) => {
   const exposure = { listeners: openListeners(readFlags(flags.split(' '))), readable: [] };
   expect([openToNetwork(inspected([{ exposure }]))].flat().map(({ rule }) => rule)).toEqual(rules);
 });
@@ -23,18 +23,21 @@ test.each([
   [0o755, 0o644, 1],
   [0o700, 0o644, 0],
   [0o755, 0o640, 0],
-])('a key with folder mode %d and file mode %d is reported %d times', async (folderMode, fileMode, times) => {
-  const folder = mkdtempSync('/tmp/kex-');
-  const key = `${folder}/server.key`;
-  writeFileSync(key, '');
-  chmodSync(key, fileMode);
-  chmodSync(folder, folderMode);
-  const member = readMember(new Map(), (path) => path);
-  const found = { ...member, etcd: { ...member.etcd, host: 'process', source: '' } as const };
-  const { readable } = await exposureOf(found, [key], new HostRoot('/'));
-  rmSync(folder, { recursive: true });
-  expect(readable).toHaveLength(times);
-});
+])(
+  'reports a key only if other users can read it (folder mode %d, file mode %d, findings: %d)',
+  async (folderMode, fileMode, times) => {
+    const folder = mkdtempSync('/tmp/kex-');
+    const key = `${folder}/server.key`;
+    writeFileSync(key, '');
+    chmodSync(key, fileMode);
+    chmodSync(folder, folderMode);
+    const member = readMember(new Map(), (path) => path);
+    const found = { ...member, etcd: { ...member.etcd, host: 'process', source: '' } as const };
+    const { readable } = await exposureOf(found, [key], new HostRoot('/'));
+    rmSync(folder, { recursive: true });
+    expect(readable).toHaveLength(times);
+  },
+);
 
 test('suggests looking for a lost encryption key before deleting objects', () => {
   const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'it is encrypted by aescbc' }];

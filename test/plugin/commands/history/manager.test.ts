@@ -11,9 +11,9 @@ test.each([
   ['the latest entry', [entry('anna', 2, 'spec'), controller], [anna, controller], 'spec.replicas', 'anna'],
   ['an entry that is new in the same second', [rival, anna], [anna], 'spec.paused', 'bot'],
   ['the owner of what changed', [controller, anna], [controller, anna], 'status.replicas', 'controller'],
-  ['both if either could have', [anna, rival], [anna, rival], 'spec.replicas', 'anna or bot'],
-  ['nobody without entries', [], [], 'spec.replicas', undefined],
-])('names %s', (_, now, before, path, expected) => {
+  ['both managers if either could have made it', [anna, rival], [anna, rival], 'spec.replicas', 'anna or bot'],
+  ['nobody if there are no entries', [], [], 'spec.replicas', undefined],
+])('names the field manager that made a change: %s', (_, now, before, path, expected) => {
   const [object, old] = [now, before].map((managedFields) => ({ metadata: { managedFields } }));
   expect(managerOf(object, old, [`${path}: 1 -> 2`])).toBe(expected);
 });

@@ -20,7 +20,7 @@ test('retries while a kubelet restarts, until interrupted', async () => {
     refused += 1;
     // The client may disconnect before reading the whole response.
     socket.on('error', () => undefined);
-    // Kubernetes 1.36 says that the pod does not exist.
+    // Alternate between two errors, because Kubernetes 1.36 responds that the pod does not exist.
     const status = refused % 2 === 0 ? '404 Not Found' : '500 Refused';
     socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
   });

@@ -179,7 +179,7 @@ test('rejects an architecture without a Node.js build', async () => {
   await expect(stock.for('riscv64')).rejects.toMatchObject({ reason: 'no-node-for-machine', exit: 5 });
 });
 
-test('reports that the agent is missing next to the plugin', async () => {
+test("reports an error if the agent program isn't installed next to the plugin", async () => {
   await rm(join(built, 'kubectl-etcd-agent.cjs'));
   await expect(ProgramStock.open(built)).rejects.toMatchObject({ reason: 'no-node-program', exit: 5 });
   expect(existsSync(disk)).toBe(false);

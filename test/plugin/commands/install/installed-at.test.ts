@@ -10,12 +10,12 @@ const present = (installedAt: string) => ({
   template: templateIn(installationObjects({ ...choices, installedAt })),
 });
 
-test('keeps the timestamp if the choices are unchanged', () => {
+test('keeps the timestamp if the installation options are unchanged', () => {
   expect(dateOf(choices, present(at))).toBe(at);
   expect(dateOf(choices, present(''))).toBe('');
 });
 
-test('advances the timestamp for new choices, even if the clock is behind', () => {
+test('advances the timestamp when the options change, even if the clock is behind', () => {
   expect(dateOf({ ...choices, port: 2378 }, present(at)) > at).toBe(true);
   expect(dateOf(choices, undefined) > at).toBe(true);
   const ahead = '2999-01-01T00:00:00.000Z';

@@ -31,7 +31,7 @@ describe('installationObjects', () => {
     );
   });
 
-  describe('with an image that the nodes have', () => {
+  describe('with an image that is already on the nodes', () => {
     const onNodes = { image: 'registry.k8s.io/pause:3.10', program: '0.1.0-abc' };
     const setFor = (machine: string, system: string) =>
       installationObjects({ clusterName: 'a', onNodes: { ...onNodes, machines: [{ machine, system }] } }).at(-1);
@@ -67,7 +67,7 @@ describe('installationObjects', () => {
     expect(text).toContain(`{"name":"KUBECTL_ETCD_METRICS","value":"${told}"}`);
   });
 
-  test('changes the template hash only when the choices change', () => {
+  test('changes the template hash only when the installation options change', () => {
     const template = (clusterName: string, image?: string) => templateIn(installationObjects({ clusterName, image }));
     expect(template('a')).toMatch(/^[0-9a-f]{10}$/);
     expect(template('a')).toBe(template('a'));

@@ -6,7 +6,7 @@ const kubeadm = (version: string, pause = '3.10') => ({
   images: [`registry.k8s.io/kube-apiserver@sha256:${'a'.repeat(64)}`, api(version), `registry.k8s.io/pause:${pause}`],
   ofStaticPods: [api(version), 'registry.k8s.io/etcd:3.5.16-0'],
 });
-/** A node lists only its fifty largest images, so the small ones are missing. */
+/** A node with many images. Nodes list only their fifty largest images, so the small ones are missing. */
 const crowded = (version: string) => ({ images: [], ofStaticPods: kubeadm(version).ofStaticPods });
 const openshift = `quay.io/openshift-release-dev/ocp-v4.0-art-dev@sha256:${'b'.repeat(64)}`;
 

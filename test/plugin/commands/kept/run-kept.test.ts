@@ -1,4 +1,4 @@
-/** Data that must stay on one node is reported, and doesn't block deletion on the others. */
+/** Tests that `kept delete` reports data that must stay on one node, and still deletes the data on the other nodes. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

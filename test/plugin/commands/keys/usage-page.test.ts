@@ -57,7 +57,7 @@ test.each([
   ],
   ['free space', usageOf([entry('pods', 'a', 500)], { freeBytes: 450 }), [/^45 % of the file is free.*defrag/]],
   ['nothing', usageOf([entry('pods', 'a', 900, 50)]), []],
-])('gives advice on space used by %s', (_, usage, advice) => {
+])('gives advice on what is wasting space: %s', (_, usage, advice) => {
   const shown = shownIn(usagePage(subject, usage));
   expect(shown.advice).toEqual(advice.map((text) => expect.stringMatching(text)));
   expect(shown.about).toBe('snapshot a.db, 1970-01-01T00:00:00Z');

@@ -24,7 +24,7 @@ const machines = [
 const [first = { name: '', address: '' }] = machines;
 const target = { files, cluster, old, machines, endpoint: 'new.example:6443' };
 
-test('reads the old node from its manifests', () => {
+test("reads the old node's settings from its manifests", () => {
   expect(old).toMatchObject({ name: 'cp1', address: '10.99.0.11', port: 6443, endpoint: 'api.example:6443' });
   expect(old.images).toContain('registry.example/etcd:v1.30.1');
 });
@@ -91,7 +91,7 @@ test('starts etcd as a new single member and keeps custom flags', () => {
 test.each([
   ['https://127.0.0.1:2379', 'https://127.0.0.1:2379'],
   ['https://10.99.0.11:2379,https://10.99.0.12:2379', 'https://10.1.0.1:2379,https://10.1.0.2:2379'],
-])('an API server whose etcd servers were %s gets %s', (before, after) => {
+])('rewrites --etcd-servers from %s to %s', (before, after) => {
   const text = `    - --advertise-address=10.99.0.11\n    - --etcd-servers=${before}\n    host: 10.99.0.110\n`;
   const made = manifestFor('kube-apiserver', text, first, target);
   expect(made).toBe(`    - --advertise-address=10.1.0.1\n    - --etcd-servers=${after}\n    host: 10.99.0.110\n`);

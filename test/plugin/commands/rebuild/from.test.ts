@@ -3,7 +3,7 @@ import { endpointFrom } from '../../../../plugin/commands/rebuild/from.ts';
 
 test.each([
   ['new.example.com:8443', 'new.example.com:8443'],
-  // Without a port a kubelet would try 443.
+  // The port is added because a kubelet would otherwise try 443.
   ['new.example.com', 'new.example.com:6443'],
   ['10.0.0.21', '10.0.0.21:6443'],
   ['[fd00::21]:6443', '[fd00::21]:6443'],
@@ -11,6 +11,6 @@ test.each([
   expect(endpointFrom(given)).toBe(endpoint);
 });
 
-test.each(['new:99999', 'https://new:6443', 'new:', '', 'a b'])('--endpoint "%s" is wrong usage', (given) => {
+test.each(['new:99999', 'https://new:6443', 'new:', '', 'a b'])('rejects --endpoint "%s" as a usage error', (given) => {
   expect(() => endpointFrom(given)).toThrow(expect.objectContaining({ exit: 2 }));
 });

@@ -74,8 +74,8 @@ test('warns about a load balancer and images to pull', () => {
 });
 
 test.each([
-  ['the one that was logged in to', '10.0.0.2', '10.0.0.2'],
-  ['the one that the old node had', 'cp1', '10.0.0.11'],
+  ['the address used to log in', '10.0.0.2', '10.0.0.2'],
+  ['the address that the old node had', 'cp1', '10.0.0.11'],
 ])('on a machine with several addresses, picks %s', (_what, host, address) => {
   const text = `name cp1\naddress 172.17.0.1\naddress 10.0.0.11\naddress 10.0.0.2\n`;
   expect(machine(text, host).address).toBe(address);

@@ -24,7 +24,7 @@ const old = {
   images: [],
   endpoint: 'api:6443',
 };
-/** Only etcd runs, because the control plane's manifests are parked. */
+/** Only etcd runs, because the other control-plane manifests have been set aside. */
 const nodeStates = ['cp1', 'new2'].map((node) => {
   const nodeState = nodeStateOf(node);
   return without(

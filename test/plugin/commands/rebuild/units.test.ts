@@ -1,4 +1,7 @@
-/** Tests rebuilding a handwritten control plane: from its files, through its bundle, to the files of a new machine. */
+/**
+ * Tests rebuilding a control plane that was set up by hand: its files go into a bundle, from which the files of a new
+ * machine are made.
+ */
 import { beforeAll, expect, test } from '@jest/globals';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { collectBundle } from '../../../../agent/backup/collect-bundle.ts';
@@ -82,7 +85,7 @@ test('reissues a certificate for the new machine, keeping the key that also sign
   expect(certificate.checkPrivateKey(createPrivateKey(server.key))).toBe(true);
 });
 
-test("without the CA's key, accepts only a machine that the old certificates fit", () => {
+test("without the CA's key, accepts only a machine that the old certificates are valid for", () => {
   const keyless = { ...target, files: without(`${ssl}/ca-key.pem`), endpoint: target.old.endpoint };
   expect(lacksOf(keyless.files)).toContainEqual(expect.stringContaining('they need the old addresses'));
   expect(notIssuable(place(2), keyless)).toBe(`${ssl}/server.pem`);
@@ -93,7 +96,7 @@ test.each([
   ['unicast_src_ip 10.0.0.1\nunicast_peer { 10.0.0.2 }', 'unicast_src_ip 10.1.0.2\nunicast_peer { 10.1.0.1 }'],
   ['bind 10.0.0.1:8443\n server a 10.0.0.1:6443', 'bind 10.1.0.2:8443\n server a 10.1.0.1:6443'],
   ['virtual_ipaddress { 10.0.0.100 }', 'virtual_ipaddress { 10.0.0.100 }'],
-])("adapts a load balancer's %j to the second machine", (before, after) => {
+])('adapts the load balancer configuration %j to the second machine', (before, after) => {
   const nodes = [{ name: 'm2', addresses: ['10.0.0.2'], isControlPlane: true, roles: {}, taints: [] }];
   expect(movedText(before, place(2), { ...target, cluster: { kubelet: undefined, nodes } })).toBe(after);
 });

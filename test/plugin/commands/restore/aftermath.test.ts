@@ -4,7 +4,10 @@ import { aftermathOf } from '../../../../plugin/commands/restore/aftermath.ts';
 import type { Compared, LostDocument } from '../../../../plugin/commands/snapshot/lost.ts';
 import { manifestOf, prod, snapshotWith } from '../../plans/restore/facts.ts';
 
-/** The aftermath if these nodes joined after the snapshot. Only the first three are known by name. */
+/**
+ * Returns the advice printed after a restore, given that these nodes joined after the snapshot. Only the first three
+ * are known by name.
+ */
 function joinedSince(...nodes: string[]) {
   const group = { resource: 'nodes', keys: nodes.length, examples: nodes.slice(0, 3) };
   const difference: Difference = {
@@ -39,8 +42,8 @@ test("gives the same advice for nodes that aren't listed by name", () => {
 
 test.each([
   ['before the snapshot', '2026-11-19T08:00:00.000Z', false],
-  ['after the snapshot need reinstalling', '2026-11-20T09:00:00.000Z', true],
-])('agents that were installed %s', (_what, installedAt, said) => {
+  ['after the snapshot', '2026-11-20T09:00:00.000Z', true],
+])('advises reinstalling only agents that are newer than the snapshot: installed %s', (_what, installedAt, said) => {
   const lost = { live: null } as LostDocument;
   const found = aftermathOf(snapshotWith({ manifest: manifestOf(prod) }), lost, {
     bumped: true,

@@ -43,7 +43,7 @@ test('--every sets the cron expression, and cannot be combined with --cron', asy
   await expect(wishOf('main', { every: '2h', cron: '0 3 * * *' }, before)).rejects.toMatchObject({ exit: 2 });
 });
 
-test('formats durations so that they parse again', () => {
+test('formats durations so that they can be parsed back', () => {
   expect([0, 90, 7_200, 14 * 86_400].map(timeText)).toEqual(['0s', '90s', '2h', '14d']);
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 999_999 }), fc.constantFrom('s', 'm', 'h', 'd'), (count, unit) => {
@@ -151,7 +151,7 @@ describe('a schedule', () => {
     ['bad-time', 'main', { ...base, maxAge: '15' }],
     ['bad-recipient', 'main', { ...base, encryptTo: ['age1nonsense'] }],
     ['bad-compression', 'main', { ...base, compress: 'lzma' }],
-  ])('is rejected with %s', async (reason, name, flags) => {
+  ])('is rejected with the reason %s', async (reason, name, flags) => {
     const thrown: unknown = await wishOf(name, flags).catch((failure: unknown) => failure);
     expect(thrown).toBeInstanceOf(Failure);
     expect(thrown).toMatchObject({ reason, exit: 2 });

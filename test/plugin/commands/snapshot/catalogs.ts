@@ -31,7 +31,7 @@ interface Made {
   readonly storedAt?: string;
 }
 
-/** `time` (such as `10:00`) is both the snapshot's name and the time it was taken. */
+/** Builds a stored snapshot. `time` (such as `10:00`) is both its name and the time it was taken. */
 export function snapshot(
   time: string,
   { of = prod, verified = true, signed = 'good', cutOffAt, imported = false, storedAt = time }: Made = {},

@@ -1,4 +1,4 @@
-/** What a copy or save leaves behind when the store or the connection fails. */
+/** Tests what a copy or save leaves behind when the store or the connection fails. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -116,7 +116,7 @@ describe('copy', () => {
 
   test.each<[what: string, as: SnapshotManifest]>([
     ['its manifest belongs to another snapshot', { ...manifest, stored: { ...stored, name: 'other.db' } }],
-    ['its bundle is something else', { ...manifest, bundle: { ...besides, name: '../key' } }],
+    ['its manifest names an unrelated file as the bundle', { ...manifest, bundle: { ...besides, name: '../key' } }],
   ])('refuses a snapshot if %s', async (_what, as) => {
     const store = spoilt({});
     await expect(copy(store, as)).rejects.toMatchObject({ reason: 'snapshot-altered' });

@@ -1,4 +1,4 @@
-/** Which fields of an existing manifest an import keeps and signs. */
+/** Tests which fields of an existing manifest an import keeps and signs. */
 import { describe, expect, test } from '@jest/globals';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import { keptOf } from '../../../../plugin/commands/snapshot/run-import.ts';

@@ -26,7 +26,7 @@ const document = (parts: Partial<Compared>): Compared => ({
 /** The text of the "Lost" line, without its label. */
 const lost = (...paths: string[]) => lostLines(document({ lost: difference(...paths) }))[0]?.slice(27);
 
-describe('what is lost', () => {
+describe('the data that a restore would lose', () => {
   test.each<[what: string, paths: string[], text: string]>([
     ['nothing', [], 'nothing'],
     ['one object', ['deployments/shop/cart'], '1 deployment (shop/cart)'],
@@ -73,7 +73,7 @@ describe('what is lost', () => {
   });
 });
 
-describe('the lines', () => {
+describe('the printed lines', () => {
   test('are aligned', () => {
     expect(
       lostLines(
@@ -90,7 +90,7 @@ describe('the lines', () => {
     ]);
   });
 
-  test('name every role and binding that was deleted or changed since', () => {
+  test('name every role and binding that was deleted or changed since the snapshot', () => {
     const [, , , ...lines] = lostLines(
       document({
         broughtBack: difference('clusterrolebindings/ex-admins', 'rolebindings/shop/eve', 'pods/shop/p'),
@@ -133,6 +133,6 @@ test.each([
   [1, 'apiservices.apiregistration.k8s.io', '1 apiservice.apiregistration.k8s.io'],
   [0, 'boxes.example.com', '0 boxes.example.com'],
   [1, 'boxes.example.com', '1 box.example.com'],
-])('counts %i of the resource %s as "%s"', (count, plural, text) => {
+])('formats a count of %i %s as "%s"', (count, plural, text) => {
   expect(counted(count, plural)).toBe(text);
 });

@@ -1,4 +1,4 @@
-/** How much of a store is read. */
+/** Tests how much of a store is read to list its snapshots. */
 import { expect, test } from '@jest/globals';
 import { ReachedStores } from '../../../../plugin/snapshot-source/store/reach-store.ts';
 import type { CatalogEntry, ReachedStore } from '../../../../plugin/snapshot-source/store/reached-store.ts';

@@ -242,7 +242,7 @@ describe('signatures', () => {
     expect(verdictOf(manifest, grounds).verdict).toBe(verdict);
   });
 
-  test('always rejects forged manifests, rejects doubtful ones unless allowed, and accepts good ones silently', () => {
+  test('always rejects forged manifests, rejects unsigned, foreign and revoked ones unless allowed, and accepts good ones silently', () => {
     const of = (verdict: Verdict['verdict'], refused: Refused = []) =>
       judge('x', { verdict, by: null, why: null }, refused);
     expect(() => of('forged')).toThrow(expect.objectContaining({ reason: 'manifest-forged', exit: 5 }));
@@ -278,7 +278,7 @@ describe('deletion protects the newest verified snapshot', () => {
     [['09:00'], 'newest-verified'],
     [['08:00', '09:00'], 'newest-verified'],
     [['11:00'], 'snapshot-missing'],
-  ])('deleting %j gives %s', async (names, expected) => {
+  ])('deleting %j has the outcome "%s"', async (names, expected) => {
     const said = await told(async () => {
       refuseNewestVerified(catalog, namedIn(catalog, names, 'b'));
       return Promise.resolve({ name: 'goes' });

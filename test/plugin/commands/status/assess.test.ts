@@ -144,19 +144,19 @@ test.each([
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'two are down, the third unseen',
+    is: 'two members are down and the third has no report',
     reports: [reportOf('cp1', 'x'), reportOf('cp2', 'x')],
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'one is down, and the nodes of the others are off',
+    is: 'one member is down and the other nodes are off',
     reports: [reportOf('cp1', 'x')],
     off: ['cp2', 'cp3'],
     then: 'unknown 1',
   },
   { is: 'no agent is reached', reports: [], off: ['cp1', 'cp2', 'cp3'], then: 'unknown 1' },
-  { is: 'one is down, two unseen', reports: [reportOf('cp1', 'x')], then: 'unknown 1' },
-  { is: 'nothing is seen', reports: [], then: 'unknown 1' },
+  { is: 'one member is down and two have no report', reports: [reportOf('cp1', 'x')], then: 'unknown 1' },
+  { is: 'there are no reports', reports: [], then: 'unknown 1' },
 ])('assesses health without a member list when $is', ({ reports, off = [], then }) => {
   const silent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
   const asked: [string, AgentReport | Failure][] = [
@@ -166,7 +166,7 @@ test.each([
   expect(inShort(inspected(silence, three, asked))).toBe(then);
 });
 
-test("explains a silent member with its agent's report", () => {
+test("uses the agent's report to explain why a member doesn't answer", () => {
   const reply = membersOf(['cp1 leader', 'cp2 follower', 'cp3 down']);
   const { document } = assess(inspected(reply, three, [['cp3', reportOf('cp3', 'walpb: crc mismatch')]]));
   expect(document.members[2]).toMatchObject({
@@ -359,7 +359,7 @@ test('keeps the quorum figures consistent for any combination of member states',
   );
 });
 
-test('reports first that no member confirms reads when the leader has just gone silent', () => {
+test('when the leader has just gone silent, first reports that no member can confirm a read', () => {
   const reply = membersOf(['cp1 leader', 'cp2 slow', 'cp3 slow']);
   const members = reply.members.map(({ status, ...member }) =>
     member.name === 'cp1' || status === undefined
@@ -411,7 +411,7 @@ describe('when it is unclear which members form the cluster', () => {
   });
 });
 
-test('reports that etcd requires a user instead of suspecting an election', () => {
+test('reports that etcd requires authentication instead of suspecting an election', () => {
   const reply = membersOf(['cp1 leader']);
   const members = reply.members.map((member) =>
     member.status === undefined ? member : { ...member, status: { ...member.status, wantsUser: 'user name is empty' } },

@@ -7,8 +7,9 @@ const gib = 1024 ** 3;
 export const pluginVersion = '0.1.0';
 
 /**
- * `cp1 leader`, `cp2 follower`, `cp3 down`, `cp3 no-leader`, `cp3 slow` (reads not confirmed), `cp4 learner`, `cp4 learner down`,
- * `? learner unstarted`, `? unstarted`; alarms are added as `cp2 follower NOSPACE`.
+ * Builds the members from one line each: `cp1 leader`, `cp2 follower`, `cp3 down`, `cp3 no-leader`, `cp3 slow` (reads
+ * not confirmed), `cp4 learner`, `cp4 learner down`, `? learner unstarted` or `? unstarted`. Alarms go at the end, as
+ * in `cp2 follower NOSPACE`.
  */
 export function membersOf(lines: readonly string[]): MembersReply {
   const described = lines.map((line, at) => ({ words: line.split(' '), id: (0xa001 + at).toString(16), at }));

@@ -33,7 +33,7 @@ function reachOf(nodes: Readonly<Record<string, number | 'silent' | 'none'>>, op
 describe('asking any agent', () => {
   afterEach(() => void jest.useRealTimers());
 
-  test('asks the next agent as soon as one fails, and reports the first failure if all do', async () => {
+  test('asks the next agent as soon as one fails, and reports the first failure if all of them fail', async () => {
     const opened: string[] = [];
     jest.useFakeTimers();
     const failure = inspectCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never).catch(

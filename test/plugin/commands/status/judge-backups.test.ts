@@ -50,8 +50,8 @@ function state(node: string, runs: readonly RunRecord[], record: ScheduleRecord 
 
 const failed = { result: 'failed', failure: { reason: 'store-full', what: 'the store is full' } } as const;
 
-describe('overdue', () => {
-  // Each backup is due an hour after its tick: one minute of jitter plus a 59-minute limit.
+describe('whether a backup is overdue', () => {
+  // Each backup is due an hour after its scheduled time: one minute of jitter plus a 59-minute limit.
   test.each<[what: string, now: string, states: readonly BackupState[], overdue: boolean]>([
     ['every tick has had its backup', '09:00', [state('cp1', [run('08:00'), run('06:00')])], false],
     [
@@ -68,7 +68,7 @@ describe('overdue', () => {
     ],
     ['the backup is not due yet', '08:59', [state('cp1', [run('06:00')])], false],
     ['the backup is due and missing', '09:00', [state('cp1', [run('06:00')])], true],
-    ['it has failed', '09:00', [state('cp1', [run('08:00', failed), run('06:00')])], true],
+    ['the backup has failed', '09:00', [state('cp1', [run('08:00', failed), run('06:00')])], true],
     ['a later backup made up for the failure', '09:30', [state('cp1', [run('09:10'), run('08:00', failed)])], false],
     [
       'no backup has been due since the schedule was defined',
@@ -109,14 +109,14 @@ test.each<[what: string, states: readonly BackupState[], expected: string | unde
     'settled 08:00',
   ],
   ['none', [state('cp1', [run('08:00', failed)])], undefined],
-])('last success: %s', (_what, states, expected) => {
+])('finds the last successful backup: %s', (_what, states, expected) => {
   const [last] = judgeSchedules(states, Date.parse(at('09:00'))).map(({ lastSuccess }) => lastSuccess);
   expect(last?.tick && `${last.result} ${last.tick.slice(11, 16)}`).toBe(expected);
 });
 
 test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]]>([
-  ['it has failed', [run('08:00', failed)], ['cp1']],
-  ['another node has made one since', [run('08:00', failed), run('08:02', { node: 'cp2' })], []],
+  ['the backup has failed', [run('08:00', failed)], ['cp1']],
+  ['another node has taken a backup since', [run('08:00', failed), run('08:02', { node: 'cp2' })], []],
   ['the next backup succeeded', [run('06:00', failed), run('08:00')], []],
   [
     "backups by other nodes don't clear member-outside",
@@ -126,12 +126,12 @@ test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]
     ],
     ['cp1'],
   ],
-])('outstanding failures: %s', (_what, runs, expected) => {
+])('lists the failures that are still unresolved: %s', (_what, runs, expected) => {
   const [judged] = judgeSchedules([state('cp1', runs)], Date.parse(at('08:30')));
   expect(judged?.failures.map(({ node }) => node)).toEqual(expected);
 });
 
-test('warns about a backup that holds far less than an earlier one', () => {
+test('warns about a backup that holds far less data than an earlier one', () => {
   const holdsLess = { than: 'prod-1.db', why: '3 keys instead of 1023' };
   const nowMs = Date.parse(at('08:30'));
   const seen = { schedules: judgeSchedules([state('cp1', [run('08:00', { holdsLess })])], nowMs), newest: undefined };

@@ -1,4 +1,4 @@
-/** How the bucket flags of `store add` become the options sent to the nodes. */
+/** Tests how the bucket flags of `store add` become the options sent to the nodes. */
 import { expect, test } from '@jest/globals';
 import { accessOf } from '../../../../plugin/commands/store/access-of.ts';
 import type { AddFlags } from '../../../../plugin/commands/store/flags.ts';

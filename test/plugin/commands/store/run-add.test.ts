@@ -1,4 +1,4 @@
-/** Which settings carry over when a store's definition is replaced. */
+/** Tests which settings carry over when a store's definition is replaced. */
 import { expect, test } from '@jest/globals';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import { accessBefore, sealBefore } from '../../../../plugin/commands/store/run-add.ts';

@@ -6,7 +6,7 @@ test('treats a missing directory as empty', async () => {
 });
 
 test('lists an unreadable directory as refused instead of throwing', async () => {
-  // Root can read any directory, so use a file.
+  // Root can read any directory, so pass a file to make the listing fail.
   const { found, refused } = await accessFiles('/etc/passwd');
   expect(found).toEqual([]);
   expect(refused).toEqual([expect.objectContaining({ reason: 'access-file-unreadable', exit: 2 })]);

@@ -63,14 +63,14 @@ async function opened(far: FarSide): Promise<{ stream: Duplex; peer: WebSocket; 
 }
 
 /**
- * Opens a stream to a server that sends the handshake and its first message in one chunk, as a busy client would
- * receive them.
+ * Opens a stream to a server that sends the handshake and its first message in one chunk, which is how a busy client
+ * would receive them.
  */
 async function openedWith(first: Buffer): Promise<{ stream: Duplex; failed: Promise<unknown> }> {
   const server = createServer();
   servers.push(server);
   server.on('upgrade', ({ headers }, socket) => {
-    // RFC 6455, 4.2.2.
+    // Compute the handshake's accept value (RFC 6455, 4.2.2).
     const key = `${headers['sec-websocket-key'] ?? ''}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`;
     const acceptance = [
       'HTTP/1.1 101 Switching Protocols',

@@ -35,7 +35,7 @@ const first = [{ name: 'offsite', version: 1, url: 's3://b/prod', credentials: {
 const renewed = [{ name: 'offsite', version: 1, url: 's3://b/prod', credentials: { kind: 's3', accessKeyId: 'new' } }];
 const inFile = () => JSON.parse(readFileSync(path, 'utf8')) as NetworkAccess;
 
-test('records an added store, changed credentials under the same version, and a removed store', async () => {
+test('records an added store, credentials that changed without a new version number, and a removed store', async () => {
   for (const stores of [first, renewed, []]) {
     expect(await followStores(through, stores, directory)).toBe(true);
     expect(inFile()).toEqual({ ...access, stores });

@@ -24,7 +24,7 @@ const rights = parseAllDocuments(manifest).flatMap((document) => {
   );
 });
 
-test.each(rights)('suggests binding the %s for a denied %s %s', (kind, verb, resource) => {
+test.each(rights)('suggests binding the %s when "%s %s" is denied', (kind, verb, resource) => {
   const commands = kind === 'Role' ? [bindRole] : [bindClusterRole, bindRole];
   expect(howToAllow(denied(verb, resource))).toBe(`an administrator can allow it: ${commands.join('\n')}`);
 });

@@ -3,7 +3,7 @@ import { apiFailure, isSilence } from '../../../../plugin/connect/kubeconfig/api
 import { ApiRefusal } from '../../../../plugin/connect/kubeconfig/request-json.ts';
 
 test.each(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])(
-  'explains %s with the local time and how to renew the certificate',
+  'for the error %s, shows the local time and explains how to renew the certificate',
   (code) => {
     const cause = Object.assign(new Error('said by OpenSSL'), { code });
     const { reason, what, why, next } = apiFailure(new Error('fetch failed', { cause }), 'list nodes', 'https://api');
@@ -20,7 +20,7 @@ test.each([
   [500, 'etcdserver: request timed out', true],
   [429, 'storage is (re)initializing', true],
   [429, 'Too many requests, please try again later.', false],
-])('HTTP %i "%s" counts as an etcd outage: %s', (code, message, isEtcd) => {
+])('decides whether HTTP %i "%s" means an etcd outage: %s', (code, message, isEtcd) => {
   const failure = apiFailure(new ApiRefusal(code, JSON.stringify({ message })), 'list nodes', 'https://api');
   expect(failure.reason === 'etcd-behind-api-silent').toBe(isEtcd);
   expect(isSilence(failure)).toBe(isEtcd);

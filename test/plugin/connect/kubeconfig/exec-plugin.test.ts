@@ -1,4 +1,4 @@
-/** @integration because login programs really run. */
+/** Marked @integration because these tests run real login programs. */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

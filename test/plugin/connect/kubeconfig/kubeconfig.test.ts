@@ -107,7 +107,7 @@ test.each<[string, Fields, readonly string[]]>([
       'impersonate-user: bob',
     ],
   ],
-])('authenticates a user who has %s', async (_, user, headers) => {
+])('sends the right headers for these user fields: %s', async (_, user, headers) => {
   expect(await askedWith({ user })).toEqual({ path: '', headers });
 });
 
@@ -184,7 +184,7 @@ test.each<[string, (own: SmallApiServer) => Fields, readonly string[]]>([
     ['impersonate-user: bob'],
   ],
   ['no scheme', ({ plainPort }) => ({ server: `127.0.0.1:${plainPort}` }), ['impersonate-user: bob']],
-])('connects to a cluster whose entry has %s', async (_, cluster, headers) => {
+])('connects correctly with these cluster fields: %s', async (_, cluster, headers) => {
   expect(await askedWith({ user: { token: 't', as: 'bob' }, cluster: cluster(server) })).toEqual({ path: '', headers });
 });
 

@@ -17,7 +17,7 @@ const { key, publicKey } = newKeys();
 const { certificate } = issueCertificate({ authority, publicKey, name: 'i', role: 'agent', dnsName: 'localhost' });
 let work: string;
 let file: string;
-/** Where the issuer expects `client:secret`. */
+/** Whether the issuer expects the client ID and secret in a header or in the form body. */
 let takes: 'header' | 'form';
 let refreshed: number;
 

@@ -40,7 +40,7 @@ test.each([
   ['fd00::5', 'https://[fd00::5]:6443', true],
   ['[fd00::5]:6443', 'https://[fd00::5]:6443', true],
   ['10.0.0.0/99,/,:,', 'https://10.1.2.3:6443', false],
-])('with NO_PROXY=%s, %s bypasses the proxy: %s', (NO_PROXY, url, excepted) => {
+])('with NO_PROXY=%s, decides whether %s bypasses the proxy: %s', (NO_PROXY, url, excepted) => {
   for (const environment of [{ NO_PROXY }, { no_proxy: NO_PROXY }])
     expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128', ...environment }) === undefined).toBe(excepted);
 });

@@ -20,9 +20,9 @@ export interface Asked {
 
 export class SmallApiServer implements AsyncDisposable {
   readonly asked: Asked[] = [];
-  /** The proxy's requests, each with its password. */
+  /** The requests that the proxy received, each with the password that was sent, if any. */
   readonly proxied: string[] = [];
-  /** The answer to access reviews. */
+  /** Whether access reviews allow exec. */
   letsExec = true;
   readonly authority = makeAuthority({ clusterName: 'kubernetes' });
   /** A user's credentials, signed by the CA. */

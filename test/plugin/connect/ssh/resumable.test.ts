@@ -8,7 +8,7 @@ test('returns immediately on Ctrl-C and says how to resume', async () => {
   await expect(endless).rejects.toMatchObject({ exit: 130, next: expect.stringContaining('same command') as unknown });
 });
 
-test("passes on the work's own result or error", async () => {
+test('passes on the result or error of the wrapped function', async () => {
   const { signal } = new AbortController();
   await expect(resumable(Promise.reject(new Error('no room')), signal)).rejects.toThrow('no room');
   await expect(resumable(Promise.resolve(1), signal)).resolves.toBe(1);

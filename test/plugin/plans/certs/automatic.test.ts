@@ -23,12 +23,12 @@ test.each<[string, CertificateReport['role'], Facts, Facts, boolean]>([
   ['91 days left', 'etcd-peer', valid(-274, 91), {}, false],
   ['89 days left', 'etcd-peer', valid(-276, 89), {}, true],
   ['a new certificate that lasts a month', 'etcd-peer', valid(-1, 29), {}, false],
-  ['the last week of that month', 'etcd-peer', valid(-23, 7), {}, true],
-  ['a certificate that ends with its CA', 'etcd-peer', valid(-276, 89), valid(-3000, 89), false],
+  ['the last week of a one-month certificate', 'etcd-peer', valid(-23, 7), {}, true],
+  ['a certificate that expires together with its CA', 'etcd-peer', valid(-276, 89), valid(-3000, 89), false],
   ['a CA without its key', 'etcd-peer', valid(-276, 89), { key: 'missing' }, false],
   ['a certificate of another CA', 'apiserver', { ...valid(-276, 89), issuer: 'CN=other' }, {}, false],
-  ['a kubelet that rotates its own', 'kubelet-client', valid(-276, 89), {}, false],
-])('decides whether a renewal is due with %s', (_, role, own, ca, isDue) => {
+  ['a kubelet that rotates its own certificate', 'kubelet-client', valid(-276, 89), {}, false],
+])('decides whether a renewal is due: %s', (_, role, own, ca, isDue) => {
   const reports = [changed(role, own), changed('etcd-ca', { ...valid(-300, 3000), key: 'matches', ...ca })];
   expect(isRenewalDue(details(0, { certificates: reports }), now)).toBe(isDue);
 });

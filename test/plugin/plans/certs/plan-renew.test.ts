@@ -1,4 +1,4 @@
-/** Which nodes a renewal covers, in what order, and when it is refused. */
+/** Tests which nodes a renewal covers, in what order, and when it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -112,7 +112,7 @@ describe('with a quorum', () => {
       expect(plan([down, down, last], 'cp2').nodes).toEqual(['cp1', 'cp2']);
   });
 
-  test('renews a member that is down first', () => {
+  test('starts with the member that is down', () => {
     expect(shown(plan([undefined, undefined, exits('tls: bad certificate')])).slice(1)).toEqual([
       one(1, 'cp3'),
       one(2, 'cp2'),
@@ -124,7 +124,7 @@ describe('with a quorum', () => {
     expect(shown(plan([], 'cp2'))).toEqual(['prepare: cp2 issue-certificates', 'settle: cp1 settle', one(1, 'cp2')]);
   });
 
-  test('stops only etcd and the API server, then waits for the serving and renewed members', () => {
+  test('stops only etcd and the API server, then waits for the members that were serving or have been renewed', () => {
     const [, first] = plan([undefined, undefined, exits('x509')]).phases;
     const steps = first?.steps.map(({ does }) => does) ?? [];
     expect(steps[0]).toMatchObject({
@@ -164,7 +164,7 @@ describe('without a quorum', () => {
   });
 });
 
-test('renews a pair that serves several roles only once', () => {
+test('renews a certificate only once if it serves several roles', () => {
   const [server, peer, ...others] = withKey();
   const shared = [
     { ...server, file: '/m.pem', keyFile: '/m.key' },

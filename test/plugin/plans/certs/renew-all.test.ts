@@ -62,7 +62,7 @@ function planOf(inspection: Inspection, all = true): Plan {
   });
 }
 
-/** Runs each step that writes files twice, as after a crash. */
+/** Runs the steps that write files, each one twice, as would happen after a crash. */
 async function runFileSteps(plan: Plan, way: 'apply' | 'undo'): Promise<void> {
   const context = { root: new HostRoot(root), node: 'cp1', operation: plan.id, progress: () => undefined };
   const steps = allSteps(plan).filter(({ does }) => /^(stage|issue|exchange)-/.test(does.kind));
@@ -79,7 +79,7 @@ const adviceFor = (inspection: Inspection) => [
 ];
 
 test.each(['leaves', 'all'] as const)(
-  'repairs a node on which %s have expired, and can undo the repair',
+  'repairs a node with expired certificates (%s), and can undo the repair',
   async (expire) => {
     writeKubeadmPki(root, 'cp1', expire);
     const [before, sick] = [filesBelow(root), await inspect()];
@@ -128,7 +128,7 @@ test.each([
   ['all', 'ca.key', /none of the nodes that answer has its key.*openssl x509/],
   ['leaves', 'ca.key', /the key of .*ca.crt is not on the node; renew it where its CA is/],
   ['none', 'apiserver.crt', /kubeadm init phase certs apiserver/],
-] as const)('recommends no renewal that would be refused: %s expired, %s missing', async (expire, gone, advice) => {
+] as const)('recommends no renewal that would be refused (expired: %s, missing: %s)', async (expire, gone, advice) => {
   writeKubeadmPki(root, 'cp1', expire);
   rmSync(join(root, pki, gone));
   const inspection = await inspect();
@@ -149,7 +149,7 @@ test('skips an API server certificate from another CA, and says so', async () =>
   expect(plan.aftermath?.[0]?.what).toMatch(/apiserver.crt on cp1 is not renewed: it comes from another CA/);
 });
 
-test('changes the names of a copied certificate', () => {
+test('adds and removes alternative names when reissuing a certificate', () => {
   const authority = writeKubeadmPki(root, 'cp1', 'none');
   const change = (old: string, add: string[], remove: string[]) =>
     issuePair({ authority, old, names: { add, remove } }).certificate;

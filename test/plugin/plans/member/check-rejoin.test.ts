@@ -1,4 +1,4 @@
-/** Whether a node can rejoin, and with which phases. */
+/** Tests whether a node can rejoin, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
@@ -157,7 +157,7 @@ describe('the phases of a rejoin', () => {
   });
 });
 
-test('calls a running member healthy only if its database is not known to be damaged', () => {
+test('says that a running member seems healthy, unless its database is known to be damaged', () => {
   const warningsOf = (cluster: Cluster) => checkRejoin('cp3', inspectionOf(cluster)).warnings.join('\n');
   const damage = { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' };
   expect(warningsOf({})).toContain('seems healthy');

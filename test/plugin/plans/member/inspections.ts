@@ -8,11 +8,14 @@ import { nodeStateOf, without } from '../restore/facts.ts';
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
 const addressOf = (name: string) => `10.0.0.${name.slice(2)}`;
 
-/** `well`, `down` (its etcd), `off` (its agent too), `learner`, `unstarted` (a learner that never ran), `unlisted`. */
+/**
+ * A member's state: `well`, `down` (etcd is down), `off` (etcd and the agent are down), `learner`, `unstarted` (a
+ * learner that never ran), or `unlisted` (not in the member list).
+ */
 export type Standing = 'well' | 'down' | 'off' | 'learner' | 'unstarted' | 'unlisted';
 
 export interface Cluster {
-  /** By node name. Nodes not listed are healthy. */
+  /** The members' states, by node name. Nodes that are omitted are healthy. */
   readonly standings?: Readonly<Record<string, Standing>>;
   readonly nodes?: number;
   readonly leader?: string;

@@ -54,7 +54,7 @@ describe('adding a member', () => {
     expect(shown(() => added(cluster))).toBe(phases);
   });
 
-  test("starts a manifest that was set aside, and doesn't let a rollback start it", () => {
+  test("starts etcd from a manifest that was set aside, and doesn't let a rollback start it", () => {
     const parked = [podOf('etcd', 'cp3')].map((each) => ({
       ...each,
       aside: '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml',
@@ -92,7 +92,7 @@ describe('adding a member', () => {
     expect(order).toEqual(isPatient ? ['catch-up', 'list-members', 'promote'] : ['catch-up', 'promote']);
   });
 
-  test("starts a drafted configuration unchanged, and doesn't let a rollback start it", () => {
+  test("starts etcd from a drafted configuration without changing it, and doesn't let a rollback start it", () => {
     const steps = added({ ...unlisted, furnishing: bare }).phases.flatMap((phase) => phase.steps);
     const start = steps.find(({ id }) => id === 'start-etcd.cp3.start')?.does;
     expect(start).not.toHaveProperty('etcdFlags');
@@ -113,7 +113,7 @@ describe('adding a member', () => {
     // This version fails to restart once a promoted member has left.
     ['3.6.3', '3.6.3', false],
     ['4.0.0', '4.0.0', true],
-  ])('with etcd %s and %s, joins as a learner: %s', (one, other, isLearner) => {
+  ])('with etcd %s and %s, decides whether to join as a learner: %s', (one, other, isLearner) => {
     const cluster = inspectionOf(unlisted);
     const versions = new Map([
       ['cp1', one],
@@ -172,7 +172,7 @@ describe("the other nodes' manifests", () => {
     return { phases: phases.filter(({ name }) => name.startsWith('manifest-')), aftermath };
   };
 
-  test("are rewritten if outdated, the leader's last, waiting for all members before and after each", () => {
+  test("are rewritten if outdated, with the leader's last and a wait for all members before and after each change", () => {
     const { phases } = manifests(say(2));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2', 'manifest-cp1']);
     expect(phases.map(({ steps }) => steps.map(({ does }) => does.kind))).toEqual(
@@ -181,14 +181,14 @@ describe("the other nodes' manifests", () => {
     expect(phases.every(({ servesNewData }) => servesNewData === true)).toBe(true);
   });
 
-  test('are changed only while the others serve, as checked from another node', () => {
+  test('are changed only while the other members are serving, as checked from another node', () => {
     const [first, second] = manifests(say(2)).phases.map(({ assumes = [] }) => assumes);
     const serving = (...names: string[]) => ({ that: 'serving', endpoints: names.map((name) => ({ name })) });
     expect(first).toMatchObject([{ node: 'cp1', assumes: serving('cp1', 'cp3') }]);
     expect(second).toMatchObject([{ node: 'cp2', assumes: serving('cp2', 'cp3') }]);
   });
 
-  test('are also rewritten if they would let an empty directory start a cluster', () => {
+  test('are also rewritten if they would let etcd start a new cluster from an empty directory', () => {
     expect(manifests(say(3, { state: 'new' })).phases).toHaveLength(2);
     expect(manifests(say(3)).phases).toEqual([]);
   });
@@ -222,7 +222,7 @@ describe("the other nodes' manifests", () => {
     expect(v.safeParse(planSchema, JSON.parse(named)).issues).toBeUndefined();
   });
 
-  test('are only reported in a two-member cluster', () => {
+  test('are reported but not rewritten in a two-member cluster', () => {
     const inspection = truthful({ nodes: 2, standings: { cp2: 'unlisted' } }, 1);
     const may = checkRejoin('cp2', inspection, { replaces: 'none' });
     const { phases, aftermath = [] } = planJoin(
@@ -297,7 +297,7 @@ describe('replacing a member with another node', () => {
   });
 });
 
-describe("stopping a node's own member", () => {
+describe('stopping the member that runs on the joining node', () => {
   const rejoined = (cluster: Cluster, nodes: number) => {
     const inspection = truthful(cluster, nodes);
     const may = checkRejoin('cp2', inspection, { replaces: 'own', host: { furnishing: complete, parked: [] } });
@@ -321,7 +321,7 @@ describe("stopping a node's own member", () => {
     ]);
   });
 
-  test('assumes that the member list is unchanged and the others serve', () => {
+  test('assumes that the member list is unchanged and that the other members are serving', () => {
     const plan = rejoined({}, 3);
     expect(begins(plan)).toEqual(['prepare', 'settle', 'stop', 'set-aside']);
     const [prepare, , stop] = plan.phases;
@@ -330,7 +330,7 @@ describe("stopping a node's own member", () => {
     expect(stop?.assumes).toContainEqual({ node: 'cp1', assumes: { that: 'serving', endpoints } });
   });
 
-  test('when the old member is removed first, assumes an unchanged member list until the add, and the same cluster afterwards', () => {
+  test('when the old member is removed first, assumes an unchanged member list until the new member is added, and the same cluster afterwards', () => {
     const raft = {
       clusterId: 'c0ffee',
       memberId: 'a001',

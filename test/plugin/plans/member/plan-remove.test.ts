@@ -1,4 +1,4 @@
-/** Whether a member can be removed, and with which phases. */
+/** Tests whether a member can be removed, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRemove } from '../../../../plugin/plans/member/check-remove.ts';
@@ -121,7 +121,7 @@ describe('removing a member', () => {
     expect(phases.filter(({ servesNewData }) => servesNewData === true).map(({ name }) => name)).toEqual(['remove']);
   });
 
-  test('rechecks the healthy remaining voters before stopping anything', () => {
+  test('checks again that the remaining voters are healthy before stopping anything', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
     const phases = removePhases('m-23456', checkRemove('cp4', inspectionOf(five)));
     expect(phases.map(({ name, touches }) => [name, touches])).toEqual([

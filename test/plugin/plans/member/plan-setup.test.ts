@@ -1,4 +1,4 @@
-/** Which certificates a joining node needs, and where their CA comes from. */
+/** Tests which certificates a joining node needs, and where their CA comes from. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
@@ -27,7 +27,7 @@ function lying(changes: Partial<Record<CertificateReport['role'], Change>> = {})
   return [...roles, 'etcd-ca' as const].map((role) => report(role, changes[role]));
 }
 
-/** Builds the same certificate reports, except that the server and peer certificates share a key. */
+/** Like `lying`, except that the server and peer certificates share a key. */
 function sharing(changes: Parameters<typeof lying>[0]): CertificateReport[] {
   const all = lying(changes);
   const keyFile = all.find(({ role }) => role === 'etcd-server')?.keyFile ?? '';
@@ -126,7 +126,7 @@ describe('setting up a joining node', () => {
     ['accepts two valid certificates that share a key', sharing({}), undefined, ''],
     ['etcd makes its own certificates', lying(nothing).filter(({ role }) => role !== 'etcd-ca'), undefined, ''],
   ])('%s', (_, own, theirs, expected) => {
-    // The report of a CA without its key still gives the key's expected path.
+    // Even if a CA's key is missing, the report contains the path where the key is expected.
     const asRead = own.map((each) =>
       each.role === 'etcd-ca' && each.facts?.key === 'missing' ? { ...each, hasKey: false } : each,
     );

@@ -1,4 +1,4 @@
-/** How --etcd-servers changes with the membership, and when plans apply the change. */
+/** Tests how --etcd-servers changes with the membership, and when plans apply the change. */
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
@@ -83,7 +83,7 @@ describe('the timing of the update', () => {
     expect(first).not.toHaveProperty('servesNewData');
   });
 
-  test('updates API servers once a new member votes, and its own at startup', () => {
+  test("updates the existing API servers once the new member votes, and the new node's API server at startup", () => {
     const inspection = inspectionOf({ standings: { cp3: 'unlisted' }, nodeStates: explicit(list(1, 2), 3) ?? {} });
     const may = checkRejoin('cp3', inspection, { replaces: 'none' });
     const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
@@ -110,7 +110,7 @@ describe('the timing of the update', () => {
     expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 4)]));
   });
 
-  test('reports an uneditable list, and refuses if it would be left with no member', () => {
+  test("reports a list that can't be edited, and refuses if that list would be left with no member", () => {
     const plan = remove({ cp1: told('cp1', list(1, 2, 3), 'a package has it') });
     expect(order(plan)).toEqual(['stop', 'remove']);
     expect(plan.aftermath).toContainEqual({

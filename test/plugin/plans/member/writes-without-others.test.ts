@@ -18,7 +18,7 @@ const recovery = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cl
 describe('the extra entries on cp2 when it returns', () => {
   test.each<[string, Raft | undefined, number | undefined]>([
     ['it was behind', raftOf('cp2', '4990/7.4990'), undefined],
-    ['it had the same', raftOf('cp2', '5000/7.5000'), undefined],
+    ['it had the same entries', raftOf('cp2', '5000/7.5000'), undefined],
     ['it kept writing with cp3', raftOf('cp2', '5120/8.5123'), 123],
     ['it applied entries that its log no longer has', raftOf('cp2', '5120/8.5110'), 120],
     ['it belongs to another cluster', raftOf('cp2', '9000/9.9000', { clusterId: 'dead' }), undefined],
@@ -32,7 +32,7 @@ describe('the extra entries on cp2 when it returns', () => {
       );
   });
 
-  test('finds none for a node fenced by a restore, whose history is unrelated', () => {
+  test('are not reported for a node fenced by a restore, whose history is unrelated', () => {
     const phases = recovery.phases.filter(({ name }) => name !== 'force-new-cluster');
     expect(writesWithoutOthers({ raft: raftOf('cp2', '9000/9.9000') }, { ...recovery, phases })).toBeUndefined();
   });

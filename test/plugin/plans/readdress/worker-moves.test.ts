@@ -13,12 +13,12 @@ const moves = (text: string) =>
 
 test.each([
   ['one move', ['1>2'], '1>2'],
-  ['two in a row', ['1>2', '2>3'], '1>3 2>3'],
+  ['two moves in a row', ['1>2', '2>3'], '1>3 2>3'],
   ['a move back', ['1>2', '2>1'], '2>1'],
   ['a swap', ['1>2 2>1'], ''],
   ['an address that another node takes', ['1>2 2>3'], '1>2'],
   ['an address that another node takes later', ['1>2', '3>1'], '3>1'],
-])('finds the addresses that are no longer used after %s', (_, history, abandoned) => {
+])('finds the addresses that earlier moves left unused: %s', (_, history, abandoned) => {
   const plans = history.map((text, at) => ({
     createdAt: `2026-0${at + 1}`,
     phases: [{ steps: [{ does: { kind: 'move-records', moves: moves(text) } }] }],

@@ -51,7 +51,7 @@ const alone = [
 ];
 
 describe('phases', () => {
-  test('recovers alone when two of three nodes are dead', () => {
+  test('recovers a single member when two of three nodes are dead', () => {
     const { plan } = planned(['cp2', 'cp3'], [live('cp1')]);
     expect(lines(plan)).toEqual(alone);
     expect(plan).toMatchObject({ kind: 'recover', title: 'recover from cp1', nodes: ['cp1'] });
@@ -76,8 +76,8 @@ describe('phases', () => {
         `add-${node}!!: cp1 member-add`,
         `start-etcd-${node}!!: ${node} start(etcd)`,
         `catch-up-${node}!!: ${node} catch-up`,
-        // With a 1 GiB database, each node gets a longer startup probe, so even the last one must restart to get its
-        // own back.
+        // With a 1 GiB database, each node gets a longer startup probe, so even the last node must restart to get its
+        // original probe back.
         `list-members-${node}!!: ${node} list-members(etcd)`,
         `promote-${node}!!: cp1 member-promote`,
         `start-control-plane-${node}!!: ${node} start${controlPlane}`,

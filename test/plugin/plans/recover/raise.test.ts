@@ -1,4 +1,7 @@
-/** Revisions are raised whenever a lost member may have served higher ones than the survivor has. */
+/**
+ * Tests that a recovery raises the revision whenever a lost member may have served a higher revision than the survivor
+ * has.
+ */
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { chooseRaise } from '../../../../plugin/plans/recover/raise.ts';

@@ -6,7 +6,8 @@ import { raftOf } from './facts.ts';
 test.each([
   // Each member is written as COMMIT/TERM.INDEX. The expected order is best first.
   ['prefers the longest log', '120/7.120 110/7.110 119/7.119', 'cp1 cp3 cp2'],
-  // Of five members, cp2 and two lost ones acknowledged 121 to 125, but cp2 hadn't yet recorded them as committed.
+  // In a cluster of five, cp2 and two lost members acknowledged entries 121 to 125, but cp2 hadn't yet recorded them as
+  // committed.
   ['prefers a longer log to a higher commit index', '120/7.120 110/7.125', 'cp2 cp1'],
   ['prefers a later term to a longer log', '120/7.130 120/8.125', 'cp2 cp1'],
   ['prefers a later term to a higher commit index', '120/7.120 110/9.130', 'cp2 cp1'],
@@ -52,7 +53,7 @@ test('counts the applied index if it is ahead of the commit index on disk', () =
   expect(ranked([orderly, killed]).map(({ node }) => node)).toEqual(['cp1', 'cp2']);
 });
 
-test("always ranks first a member whose log reaches every member's commit index", () => {
+test('always puts first a member whose log reaches the commit index of every member', () => {
   const raft = fc
     .tuple(fc.nat(20), fc.nat(3), fc.nat(20))
     .map(([committed, term, index]) => `${committed}/${term}.${index}`);

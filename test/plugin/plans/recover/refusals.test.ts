@@ -1,4 +1,4 @@
-/** When a recovery is allowed, which survivor it uses, and how it is refused. */
+/** Tests when a recovery is allowed, which survivor it uses, and how it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';

@@ -29,7 +29,7 @@ test.each<[string, NodeState[], string | undefined]>([
   ['the log ends before the backup', [damaged('cp2', 7, 5500)], undefined],
   ['the log is from another cluster', [damaged('cp2', 7, 6500, 'beef')], undefined],
   ['a member has not been read yet', [unread('cp1', 'data-in-use'), damaged('cp2', 7, 6500)], undefined],
-])('chooses the log that recover replays if %s', (_, nodeStates, node) => {
+])('decides which log, if any, recover replays when %s', (_, nodeStates, node) => {
   expect(logAfterBackup(nodeStates, [backup])?.node).toBe(node);
 });
 
@@ -39,7 +39,7 @@ test('prefers a later term to a longer log', () => {
   expect(['cp1', 'cp2', 'cp3'].map((node) => hasNewestLog(node, nodeStates))).toEqual([false, true, true]);
 });
 
-test('doubts a salvage only if the unreachable nodes could form a quorum', () => {
+test('warns that a salvage may be incomplete only if the unreachable nodes could form a quorum', () => {
   expect(doubtFromUnreached([], 1)).toBeUndefined();
   expect(doubtFromUnreached(['cp3'], 3)).toBeUndefined();
   expect(doubtFromUnreached(['cp2', 'cp3'], 3)).toContain('cp2, cp3 cannot be reached');

@@ -1,4 +1,4 @@
-/** A briefly unreadable member is inspected again, for a limited time. */
+/** Tests that a member that is temporarily unreadable is inspected again, for a limited time. */
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { inspectUntilRead } from '../../../../plugin/plans/recover/unread.ts';

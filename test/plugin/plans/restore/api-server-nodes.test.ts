@@ -50,7 +50,7 @@ describe('nodesByRole', () => {
     { when: 'an API server is dead', api: ['api8'], away: ['api9'], dead: ['api9'], refused: [] },
     { when: 'all API servers are dead', api: [], away: ['api8', 'api9'], dead: ['api8', 'api9'], refused: [] },
     { when: 'a dead one answers', api: ['api8', 'api9'], away: [], dead: ['api9'], refused: ['dead-node-answers'] },
-  ])('never fences an API server node, even when $when', ({ api, away, dead, refused }) => {
+  ])('never fences an API server node: $when', ({ api, away, dead, refused }) => {
     const nodeStates = [...members, ...api.map((node) => onlyApiServer(node))];
     const roles = nodesByRole({ nodes: undefined, dead }, { known: all, nodeStates, unreached: silent(...away) });
     expect(roles).toMatchObject({ known, asked: { dead: [] } });

@@ -66,7 +66,7 @@ describe('auto', () => {
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump: 1_700_000_000, warnings: [] });
   });
 
-  test('adds another billion revisions for a fenced node, which missed later bumps', () => {
+  test('adds another billion revisions for a fenced node, because it missed any later bumps', () => {
     const fenced = nodesAt(undefined).map(({ name, nodeState }) => ({
       name,
       nodeState: { ...nodeState, fencedBy: 'r-2345' },
@@ -78,7 +78,7 @@ describe('auto', () => {
     expect(chooseBump('auto', { revision: 10 }, nodesAt(20))).toEqual({ bump: 1_000_000, warnings: [] });
   });
 
-  test("warns about stale caches, naming the node, if a tool can't bump", () => {
+  test("warns about stale caches, and names the node, if a node's restore tool can't bump the revision", () => {
     const [one, two] = nodesAt(1, 1);
     if (one === undefined || two === undefined) throw new Error('two nodes');
     const { bump, warnings } = chooseBump('auto', snapshot, [one, cannot(two)]);
@@ -109,7 +109,7 @@ describe('an explicit bump', () => {
     );
   });
 
-  test("refuses any bump but 0 if a tool can't bump", () => {
+  test("refuses any bump other than 0 if a node's restore tool can't bump the revision", () => {
     const nodes = nodesAt(1).map(cannot);
     expect(() => chooseBump('1000', snapshot, nodes)).toThrow(
       expect.objectContaining({ reason: 'revision-bump-impossible', exit: 5 }),

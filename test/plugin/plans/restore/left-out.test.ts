@@ -21,7 +21,10 @@ const knownNodes = (all: readonly string[]) =>
   all.map((name) => ({ name, addresses: [`10.0.0.${name.replace(/\D/g, '')}`] }));
 const words = (text: string) => text.split(' ').filter(Boolean);
 
-/** `up` lists the nodes whose agent and etcd are running. Each lists all nodes as members. */
+/**
+ * Builds an inspection of `count` nodes. `up` names the nodes whose agent and etcd are running; each of them reports
+ * all nodes as members.
+ */
 function inspection(count: number, up: readonly string[]) {
   const all = names(count);
   return { known: knownNodes(all), nodeStates: up.map((name) => nodeStateOf(name, { members: listOf(all) })) };
@@ -42,7 +45,8 @@ describe('nodes left out', () => {
     [1, 'cp1', '', 'cp1', ''],
     [3, undefined, '', 'cp1 cp2 cp3', ''],
     [3, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
-    // One member of three can't form a quorum, so its node may be left out just because its agent doesn't respond.
+    // One member of three can't form a quorum, so a node whose agent doesn't respond may be left out without being
+    // declared dead.
     [3, 'cp1 cp2', '', 'cp1 cp2', ''],
     [3, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
     [3, undefined, 'cp3', 'cp1 cp2', ''],
@@ -164,7 +168,7 @@ describe('wrong usage: exit code 2', () => {
   });
 });
 
-test('never plans a restore in which left-out nodes not declared dead could form the old quorum', () => {
+test("never plans a restore if the nodes that are left out but not declared dead could form the old cluster's quorum", () => {
   const cluster = fc
     .integer({ min: 1, max: 7 })
     .chain((count) =>

@@ -59,7 +59,7 @@ describe('phases', () => {
     const plan = planRestore(factsOf(comparing));
     const [start, stop] = [phaseIn(plan, 'start-etcd'), phaseIn(plan, 'stop-etcd')];
     expect(start).toMatchObject({ inTurn: true, touches: true });
-    // They stop together, but a rollback restarts them one at a time.
+    // The members stop together, but a rollback restarts them one at a time.
     expect(stop).toMatchObject({ undoneInTurn: true, touches: true });
     expect(stop?.inTurn).toBeUndefined();
     const kinds = [start, stop].flatMap((phase) => phase?.steps ?? []).map(({ does }) => does);
@@ -124,7 +124,7 @@ describe('phases', () => {
     expect(plan.aftermath?.[0]?.what).toMatch(/^cp3 was left out, and is fenced/);
   });
 
-  test('lifts an earlier fence after the exchange, and uses the manifests that the fence set aside', () => {
+  test('lifts an earlier fence once the data has been exchanged, and uses the manifests that the fence set aside', () => {
     const leftOut = [{ node: 'cp1', declaredDead: true }];
     const plan = planRestore(factsOf([nodeStateOf('cp2', { fencedBy: 'r-2345' })], { leftOut, first: 'cp2' }));
     const names = plan.phases.map(({ name }) => name);
@@ -177,7 +177,7 @@ describe('step contents', () => {
     'r-7kq2m',
   );
 
-  test('builds the same members on all nodes, and checks for exactly those', () => {
+  test('builds the same member list on all nodes, and checks for exactly those members', () => {
     for (const { node, does } of stepsOf(plan, 'build')) {
       expect(does).toMatchObject({ identity, token: 'r-7kq2m', name: node, etcdVersion: '3.5.16', bumpRevision: 1400 });
       expect(does.places.besideData).toBe('/var/lib/etcd-kubectl-etcd/r-7kq2m');

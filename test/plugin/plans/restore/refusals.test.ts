@@ -201,7 +201,7 @@ describe('individual refusals', () => {
       },
       /40 secrets: aescbc key1/,
     ],
-  ])('refuses with %s for %s', (reason, _what, looked, says) => {
+  ])('refuses with the reason %s: %s', (reason, _what, looked, says) => {
     const refused = refusalOf(inspection(looked));
     expect(refused).toMatchObject({ reason, exit: 5 });
     expect(refused.message).toMatch(says);
@@ -305,7 +305,7 @@ describe("the snapshot's cluster", () => {
       'different-cluster',
     ],
     ['this cluster, but --different-cluster is given', prod, prod.uid, undefined, 'test7', 'not-a-different-cluster'],
-  ])('is compared with this one: %s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
+  ])('is compared with the target cluster: %s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
     const looked = inspection({ cluster, snapshot: snapshotWith({ clusterUid, manifest }), differentCluster });
     if (refused === undefined) expect(readyNodes(looked)).toHaveLength(3);
     else expect(refusalOf(looked)).toMatchObject({ reason: refused, exit: 5 });
@@ -322,7 +322,7 @@ describe('versions', () => {
     ['3.9', '3.10.1', false],
     ['4.0', '3.6.1', true],
     [undefined, '3.4.1', false],
-  ])('a snapshot from etcd %s on a node that runs %s is refused: %s', (etcdVersion, runs, refused) => {
+  ])('decides whether to refuse a snapshot from etcd %s on a node that runs %s: %s', (etcdVersion, runs, refused) => {
     const looked = inspection({
       snapshot: snapshotWith({ etcdVersion }),
       nodeStates: all.map((nodeState) => ({ ...nodeState, etcdVersion: runs })),

@@ -17,7 +17,7 @@ test("warns about an agent that runs only in its pod and wouldn't survive a rebo
   ]);
 });
 
-/** The restore writes 1.25 GiB of data, and 2 GiB into its own folder. */
+/** The restore writes 1.25 GiB of etcd data, and 2 GiB into the operation's folder. */
 test.each<[what: string, freeGib: number, more: object, warns: boolean]>([
   ['enough stays free', 21, {}, false],
   ['the restore takes free space below the threshold', 20, {}, true],

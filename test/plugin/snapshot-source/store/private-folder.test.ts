@@ -27,7 +27,7 @@ test('reports lack of space before writing', async () => {
   rmSync(base, { recursive: true });
 });
 
-test("deletes a killed process's folder after a day, but never one that is in use or isn't ours", async () => {
+test("deletes a killed process's folder after a day, but never a folder that is in use or isn't ours", async () => {
   const base = mkdtempSync('/tmp/kepf-');
   const gone = spawnSync('true').pid;
   const left = (name: string, old: boolean) => {

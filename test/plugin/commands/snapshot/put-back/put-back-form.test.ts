@@ -20,7 +20,7 @@ const metadata = {
 };
 
 describe('formToApply', () => {
-  test('drops server-assigned fields, and the finalizers of a deletion', () => {
+  test('drops server-assigned fields, and the finalizers that a deletion added', () => {
     const object = {
       apiVersion: 'apps/v1',
       kind: 'Deployment',
@@ -100,7 +100,7 @@ describe('the objects of a namespace', () => {
   );
 });
 
-test('objects come back before those that need them', () => {
+test('objects are put back before the objects that depend on them', () => {
   const resources = ['ingresses', 'deployments', 'widgets.example.com', 'services', 'secrets', 'serviceaccounts'];
   expect(resources.sort((one, other) => orderOf(one) - orderOf(other))).toEqual([
     'serviceaccounts',
@@ -126,7 +126,7 @@ test.each([
   ['empty fields', { a: null, b: {}, c: [] }, {}, []],
   ['a pruned field', { spec: { a: false } }, { spec: {} }, ['spec.a: false -> nothing']],
   ['a changed item', { list: [{ image: 'a' }] }, { list: [{ image: 'b' }] }, ['list[0].image: "a" -> "b"']],
-])('notAccepted for %s', (_, sent, result, expected) => {
+])('notAccepted lists only the fields that the server dropped or changed: %s', (_, sent, result, expected) => {
   expect(notAccepted(sent, result)).toEqual(expected);
 });
 

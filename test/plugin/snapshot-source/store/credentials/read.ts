@@ -43,7 +43,7 @@ export async function taken(url: string, input: Input): Promise<Taken> {
   return result;
 }
 
-/** @returns the reason and the advice. */
+/** Reads credentials that must be refused. @returns the reason and the advice. */
 export async function refused(url: string, input: Input): Promise<string> {
   const result = await read(url, input);
   expect(result).toMatchObject({ reason: 'bad-credentials', exit: 2 });

@@ -33,7 +33,10 @@ test.each<[string, Input]>([
   ['PowerShell variables', `$Env:AWS_ACCESS_KEY_ID="AK"\n$Env:AWS_SECRET_ACCESS_KEY = "${secret}"\n`],
   ['cmd.exe variables', `SET AWS_ACCESS_KEY_ID=AK\nset "AWS_SECRET_ACCESS_KEY=${secret}"\n`],
   ['aws iam create-access-key', JSON.stringify({ AccessKey: { AccessKeyId: 'AK', SecretAccessKey: secret } }, null, 4)],
-  ['the same as YAML', `AccessKey:\n  AccessKeyId: AK\n  SecretAccessKey: ${secret}\n  Status: Active\n`],
+  [
+    'aws iam create-access-key as YAML',
+    `AccessKey:\n  AccessKeyId: AK\n  SecretAccessKey: ${secret}\n  Status: Active\n`,
+  ],
   ['k3s', k3s],
   ['Gardener', `{ "accessKeyID": "AK", "secretAccessKey": "${secret}" }`],
   ['s3cmd', `${s3cmd}host_base = s3.amazonaws.com\nbucket_location = US\nserver_side_encryption = False\n`],
@@ -51,7 +54,7 @@ test.each<[string, Input]>([
     { secret: { S3_ACCESS_KEY: 'x', S3_SECRET_KEY: 'y', S3_ENDPOINT: 'z', ...environment } },
   ],
   ['the environment', { environment: { ...environment, OTEL_ENDPOINT: 'http://otel', AWS_ROLE_ARN: 'x' } }],
-])('reads the keys of %s', async (_what, input) => {
+])('reads the keys from this source: %s', async (_what, input) => {
   const { credentials, options } = await taken(url, input);
   expect({ credentials, options }).toEqual({ credentials: keys, options: {} });
 });
@@ -60,7 +63,7 @@ test.each([
   ['MINIO_ROOT_USER=AK\nMINIO_ROOT_PASSWORD=a#b$c;d\n', 'a#b$c;d'],
   ['accessKey: AK\nsecretKey: 0123e4\n', '0123e4'],
   ['[default]\naccess_key = AK\nsecret_key = a=b:c#d\n', 'a=b:c#d'],
-])('keeps the secret in %j as it is', async (text, secretAccessKey) => {
+])('reads the secret in %j without altering it', async (text, secretAccessKey) => {
   expect((await taken(url, text)).credentials).toEqual({ ...keys, secretAccessKey });
 });
 
@@ -74,7 +77,7 @@ test.each<[string, Input, StoreOptions]>([
     { endpoint: 'https://s3.cn-north-1.amazonaws.com.cn', region: 'cn-north-1' },
   ],
   [
-    "k3s's endpoint, and not its others",
+    "k3s's S3 endpoint, not its datastore endpoint",
     `datastore-endpoint: x\n${k3s}etcd-s3-endpoint: minio:9000\netcd-s3-insecure: true\n`,
     minio,
   ],
@@ -112,7 +115,7 @@ test.each<[string, Input, StoreOptions]>([
   ],
   ['a CA in base64', `${k3s}etcd-s3-endpoint-ca: ${base64(ca)}\n`, { caBundle: ca }],
   ['a CA on several lines', `${variables}CA_CERT="${ca}"\n`, { caBundle: ca }],
-])('picks up %s, with a note', async (_what, input, expected) => {
+])('takes store options from the credentials, and says so: %s', async (_what, input, expected) => {
   const { options, notes } = await taken(url, input);
   expect(options).toEqual(expected);
   expect(notes.filter((note) => /^From .*: (?!the keys)/.test(note))).toHaveLength(Object.keys(expected).length);
@@ -183,7 +186,7 @@ test.each<[Input, string]>([
   expect(await refused(url, input)).toContain(why);
 });
 
-test('a listing hides a secret that was stored as the ID', () => {
+test('a listing hides a secret that was mistakenly stored as the access key ID', () => {
   const credentials = { kind: 's3', accessKeyId: `AWS_SECRET_ACCESS_KEY=${secret}`, secretAccessKey: secret } as const;
   const stored = { name: 'a', version: 1, url, options: {}, by: 'anna', at: '', credentials };
   expect(JSON.stringify(redactedDefinition(stored))).not.toContain(secret);
