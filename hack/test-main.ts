@@ -8,7 +8,7 @@ import { succeeds, TestRun, tool } from './test-run.ts';
 /**
  * The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e.
  */
-const labStories = ['restore', 'recover', 'damaged-member'];
+const labStories = ['restore', 'recover'];
 
 /** Integration files that only `--all` runs: the second tier has no time for them on two slow cores. */
 const slowFiles = [

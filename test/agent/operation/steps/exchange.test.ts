@@ -2,7 +2,7 @@
  * Interrupts the commit of a restore at every call that changes the disk. No file may be lost, and old and new files
  * must never mix.
  */
-import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -13,6 +13,9 @@ import { besidePaths } from '../../../../agent/operation/steps/step.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { DataPlaces } from '../../../../core/operation/places.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
+
+// These tests try every pair of interruptions, which takes thousands of file operations.
+jest.setTimeout(180_000);
 
 const stop = stoppable();
 const { exchangeStep } = await import('../../../../agent/operation/steps/exchange.ts');
