@@ -59,7 +59,7 @@ esac
 
 # On a node, the program comes with the libraries that its Node was built with. Use them only if Node can't start with
 # the host's own, because the host has an older or a different C library.
-if [ -d "$here/lib" ] && ! "$here/node" --version >/dev/null 2>&1; then
+if [ -d "$here/lib" ] && [ -f "$here/node" ] && ! "$here/node" --version >/dev/null 2>&1; then
   for loader in "$here"/lib/ld-linux-*.so.*; do
     if [ -x "$loader" ]; then exec "$loader" --library-path "$here/lib" "$here/node" "$@"; fi
   done
