@@ -114,7 +114,7 @@ export class HeldDatabase implements AsyncDisposable {
         if (bytesRead === 0) throw new Error(`its database file ends at ${at} of ${this.#sizeBytes} bytes`);
         const piece = buffer.subarray(0, bytesRead);
         at += bytesRead;
-        // No unhandled rejection is possible here: readAt attaches a handler.
+        // Cannot reject unobserved: readAt attaches a handler.
         next = readAt(at);
         update(piece);
         yield piece;

@@ -36,7 +36,7 @@ export async function* streamSnapshot(
     stream.setTimeout(silenceMs, () => {
       if (!stream.isPaused()) stream.destroy(new Error(`etcd sent nothing for ${silenceMs / 1000} s`));
     });
-    // Safe to await later: this promise never rejects.
+    // Cannot reject unobserved: this promise never rejects.
     const outcome = outcomeOf(stream);
     try {
       yield* joinSmall(stream);

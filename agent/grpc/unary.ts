@@ -25,7 +25,7 @@ export class GrpcEndpoint implements Disposable {
     const stream = beginCall(this.#openSession(), definition.path, definition.requestSerialize(request));
     const late = setTimeout(() => stream.destroy(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs);
     try {
-      // Safe to await later: this promise never rejects.
+      // Cannot reject unobserved: this promise never rejects.
       const outcome = outcomeOf(stream);
       const [reply, failed] = [await readReply(stream), await outcome];
       if (failed !== undefined) throw failed;

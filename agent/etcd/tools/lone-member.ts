@@ -62,7 +62,7 @@ export async function withLoneMember<Result>(
   const gone = new AbortController();
   const hasEnded = () => gone.signal.aborted;
   let ending = '';
-  // Safe to await later: this promise never rejects.
+  // Cannot reject unobserved: this promise never rejects.
   const ended = new Promise<void>((resolve) => {
     child.once('error', (thrown) => {
       ending = messageOf(thrown);
