@@ -2,13 +2,16 @@
  * Interrupts the set-aside step at every call that changes the disk. No file may be lost, and newer files must never
  * mix with the old ones.
  */
-import { afterAll, describe, expect, test } from '@jest/globals';
+import { afterAll, describe, expect, jest, test } from '@jest/globals';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { HostRoot } from '../../../../agent/host/fs/root.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { DataPlaces } from '../../../../core/operation/places.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
+
+// These tests try every pair of interruptions, which takes thousands of file operations.
+jest.setTimeout(180_000);
 
 const stop = stoppable();
 const { setAsideStep } = await import('../../../../agent/operation/steps/set-aside.ts');
