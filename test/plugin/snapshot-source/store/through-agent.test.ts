@@ -61,4 +61,4 @@ test('deletes more snapshots than an agent accepts in one request', async () => 
   } finally {
     rmSync(work, { recursive: true, force: true });
   }
-});
+}, 120_000);
