@@ -29,7 +29,7 @@ export interface Delete extends KeyRange {
   readonly kind: 'delete';
 }
 
-/** A read. Relevant because reading an unavailable revision fails the whole transaction. */
+/** A read inside a transaction. Replay needs it, because reading an unavailable revision fails the transaction. */
 export interface Read {
   readonly kind: 'read';
   readonly revision: number;

@@ -15,7 +15,7 @@ import { describeEach, testAll, testEach } from '../local/tier.ts';
 /** The phases of `member add` on a bare node. */
 const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', 'add', 'start-etcd', 'catch-up', 'promote'];
 const canGoBack = ['authority', 'certificates', 'set-up', 'add', 'start-etcd'];
-/** The phases to test resume in. An operation can only be resumed once it has stopped something. */
+/** The phases in which to test resuming. An operation can be resumed only after it has stopped something. */
 const resumable = phases.filter((phase) => !['authority', 'certificates'].includes(phase));
 
 describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
