@@ -73,7 +73,7 @@ test.each<[line: string, flags: Record<string, unknown>]>([
   ['restore x --dead a,\tb', { dead: ['a', 'b'] }],
   ['schedule set x --no-notify --notify https://a', { notify: ['https://a'] }],
   ['recover --from a --node a', { from: 'a' }],
-])('accepts %s', async (line, flags) => {
+])('accepts the repeated or list-valued flag in `%s`', async (line, flags) => {
   expect((await parse(line)).flags).toMatchObject(flags);
 });
 
@@ -84,7 +84,7 @@ test.each([
   ['schedule set x --suspend --no-suspend', '--suspend and --no-suspend contradict'],
   ['schedule set x --no-increments --increments 5m', '--increments and --no-increments contradict'],
   ['schedule set x --notify https://a --no-notify', '--notify and --no-notify contradict'],
-])('refuses %s', async (line, what) => {
+])('rejects `%s` with the usage error "%s"', async (line, what) => {
   await expect(parse(line)).rejects.toMatchObject(usageError(what));
 });
 

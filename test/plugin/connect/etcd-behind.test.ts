@@ -7,14 +7,19 @@ import { loadKubeConfig } from '../../../plugin/connect/kubeconfig/connection.ts
 
 test.each([
   [
-    'etcd fails in livez but not in readyz, as on OpenShift',
+    'reports etcd as down if it fails in /livez but not in /readyz, as on OpenShift',
     500,
     '[+]ping ok\n[-]etcd failed: reason withheld\n',
     true,
   ],
-  ['something else fails', 500, '[+]etcd ok\n[-]poststarthook/rbac/bootstrap-roles failed: reason withheld\n', false],
-  ['all is well', 200, 'ok', false],
-])("detects from the API server's health checks whether etcd is down: %s", async (_, status, said, isFailing) => {
+  [
+    'does not report etcd as down if only another check fails',
+    500,
+    '[+]etcd ok\n[-]poststarthook/rbac/bootstrap-roles failed: reason withheld\n',
+    false,
+  ],
+  ['does not report etcd as down if all checks pass', 200, 'ok', false],
+])('the API server health probe %s', async (_, status, said, isFailing) => {
   const server = createServer(({ url }, response) => {
     const isLivez = url === '/livez';
     response.writeHead(isLivez ? status : 200).end(isLivez ? said : 'ok');

@@ -22,7 +22,7 @@ test.each([
     "RKE2 takes etcd's flags from etcd-arg in /etc/rancher/rke2/config.yaml; then: systemctl restart rke2-server",
   ],
   ['on cp1: journalctl -u kubelet -n 50', 'on cp1: journalctl -u rke2-server -n 50'],
-])('adapts this advice to the distribution: %s', (command, expected) => {
+])('adapts the advice "%s" for RKE2 where needed', (command, expected) => {
   expect(advised('rke2', command)).toEqual([expected]);
   // Without an installer, the advice is unchanged.
   expect(advised(undefined, command)).toEqual([command]);

@@ -51,18 +51,22 @@ function choose(members: readonly string[], withoutAgent: readonly string[] = []
 
 describe('choosing the member to save from', () => {
   test.each([
-    ['a follower before the leader', ['cp1 leader 100', 'cp2 follower 100', 'cp3 follower 99'], 'cp2'],
-    ['the follower that has applied the most', ['cp1 leader 100', 'cp2 follower 90', 'cp3 follower 99'], 'cp3'],
+    ['a follower rather than the leader', ['cp1 leader 100', 'cp2 follower 100', 'cp3 follower 99'], 'cp2'],
+    ['the follower with the highest applied index', ['cp1 leader 100', 'cp2 follower 90', 'cp3 follower 99'], 'cp3'],
     ['the leader when there is no follower', ['cp1 leader 100'], 'cp1'],
-    ['the leader before a follower with an alarm', ['cp1 leader 100', 'cp2 alarmed 100'], 'cp1'],
-    ['the leader before a follower that confirms no read', ['cp1 leader 100', 'cp2 unreadable 100'], 'cp1'],
+    ['the leader rather than a follower with an alarm', ['cp1 leader 100', 'cp2 alarmed 100'], 'cp1'],
+    [
+      'the leader rather than a follower that cannot serve linearizable reads',
+      ['cp1 leader 100', 'cp2 unreadable 100'],
+      'cp1',
+    ],
     ['a follower with an alarm as a last resort', ['cp1 silent', 'cp2 alarmed 100'], 'cp2'],
     [
-      'the member that has applied the most when there is no quorum',
+      'the member with the highest applied index when there is no quorum',
       ['cp1 lonely 80', 'cp2 lonely 81', 'cp3 silent'],
       'cp2',
     ],
-    ['a voter without a leader before a learner', ['cp1 lonely 80', 'cp2 learner 100'], 'cp1'],
+    ['a voter without a leader rather than a learner', ['cp1 lonely 80', 'cp2 learner 100'], 'cp1'],
     ['a learner as a last resort', ['cp1 silent', 'cp2 learner 100', 'cp3 unstarted'], 'cp2'],
   ])('picks %s', (_what, members, expected) => {
     expect(choose(members)).toBe(expected);

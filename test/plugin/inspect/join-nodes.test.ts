@@ -13,58 +13,64 @@ interface Case {
 }
 
 const cases: readonly Case[] = [
-  { is: 'the name of a node', name: 'cp2', urls: [], nodes: { cp1: [], cp2: [] }, then: 'cp2' },
   {
-    is: 'the name before the address',
+    is: 'matches a member to the node of the same name',
+    name: 'cp2',
+    urls: [],
+    nodes: { cp1: [], cp2: [] },
+    then: 'cp2',
+  },
+  {
+    is: 'prefers a node with a matching name to a node with a matching address',
     name: 'cp2',
     urls: ['https://10.0.0.1:2380'],
     nodes: { cp1: ['10.0.0.1'], cp2: [] },
     then: 'cp2',
   },
   {
-    is: 'an address',
+    is: 'matches a member to a node by IP address',
     name: 'infra1',
     urls: ['https://10.0.0.1:2380'],
     nodes: { cp1: ['10.0.0.1'], cp2: ['10.0.0.2'] },
     then: 'cp1',
   },
   {
-    is: 'a host name',
+    is: 'matches a member to a node by host name, ignoring case',
     name: 'infra1',
     urls: ['https://CP1.example:2380'],
     nodes: { cp1: ['10.0.0.1', 'cp1.example'] },
     then: 'cp1',
   },
   {
-    is: 'a node named as the host',
+    is: 'matches a member to the node that is named like the host in its URL',
     name: 'infra1',
     urls: ['https://cp1:2380'],
     nodes: { cp1: ['10.0.0.1'] },
     then: 'cp1',
   },
   {
-    is: 'IPv6, spelt differently',
+    is: 'matches two spellings of the same IPv6 address',
     name: 'infra1',
     urls: ['https://[fd00:0:0::1]:2380'],
     nodes: { cp1: ['FD00::0:1'] },
     then: 'cp1',
   },
   {
-    is: 'IPv6, another address',
+    is: 'does not match a member to a node with a different IPv6 address',
     name: 'infra1',
     urls: ['https://[fd00::2]:2380'],
     nodes: { cp1: ['fd00::1'] },
     then: undefined,
   },
   {
-    is: 'one address on two nodes',
+    is: "matches no node if two nodes have the member's address",
     name: 'infra1',
     urls: ['http://127.0.0.1:2380'],
     nodes: { cp1: ['127.0.0.1'], cp2: ['127.0.0.1'] },
     then: undefined,
   },
   {
-    is: 'what the agent found',
+    is: "matches a member to the node whose agent reports the member's name",
     name: 'infra1',
     urls: ['http://127.0.0.1:2380'],
     nodes: { cp1: ['127.0.0.1'], cp2: ['127.0.0.1'] },
@@ -72,7 +78,7 @@ const cases: readonly Case[] = [
     then: 'cp2',
   },
   {
-    is: 'a name that two agents found',
+    is: 'matches by address if two agents report the same member name',
     name: 'default',
     urls: ['https://10.0.0.2:2380'],
     nodes: { cp1: [], cp2: ['10.0.0.2'] },
@@ -80,14 +86,14 @@ const cases: readonly Case[] = [
     then: 'cp2',
   },
   {
-    is: 'never started, by its peer URL',
+    is: 'matches a member that never started by its peer URL',
     name: '',
     urls: ['https://10.0.0.2:2380'],
     nodes: { cp1: ['10.0.0.1'], cp2: ['10.0.0.2'] },
     then: 'cp2',
   },
   {
-    is: 'no URL that can be read',
+    is: "matches no node if the member's URL is invalid",
     name: 'infra1',
     urls: ['what is this'],
     nodes: { cp1: ['10.0.0.1'] },
@@ -95,7 +101,7 @@ const cases: readonly Case[] = [
   },
 ];
 
-test.each(cases)('matches members to nodes: $is', ({ name, urls, nodes, found = {}, then }) => {
+test.each(cases)('$is', ({ name, urls, nodes, found = {}, then }) => {
   const [member] = membersOf([`${name} follower`]).members;
   if (member === undefined) throw new Error('one member was asked for');
   const reply = {

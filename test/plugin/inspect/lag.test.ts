@@ -44,11 +44,14 @@ describe('a member that is far behind', () => {
   });
 
   test.each([
-    ['it catches up', lookedAtTwice([48_600, 50_000], [49_400, 50_310])],
-    ['it is being sent a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: true })],
-    ['it may be receiving a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: undefined })],
+    ['the member is catching up', lookedAtTwice([48_600, 50_000], [49_400, 50_310])],
+    ['the member is receiving a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: true })],
+    [
+      'the member may be receiving a snapshot',
+      lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: undefined }),
+    ],
     ['there is only one sample', cluster(100, 50_000)],
-    ['it knows no leader', { ...cluster(100, 50_000, {}, '0'), later: seenBy(cluster(100, 50_310, {}, '0')) }],
+    ['the member has no leader', { ...cluster(100, 50_000, {}, '0'), later: seenBy(cluster(100, 50_310, {}, '0')) }],
   ])('is not reported as stuck when %s', (_, inspection) => {
     expect(rulesIn(inspection)).toEqual(['warning reads-unconfirmed cp3']);
   });

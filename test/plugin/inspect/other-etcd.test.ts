@@ -15,7 +15,7 @@ test.each([
   ['kubectl etcd member rejoin cp3', etcdctl],
   ['make sure cp2 is off, then: kubectl etcd recover --from cp1', etcdctl],
   ['kubectl etcd certs renew cp3', etcdctl],
-])('adapts this advice for --etcd: %s', (command, expected) => {
+])('adapts the advice "%s" where needed when --etcd selects another etcd', (command, expected) => {
   expect(forEtcd(command, 'events.yaml')).toBe(expected);
   expect(forEtcd(command, undefined)).toBe(command);
 });

@@ -40,7 +40,7 @@ async function run(silentAfter: string) {
 const endings = async () =>
   Promise.all(agents.nodes.map(async (node) => (await agents.journal(node, plan))?.split(', ').at(-1)));
 
-test('prints the report, and says how to close the operation on the silent node', async () => {
+test('prints the report, and says how to close the operation on a node that stopped answering', async () => {
   await expect(run('done b.n2')).rejects.toMatchObject({
     reason: 'not-closed-everywhere',
     node: 'n2',
@@ -53,7 +53,7 @@ test('prints the report, and says how to close the operation on the silent node'
   expect(await endings()).toEqual(['closed done', 'closed done', 'closed done']);
 });
 
-test('reports the original failure even if withdrawing fails on a node', async () => {
+test('reports the original failure even if the operation cannot be withdrawn from a node', async () => {
   agents.gates.set('n1 a', Promise.resolve(Buffer.from('another file')));
   await expect(run('undone a.n2')).rejects.toMatchObject({
     reason: 'stream-damaged',
@@ -65,7 +65,7 @@ test('reports the original failure even if withdrawing fails on a node', async (
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
 });
 
-test('withdraws from the other nodes when one goes silent during preparation, and later closes the operation on that node', async () => {
+test('withdraws the operation from the other nodes if a node stops answering during preparation, and closes it on that node later', async () => {
   agents.gates.set('n2 a', new Promise(() => undefined));
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);

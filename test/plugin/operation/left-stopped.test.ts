@@ -11,12 +11,12 @@ const wiped = nodeStateOf('cp3', { places: { ...places, hasMember: false } });
 const plan = planRestore(factsOf([nodeStateOf('cp1'), nodeStateOf('cp2'), wiped]));
 const all = (state: StepState) => new Map(allSteps(plan).map(({ id }) => [id, state]));
 
-test('leaves a node that had no data stopped, even on a second rollback attempt', () => {
+test('a rollback leaves etcd stopped on a node that had no data, even on a second attempt', () => {
   expect(nodesLeftStopped(plan, all('done'))).toEqual(['cp3']);
   expect(nodesLeftStopped(plan, all('undone'))).toEqual(['cp3']);
 });
 
-test('lists no nodes if nothing was stopped yet', () => {
+test('a rollback reports no nodes as left stopped if nothing was stopped yet', () => {
   expect(nodesLeftStopped(plan, all('open'))).toEqual([]);
   expect(nodesLeftStopped(plan, new Map())).toEqual([]);
 });

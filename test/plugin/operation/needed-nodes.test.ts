@@ -27,33 +27,23 @@ function known(journals: Readonly<Record<string, string>>) {
   };
 }
 
-describe('silent nodes', () => {
+describe('resuming or rolling back with unreachable nodes', () => {
   const stopped = { n1: 'prepare done, stop done', n2: 'remove failed' };
   test.each<[what: string, journals: Readonly<Record<string, string>>, on: string, back: string]>([
-    ['all answer', { ...stopped, n3: '', n4: '' }, '', ''],
-    ['a node without steps is not needed', { ...stopped, n3: '' }, '', ''],
-    ['a node with a later step is needed only to resume', { ...stopped, n4: '' }, 'n3', ''],
+    ['is not blocked if all nodes answer', { ...stopped, n3: '', n4: '' }, '', ''],
+    ['does not need a node that has no steps', { ...stopped, n3: '' }, '', ''],
+    ['needs a node with a later step only to resume, not to roll back', { ...stopped, n4: '' }, 'n3', ''],
+    ['always needs a node that may have begun a step', { n1: 'prepare done, stop done', n3: '', n4: '' }, 'n2', 'n2'],
+    ['always needs a node with steps in earlier phases', { n2: 'remove done', n3: 'restart done', n4: '' }, 'n1', 'n1'],
     [
-      'a node that may have begun a step is always needed',
-      { n1: 'prepare done, stop done', n3: '', n4: '' },
-      'n2',
-      'n2',
-    ],
-    [
-      'a node with steps in earlier phases is always needed',
-      { n2: 'remove done', n3: 'restart done', n4: '' },
-      'n1',
-      'n1',
-    ],
-    [
-      'a node whose phase is next is always needed',
+      'always needs the node whose phase is next',
       { n1: 'prepare done, stop done', n2: 'remove done', n4: '' },
       'n3',
       'n3',
     ],
-    ['no silent node is needed to roll back the first phase', { n1: 'prepare begun', n2: '' }, 'n3', ''],
+    ['does not need an unreachable node to roll back the first phase', { n1: 'prepare begun', n2: '' }, 'n3', ''],
     [
-      'after an interrupted rollback, undone steps count as having been done',
+      'counts steps that an interrupted rollback has undone as having run',
       { n1: 'prepare done, prepare undone, stop done, stop undone', n2: 'remove done, remove undone', n4: '' },
       'n3',
       'n3',

@@ -12,22 +12,30 @@ const mib = 1024 ** 2;
 const gib = 1024 * mib;
 const nodeState = nodeStateOf('cp1');
 
-describe('the disk space for restoring 1 GiB over 1 GiB of existing data', () => {
+describe('the disk space check for restoring 1 GiB over 1 GiB of existing data', () => {
   const request = needsRequestFor(planRestore(factsOf([nodeState])), 'cp1');
   const data = gib + 256 * mib;
   const state = 2 * gib + mib / 4;
 
   test.each<[what: string, places: Partial<NonNullable<NodeState['places']>>, tooSmall: string | undefined]>([
-    ['one disk holds it all', { freeBytes: data + state }, undefined],
-    ['one disk is a byte short', { freeBytes: data + state - 1 }, '/var/lib/etcd'],
-    ['two disks hold their parts', { oneFileSystem: false, freeBytes: data, stateFreeBytes: state }, undefined],
-    ['the data disk is short', { oneFileSystem: false, freeBytes: data - 1, stateFreeBytes: state }, '/var/lib/etcd'],
+    ['passes if a single disk has exactly enough space', { freeBytes: data + state }, undefined],
+    ['fails if a single disk is one byte short', { freeBytes: data + state - 1 }, '/var/lib/etcd'],
     [
-      'the other disk is short',
+      "passes if the data disk and the agent's state disk each have enough space",
+      { oneFileSystem: false, freeBytes: data, stateFreeBytes: state },
+      undefined,
+    ],
+    [
+      'fails if the data disk is one byte short',
+      { oneFileSystem: false, freeBytes: data - 1, stateFreeBytes: state },
+      '/var/lib/etcd',
+    ],
+    [
+      "fails if the agent's state disk is one byte short",
       { oneFileSystem: false, freeBytes: data, stateFreeBytes: state - 1 },
       "the agent's state",
     ],
-  ])('is checked when %s', (_, places, tooSmall) => {
+  ])('%s', (_, places, tooSmall) => {
     const { unmet } = checkByNodeState(request, {
       ...nodeState,
       places: nodeState.places && { ...nodeState.places, ...places },

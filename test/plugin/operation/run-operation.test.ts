@@ -97,7 +97,7 @@ describe('running an operation', () => {
 });
 
 describe('one operation at a time', () => {
-  test("withdraws from the first node if the second refuses, leaving the second's open operation alone", async () => {
+  test("withdraws the operation from the first node if the second node refuses it, and leaves the second node's open operation alone", async () => {
     await takeUp(await agents.reach(), other, { nodes: ['n2'], by: 'ben', signal });
     await expect(run()).rejects.toMatchObject({ reason: 'operation-open', node: 'n2', exit: 5 });
     expect(await journals()).toEqual(['closed withdrawn', undefined, undefined]);
@@ -105,13 +105,13 @@ describe('one operation at a time', () => {
     expect(agents.fetched).toEqual([]);
   });
 
-  test('withdraws if a node is unreachable', async () => {
+  test('withdraws the new operation if a node is unreachable', async () => {
     await agents.stopOne('n3');
     await expect(run()).rejects.toMatchObject({ reason: 'agent-unreachable', node: 'n3' });
     expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', undefined]);
   });
 
-  test('on Ctrl-C while opening, also withdraws from the node whose response never arrived', async () => {
+  test('on Ctrl-C while the operation is being opened, also withdraws it from a node whose response never arrived', async () => {
     const answer = Promise.withResolvers<undefined>();
     agents.answers.set('n2', answer.promise);
     const interrupted = new AbortController();
@@ -125,7 +125,7 @@ describe('one operation at a time', () => {
     for (const node of agents.nodes) expect(await agents.store(node).open()).toBeUndefined();
   });
 
-  test('lets one of two concurrent operations run, and leaves the other open on no node', async () => {
+  test('runs only one of two concurrent operations, and does not leave the other open on any node', async () => {
     const both = [plan, other];
     const ended = await Promise.allSettled(both.map((each) => run(each)));
     const won = ended.findIndex(({ status }) => status === 'fulfilled');
@@ -155,7 +155,7 @@ describe('one operation at a time', () => {
 });
 
 describe('an operation that stopped half-way', () => {
-  test('is withdrawn completely if no node has been changed yet', async () => {
+  test('is withdrawn from all nodes if no node has been changed yet', async () => {
     spoil('n2 a');
     await expect(run()).rejects.toMatchObject({
       reason: 'stream-damaged',
@@ -188,7 +188,7 @@ describe('an operation that stopped half-way', () => {
     expect([...agents.fetched].sort()).toEqual(['n1 c', 'n1 d', 'n2 b', 'n3 c']);
   });
 
-  test('rolls back last phase first, skips steps that never began, and closes', async () => {
+  test('rolls back its phases in reverse order, skips steps that never began, and is then closed', async () => {
     spoil('n3 c');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     expect(await runRollback(parts(plan.id))).toBe(0);
@@ -231,7 +231,7 @@ describe('an operation that stopped half-way', () => {
     expect(await runResume(parts(plan.id))).toBe(0);
   });
 
-  test('resumes without an unreachable node that has no steps, and is closed on that node later', async () => {
+  test('can be resumed while a node with no steps is unreachable; a second resume closes it on that node', async () => {
     const mostly = planWith('r-4444', 'a: n1 n2', 'b!: n1', 'c!!: n2');
     spoil('n1 b');
     await expect(run(mostly)).rejects.toMatchObject({ exit: 6 });

@@ -78,11 +78,11 @@ test('stores the sent file, and deletes it when the operation closes', async () 
 
 describe("the agent doesn't store", () => {
   test.each<[what: string, bytes: () => AsyncIterable<Buffer>]>([
-    ['a different file', () => blocksOf(Buffer.concat([snapshot, Buffer.from('x')]))],
+    ['a file that differs from the planned snapshot', () => blocksOf(Buffer.concat([snapshot, Buffer.from('x')]))],
     ['a truncated file', () => blocksOf(snapshot.subarray(0, -100))],
     ['a truncated file that is announced as complete', () => blocksOf(snapshot.subarray(0, -100), snapshot)],
     ['an empty file', () => blocksOf(Buffer.alloc(0))],
-  ])('%s', async (_what, bytes) => {
+  ])('%s, and accepts the correct file afterwards', async (_what, bytes) => {
     await takeUpHere();
     await expect(send(bytes())).rejects.toMatchObject({ name: 'Failure' });
     expect(folder()).not.toContain('snapshot.db');
@@ -90,7 +90,7 @@ describe("the agent doesn't store", () => {
     expect(folder()).toContain('snapshot.db');
   });
 
-  test('a transfer that breaks off half-way', async () => {
+  test('a file whose transfer breaks off half-way', async () => {
     await takeUpHere();
     async function* broken(): AsyncGenerator<Buffer, void, undefined> {
       for await (const block of blocksOf(snapshot)) {
@@ -116,12 +116,12 @@ describe('the agent refuses', () => {
   test.each<
     [what: string, target: string, send: { method: 'POST' | 'PUT'; json: unknown } | undefined, reason: string]
   >([
-    ['an unknown step', doPath(plan.id, 'stage.n2'), post, 'unknown-step'],
+    ['to run an unknown step', doPath(plan.id, 'stage.n2'), post, 'unknown-step'],
     ['to undo an unknown step', undoPath(plan.id, ''), post, 'unknown-step'],
     ['a file that no step expects', filePath(plan.id, 'journal.jsonl'), { method: 'PUT', json: {} }, 'unknown-file'],
     ['a file name that is a path', filePath(plan.id, '../../other'), { method: 'PUT', json: {} }, 'unknown-file'],
     ['to serve the plan as a file', filePath(plan.id, 'plan.json'), undefined, 'unknown-file'],
-    ['an unknown operation', doPath('r-99999', 'stage.n1'), post, 'unknown-operation'],
+    ['to run a step of an unknown operation', doPath('r-99999', 'stage.n1'), post, 'unknown-operation'],
     ['an invalid plan', operationPath.operations, { method: 'POST', json: { format: 1 } }, 'protocol-mismatch'],
     [
       'a plan for other nodes',

@@ -29,30 +29,34 @@ const without = (plan: Plan, dead: readonly string[], last: string) =>
 const stepsIn = (plan: Plan, name: string) =>
   plan.phases.find((phase) => phase.name === name)?.steps.map(({ node, does }) => `${node} ${does.kind}`);
 
-describe.each(['cp1', 'cp2', 'cp3'])('without %s', (dead) => {
+describe.each(['cp1', 'cp2', 'cp3'])('continuing a restore without the dead node %s', (dead) => {
   const living = ['cp1', 'cp2', 'cp3'].filter((node) => node !== dead);
   const first = living[0] ?? '';
 
-  test.each(phases.slice(phases.indexOf('prepare')))('builds a valid plan when the node dies after %s', (last) => {
-    const plan = without(three, [dead], last);
-    expect(v.is(planSchema, plan)).toBe(true);
-    expect(plan.nodes).toEqual(living);
-    expect(plan.version).toBe(2);
-    expect(plan.leftOut).toEqual([{ node: dead, declaredDead: true }]);
-    expect(allSteps(plan).filter(({ node }) => node === dead)).toEqual([]);
-    expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
-    expect(stepsIn(plan, 'fence')).toEqual(living.map((node) => `${node} fence`));
-    expect(stepsIn(plan, 'remove-members')).toEqual([`${first} member-remove`]);
-    const order = plan.phases.map(({ name }) => name);
-    expect(order.indexOf('fence')).toBeLessThan(order.indexOf('start-etcd'));
-    expect(order.indexOf('start-etcd')).toBeLessThan(order.indexOf('remove-members'));
-    const check = order.indexOf('check');
-    if (check !== -1) expect(order.indexOf('remove-members')).toBeLessThan(check);
-    // The survivors' steps stay in the plan, so that they can still be undone.
-    const kept = new Set(allSteps(plan).map(({ id }) => id));
-    for (const { id, node, does } of allSteps(three))
-      if (node !== dead && !['check', 'defragment', 'disarm', 'write'].includes(does.kind)) expect(kept).toContain(id);
-  });
+  test.each(phases.slice(phases.indexOf('prepare')))(
+    'builds a valid plan when the node dies after the phase %s',
+    (last) => {
+      const plan = without(three, [dead], last);
+      expect(v.is(planSchema, plan)).toBe(true);
+      expect(plan.nodes).toEqual(living);
+      expect(plan.version).toBe(2);
+      expect(plan.leftOut).toEqual([{ node: dead, declaredDead: true }]);
+      expect(allSteps(plan).filter(({ node }) => node === dead)).toEqual([]);
+      expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
+      expect(stepsIn(plan, 'fence')).toEqual(living.map((node) => `${node} fence`));
+      expect(stepsIn(plan, 'remove-members')).toEqual([`${first} member-remove`]);
+      const order = plan.phases.map(({ name }) => name);
+      expect(order.indexOf('fence')).toBeLessThan(order.indexOf('start-etcd'));
+      expect(order.indexOf('start-etcd')).toBeLessThan(order.indexOf('remove-members'));
+      const check = order.indexOf('check');
+      if (check !== -1) expect(order.indexOf('remove-members')).toBeLessThan(check);
+      // The survivors' steps stay in the plan, so that they can still be undone.
+      const kept = new Set(allSteps(plan).map(({ id }) => id));
+      for (const { id, node, does } of allSteps(three))
+        if (node !== dead && !['check', 'defragment', 'disarm', 'write'].includes(does.kind))
+          expect(kept).toContain(id);
+    },
+  );
 
   test("moves the dead node's cluster-wide steps to another node", () => {
     const plan = without(three, [dead], 'start-etcd');
@@ -95,37 +99,34 @@ test("moves the record-cluster step to another node when restoring another clust
 });
 
 test.each<[string, Plan, string[], string, string, RegExp]>([
-  ['before anything was stopped', three, ['cp3'], 'stage', 'not-prepared', /rollback r-7kq2m --dead cp3/],
+  ['a node dies before anything was stopped', three, ['cp3'], 'stage', 'not-prepared', /rollback r-7kq2m --dead cp3/],
   [
-    'two of three',
+    'two of three nodes are dead',
     three,
     ['cp2', 'cp3'],
     'exchange',
     'no-quorum-left',
     /rollback r-7kq2m --dead cp2,cp3\nthen restore again: --nodes cp1/,
   ],
-  ['three of five', five, ['cp1', 'cp2', 'cp3'], 'exchange', 'no-quorum-left', /--nodes cp4,cp5/],
-])('refuses to continue: %s', (_, plan, dead, last, reason, next) => {
+  ['three of five nodes are dead', five, ['cp1', 'cp2', 'cp3'], 'exchange', 'no-quorum-left', /--nodes cp4,cp5/],
+])('refuses to continue a restore if %s', (_, plan, dead, last, reason, next) => {
   expect(() => without(plan, dead, last)).toThrow(
     expect.objectContaining({ reason, exit: 5, next: expect.stringMatching(next) as unknown }),
   );
 });
 
 describe('rollback', () => {
-  test.each<[string, string[], boolean]>([
-    ['check', ['cp1'], true],
-    ['start-etcd', ['cp1'], true],
-    ['exchange', ['cp1'], false],
-    ['check', ['cp3'], false],
-    ['start-api-server', ['cp3'], true],
-  ])(
-    'when the phase %s is done and %s is dead, decides whether an API server may have served the new data',
-    (last, dead, expected) => {
-      const states = doneUpTo(three, last, dead);
-      const served = [...states.keys()].some((id) => id.startsWith('start-api-server'));
-      expect(mayHaveServed(three, dead, { ...stateOf(three, new Map()), steps: states, served })).toBe(expected);
-    },
-  );
+  test.each<[string, string, string[], boolean]>([
+    ['may have been served', 'check', ['cp1'], true],
+    ['may have been served', 'start-etcd', ['cp1'], true],
+    ['cannot have been served', 'exchange', ['cp1'], false],
+    ['cannot have been served', 'check', ['cp3'], false],
+    ['may have been served', 'start-api-server', ['cp3'], true],
+  ])('concludes that the new data %s if the phase %s is done and %s is dead', (_, last, dead, expected) => {
+    const states = doneUpTo(three, last, dead);
+    const served = [...states.keys()].some((id) => id.startsWith('start-api-server'));
+    expect(mayHaveServed(three, dead, { ...stateOf(three, new Map()), steps: states, served })).toBe(expected);
+  });
 
   test('covers only the surviving nodes', () => {
     const part = restrictedTo(three, ['cp1', 'cp2']);

@@ -5,14 +5,24 @@ const history = { revision: 900, oldestRevision: 500, dbSizeBytes: 1, dbInUseByt
 const known = { ...history, nextRevision: 700 };
 
 test.each([
-  ["defaults to the API servers' next compaction", known, undefined, { revision: 700, isMore: false }],
-  ['accepts a lower revision', known, '600', { revision: 600, isMore: false }],
-  ['flags a higher revision', known, '701', { revision: 701, isMore: true }],
-  ['accepts latest', known, 'latest', { revision: 900, isMore: true }],
-  ['does nothing for a compacted revision', known, '500', undefined],
-  ['does nothing if the default is already compacted', { ...known, nextRevision: 499 }, undefined, undefined],
-  ['an etcd that no API server compacts', history, 'latest', { revision: 900, isMore: true }],
-])('%s', (_, given, wanted, expected) => {
+  [
+    'defaults to the revision that the API servers would compact next',
+    known,
+    undefined,
+    { revision: 700, isMore: false },
+  ],
+  ["accepts a revision below the API servers' next compaction", known, '600', { revision: 600, isMore: false }],
+  ["flags a revision above the API servers' next compaction", known, '701', { revision: 701, isMore: true }],
+  ['accepts "latest" as the current revision', known, 'latest', { revision: 900, isMore: true }],
+  ['does nothing for a revision that is already compacted', known, '500', undefined],
+  ['does nothing if the default revision is already compacted', { ...known, nextRevision: 499 }, undefined, undefined],
+  [
+    'accepts an explicit revision if no API server compacts this etcd',
+    history,
+    'latest',
+    { revision: 900, isMore: true },
+  ],
+])('compact %s', (_, given, wanted, expected) => {
   expect(planCompact(given, wanted)).toEqual(expected);
 });
 

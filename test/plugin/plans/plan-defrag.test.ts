@@ -89,12 +89,12 @@ describe('defragment', () => {
   });
 
   test.each([
-    ['3.5.0', 1],
-    ['3.5.5', 1],
-    ['3.5.6', 0],
-    ['3.5.16', 0],
-    ['3.4.5', 0],
-  ])('warns only on etcd versions that can apply entries twice (version %s, warnings: %i)', (version, count) => {
+    ['warns', '3.5.0', 1],
+    ['warns', '3.5.5', 1],
+    ['does not warn', '3.5.6', 0],
+    ['does not warn', '3.5.16', 0],
+    ['does not warn', '3.4.5', 0],
+  ])('%s that etcd %s can apply entries twice', (_, version, count) => {
     const { warnings = [] } = planned([{ member: member(0, names, { version }) }], 'cp1') ?? {};
     expect(warnings).toHaveLength(count);
     for (const warning of warnings) expect(warning).toMatch(/^etcd 3\.5\.\d on cp1: .*upgrade.*kubectl etcd doctor/);
@@ -126,18 +126,18 @@ describe('defragment', () => {
         [],
         'no-member-to-spare',
       ],
-      ['no quorum', [leaderless, exits('x'), exits('x')], [], 'quorum-lost'],
-      ['an unknown node', [], ['cp9'], 'unknown-node'],
-      ['a learner, by its name', [undefined, learner(900)], ['cp2'], 'learner-not-defragmented'],
+      ['there is no quorum', [leaderless, exits('x'), exits('x')], [], 'quorum-lost'],
+      ['the named node is unknown', [], ['cp9'], 'unknown-node'],
+      ['the named member is a learner', [undefined, learner(900)], ['cp2'], 'learner-not-defragmented'],
       [
-        'a full learner would raise the alarm again',
+        'a learner at its quota would raise the alarm again',
         [sized(0, 2048, 90, full), learner(2040), sized(2, 2048, 90)],
         [],
         'learner-not-defragmented',
       ],
-      ['nobody answers', [agentSilent, agentSilent, agentSilent], [], 'quorum-lost'],
+      ['no agent answers', [agentSilent, agentSilent, agentSilent], [], 'quorum-lost'],
     ];
-  test.each(refusals)('refuses: %s', (_, changes, named, reason) => {
+  test.each(refusals)('refuses if %s', (_, changes, named, reason) => {
     let thrown: unknown;
     try {
       planned(changes, ...named);

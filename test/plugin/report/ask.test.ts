@@ -45,31 +45,31 @@ async function ask({
   };
 }
 
-describe('a person', () => {
+describe('the confirmation prompt', () => {
   test.each<[what: string, typed: string]>([
-    ['types the name', 'prod-eu1\n'],
-    ['types the name followed by CRLF', 'prod-eu1\r\n'],
-    ['types the name with surrounding spaces', '  prod-eu1 \n'],
-  ])('%s', async (_what, typed) => {
+    ['the cluster name', 'prod-eu1\n'],
+    ['the cluster name followed by CRLF', 'prod-eu1\r\n'],
+    ['the cluster name with surrounding spaces', '  prod-eu1 \n'],
+  ])('accepts %s', async (_what, typed) => {
     const { outcome, said } = await ask({ typed });
     expect(outcome).toBe('given');
     expect(said()).toBe('Type the name of the cluster to continue: ');
   });
 
   test.each<[what: string, typed: string, says: string]>([
-    ['types another name', 'prod-eu2\n', 'the cluster is "prod-eu1", not "prod-eu2"'],
-    ['says yes', 'yes\n', 'the cluster is "prod-eu1", not "yes"'],
-    ['types the name in capitals', 'PROD-EU1\n', 'the cluster is "prod-eu1", not "PROD-EU1"'],
-    ['presses enter', '\n', 'not confirmed'],
-    ['types the right name after a wrong one', 'no\nprod-eu1\n', 'the cluster is "prod-eu1", not "no"'],
-    ['ends the input (Ctrl-D)', '', 'not confirmed'],
-    ['ends the input without pressing enter', 'prod-eu1', 'not confirmed'],
-  ])('%s, and is refused with a note that nothing was touched', async (_what, typed, says) => {
+    ['another cluster name', 'prod-eu2\n', 'the cluster is "prod-eu1", not "prod-eu2"'],
+    ['"yes"', 'yes\n', 'the cluster is "prod-eu1", not "yes"'],
+    ['the cluster name in capitals', 'PROD-EU1\n', 'the cluster is "prod-eu1", not "PROD-EU1"'],
+    ['an empty line', '\n', 'not confirmed'],
+    ['the right name after a wrong name', 'no\nprod-eu1\n', 'the cluster is "prod-eu1", not "no"'],
+    ['the end of the input (Ctrl-D)', '', 'not confirmed'],
+    ['the right name without a newline', 'prod-eu1', 'not confirmed'],
+  ])('rejects %s, and says that nothing was touched', async (_what, typed, says) => {
     const { outcome } = await ask({ typed });
     expect(outcome).toMatchObject({ reason: 'not-confirmed', exit: 5, what: says, next: 'nothing was touched' });
   });
 
-  test('presses Ctrl-C at the prompt', async () => {
+  test('exits with 130 on Ctrl-C, and says that nothing was touched', async () => {
     const interrupted = new AbortController();
     const asked = ask({ open: true, signal: interrupted.signal });
     await sleep(50);
@@ -96,10 +96,10 @@ describe('a script', () => {
   });
 
   test.each<[what: string, terminals: readonly ('stdin' | 'stderr')[]]>([
-    ['nothing is a terminal', []],
-    ['a name comes through a pipe', ['stderr']],
-    ['the question would go into a file', ['stdin']],
-  ])('is told to use the flags when %s', async (_what, terminals) => {
+    ['there is no terminal', []],
+    ['standard input is a pipe', ['stderr']],
+    ['standard error is redirected to a file', ['stdin']],
+  ])('is told to use --yes and --cluster-name when %s', async (_what, terminals) => {
     const { outcome, said } = await ask({ typed: 'prod-eu1\n', terminals });
     expect(outcome).toMatchObject({ reason: 'not-confirmed', exit: 5 });
     expect((outcome as Failure).next).toContain('--yes --cluster-name prod-eu1');

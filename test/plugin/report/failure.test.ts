@@ -51,9 +51,11 @@ test("prints a bug's stack trace with -v", () => {
 test.each([
   ['a string', 'error: a bug in kubectl etcd: a string\n'],
   [undefined, 'error: a bug in kubectl etcd: undefined\n'],
-])('reports a thrown %p as a bug', (thrown, start) => expect(renderFailure(thrown, { verbose: false })).toMatch(start));
+])('reports the thrown value %p, which is not an Error, as a bug', (thrown, start) =>
+  expect(renderFailure(thrown, { verbose: false })).toMatch(start),
+);
 
-test('stops at a cycle of causes', () => {
+test('does not loop forever on a cycle of error causes', () => {
   const first = new Error('first');
   first.cause = new Error('second', { cause: first });
   expect(

@@ -90,7 +90,7 @@ test('writes bytes unchanged to a file', async () => {
   expect(written.stdout).toBe('\u001b[31m\u001b[32m');
 });
 
-test('prints notes above the live region, which leaves no trace', () => {
+test('prints notes above the progress area, and erases that area afterwards', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'], columns: 20 });
   terminal.showLive(['first', 'a line that is much wider than the screen']);
   expect(visibleLines(written.stderr, 20)).toEqual(['first', 'a line that is muc…']);
@@ -121,7 +121,7 @@ test('keeps working after standard error is closed', async () => {
   expect(written).toEqual({ stdout: 'result\n', stderr: '' });
 });
 
-test('prints results above the live region on the same terminal', async () => {
+test('prints results above the progress area on the same terminal', async () => {
   const shown = Object.assign(new PassThrough(), { isTTY: true, columns: 40 });
   let text = '';
   shown.on('data', (chunk: Buffer) => (text += chunk.toString()));
@@ -133,7 +133,7 @@ test('prints results above the live region on the same terminal', async () => {
   expect(visibleLines(text)).toEqual(['result']);
 });
 
-test('draws no live region without a terminal', () => {
+test('draws no progress area without a terminal', () => {
   const { terminal, written } = openScreen();
   terminal.showLive(['working']);
   expect(written.stderr).toBe('');

@@ -63,7 +63,7 @@ test.each([
   [211 * day, '211d'],
   [2 * 365 * day + 3 * day, '2y3d'],
   [9 * 365 * day, '9y'],
-])('an age of %d ms is %s', (ageMs, text) => expect(formatAge(ageMs)).toBe(text));
+])('formats an age of %d ms as %s', (ageMs, text) => expect(formatAge(ageMs)).toBe(text));
 
 test.each([
   [0, '0.0 s'],
@@ -71,14 +71,14 @@ test.each([
   [41_000, '41.0 s'],
   [119_000, '119 s'],
   [125_000, '2m5s'],
-])('a duration of %d ms is %s', (durationMs, text) => expect(formatDuration(durationMs)).toBe(text));
+])('formats a duration of %d ms as %s', (durationMs, text) => expect(formatDuration(durationMs)).toBe(text));
 
 test.each([
   [1, '1 s'],
   [2_001, '3 s'],
   [119_500, '2m'],
   [3 * hour + minute, '3h1m'],
-])('a remaining time of %d ms is %s', (leftMs, text) => expect(formatTimeLeft(leftMs)).toBe(text));
+])('formats a remaining time of %d ms as %s', (leftMs, text) => expect(formatTimeLeft(leftMs)).toBe(text));
 
 test('formats times in UTC, to the second', () => {
   const time = new Date('2026-11-21T11:15:02.999+01:00');

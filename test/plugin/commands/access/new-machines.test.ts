@@ -19,25 +19,29 @@ function says(node: string, text: string): [string, MembersReply] {
 }
 
 test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
-  ['a member of the present cluster', [says('cp1', 'c2 a1: a1 a2'), says('cp2', 'c2 a2: a1 a2')], ['cp3']],
   [
-    'a member of the cluster as it was before a restore',
+    'lifts the fence of a node whose member belongs to the current cluster',
+    [says('cp1', 'c2 a1: a1 a2'), says('cp2', 'c2 a2: a1 a2')],
+    ['cp3'],
+  ],
+  [
+    'keeps the fence of a node whose member predates a restore',
     [says('cp1', 'c2 a1: a1'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
   [
-    'a member from before a recovery, which keeps the cluster ID',
+    'keeps the fence of a node whose member predates a recovery, although the cluster ID matches',
     [says('cp1', 'c1 b1: b1'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
-  ['no other node answers', [says('cp2', 'c2 a2: a1 a2')], ['cp2', 'cp3']],
-  ['its own member does not answer', [says('cp1', 'c2 a1: a1 a2')], ['cp2', 'cp3']],
+  ['keeps the fence of a node if no other node answers', [says('cp2', 'c2 a2: a1 a2')], ['cp2', 'cp3']],
+  ['keeps the fence of a node whose member does not answer', [says('cp1', 'c2 a1: a1 a2')], ['cp2', 'cp3']],
   [
-    'only another fenced node lists it as a member',
+    'keeps the fence of a node that only another fenced node lists as a member',
     [says('cp3', 'c1 b3: b1 b2 b3'), says('cp2', 'c1 b2: b1 b2 b3')],
     ['cp2', 'cp3'],
   ],
-])('lifts the fence of cp2 only if it is a new machine: %s', (_what, answers, fenced) => {
+])('enrolling %s', (_what, answers, fenced) => {
   const after = withoutFencesOfNewMachines(register, {
     added: ['cp2'],
     members: new Map(answers),

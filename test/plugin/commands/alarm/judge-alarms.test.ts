@@ -14,21 +14,37 @@ const corrupt = 'memberID:40961 alarm:CORRUPT ';
 const quotaBytes = 2 * gib;
 
 test.each<[string, Change, Partial<ReturnType<typeof judgeAlarms>[number]>]>([
-  ['at its quota', raised(noSpace, quotaBytes), { node: 'cp1', isOver: false, next: 'kubectl etcd defrag' }],
-  ['below it again', raised(noSpace, gib), { node: 'cp1', isOver: true, next: null }],
-  ['of a member that has left', raised('memberID:9 alarm:NOSPACE', quotaBytes), { node: null, isOver: true }],
-  ['data that was not compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
-  ['an unknown alarm', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
-])('judges whether an alarm can be cleared: %s', (_, change, expected) => {
+  [
+    'a NOSPACE alarm cannot be cleared while the database is at its quota',
+    raised(noSpace, quotaBytes),
+    { node: 'cp1', isOver: false, next: 'kubectl etcd defrag' },
+  ],
+  [
+    'a NOSPACE alarm can be cleared once the database is below its quota',
+    raised(noSpace, gib),
+    { node: 'cp1', isOver: true, next: null },
+  ],
+  [
+    'a NOSPACE alarm can be cleared if its member has left the cluster',
+    raised('memberID:9 alarm:NOSPACE', quotaBytes),
+    { node: null, isOver: true },
+  ],
+  [
+    "a CORRUPT alarm cannot be cleared before the members' data has been compared",
+    raised(corrupt),
+    { isOver: false, next: 'kubectl etcd doctor' },
+  ],
+  ['an alarm of an unknown type cannot be cleared', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
+])('%s', (_, change, expected) => {
   expect(judgeAlarms(inspected([change]))).toEqual([expect.objectContaining(expected)]);
 });
 
 test.each([
-  ['equal', [hash(7), hash(7), hash(7)], true],
-  ['one differs', [hash(8), hash(7), hash(7)], false],
-  ['one is unknown', [hash(7), hash(7), undefined], false],
-  ['equal, at different revisions', [hash(7), hash(7), hash(7, 901)], false],
-])("uses the members' hashes to judge whether a CORRUPT alarm can be cleared: %s", (_, hashes, isOver) => {
+  ['can be cleared if all members have the same hash', [hash(7), hash(7), hash(7)], true],
+  ['cannot be cleared if one member has a different hash', [hash(8), hash(7), hash(7)], false],
+  ["cannot be cleared if one member's hash is unknown", [hash(7), hash(7), undefined], false],
+  ['cannot be cleared if the equal hashes are from different revisions', [hash(7), hash(7), hash(7, 901)], false],
+])('a CORRUPT alarm %s', (_, hashes, isOver) => {
   const inspection = inspected([raised(corrupt)]);
   const nodes = inspection.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
   expect(judgeAlarms({ ...inspection, nodes })).toEqual([expect.objectContaining({ isOver })]);

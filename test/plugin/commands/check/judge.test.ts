@@ -48,27 +48,52 @@ const well: Measured = {
 };
 
 test.each<[what: string, change: Partial<Measured>, expected: string, exit: number]>([
-  ['all well', {}, '', 0],
-  ['the write check is skipped', { writes: undefined }, '', 0],
-  ['other data', { inspection: inspection(7, 7, 8) }, 'same-data failed', 1],
-  ['a member that was not compared', { inspection: inspection(7, 7) }, 'same-data unknown', 3],
-  ['a slow disk', { after: loads(load(histogram(50, 100)), load(), load()) }, 'log-fsync failed', 3],
+  ['all checks pass on a healthy cluster', {}, '', 0],
+  ['skipping the write check does not count as a failure', { writes: undefined }, '', 0],
   [
-    'a disk that is no longer slow',
+    'the data check fails if one member has a different hash',
+    { inspection: inspection(7, 7, 8) },
+    'same-data failed',
+    1,
+  ],
+  [
+    'the data check is inconclusive if one member was not compared',
+    { inspection: inspection(7, 7) },
+    'same-data unknown',
+    3,
+  ],
+  [
+    'the fsync check fails on a slow disk',
+    { after: loads(load(histogram(50, 100)), load(), load()) },
+    'log-fsync failed',
+    3,
+  ],
+  [
+    'the fsync check ignores slow samples from before the measurement',
     { before: loads(load(histogram(0, 50))), after: loads(load(histogram(50, 100)), load(), load()) },
     '',
     0,
   ],
-  ['a high-latency network', { after: loads(load(undefined, 0.4), load(), load()) }, 'network failed', 3],
   [
-    'a silent agent',
+    'the network check fails on high latency',
+    { after: loads(load(undefined, 0.4), load(), load()) },
+    'network failed',
+    3,
+  ],
+  [
+    'the disk and network checks are inconclusive if an agent does not answer',
     { after: loads(load(), load(), silent) },
     'log-fsync unknown, database-commit unknown, network unknown',
     3,
   ],
-  ['few writes', { writes: { writes: 900, perSecond: 90, slowestMs: 80, deviationMs: 9 } }, 'writes failed', 3],
-  ['refused writes', { writes: silent }, 'writes unknown', 3],
-])('reports the check results and exit code: %s', (_, change, expected, exit) => {
+  [
+    'the write check fails on low throughput',
+    { writes: { writes: 900, perSecond: 90, slowestMs: 80, deviationMs: 9 } },
+    'writes failed',
+    3,
+  ],
+  ['the write check is inconclusive if the writes cannot be measured', { writes: silent }, 'writes unknown', 3],
+])('%s', (_, change, expected, exit) => {
   const checks = judge({ ...well, ...change });
   const wrong = checks.filter(({ result }) => result !== 'passed');
   expect(wrong.map(({ check, result }) => `${check} ${result}`).join(', ')).toBe(expected);
@@ -76,9 +101,9 @@ test.each<[what: string, change: Partial<Measured>, expected: string, exit: numb
 });
 
 test.each([
-  ['in the middle of the second bucket', histogram(50, 100), undefined, 0.75, 12],
-  ['counting only the samples since an earlier reading', histogram(50, 100), histogram(0, 50), 0.5, 4],
-  ['none if there are no new samples', histogram(50, 100), histogram(50, 100), 0.99, undefined],
-])('computes a percentile from a histogram: %s', (_, now, before, share, expected) => {
+  ['is interpolated within its bucket', histogram(50, 100), undefined, 0.75, 12],
+  ['counts only the samples added since an earlier reading', histogram(50, 100), histogram(0, 50), 0.5, 4],
+  ['is undefined if there are no new samples', histogram(50, 100), histogram(50, 100), 0.99, undefined],
+])("a histogram's percentile %s", (_, now, before, share, expected) => {
   expect(percentileMs(now, before, share)).toBe(expected);
 });

@@ -29,7 +29,7 @@ test.each([
   ['completion f', ['fish']],
   ['status --no-such-thing x', []],
   ['status anything', []],
-])('completes %j with %j', (line, values) => {
+])('completing the command line %j offers %j', (line, values) => {
   expect(valuesFor(line)).toEqual(values);
 });
 

@@ -15,7 +15,7 @@ afterEach(() => {
   server.closeAllConnections();
 });
 
-test('retries while a kubelet restarts, until interrupted', async () => {
+test('retries the delivery while a kubelet restarts, until the user interrupts', async () => {
   server.on('upgrade', (_, socket) => {
     refused += 1;
     // The client may disconnect before reading the whole response.

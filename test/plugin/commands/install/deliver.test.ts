@@ -106,7 +106,7 @@ test('delivers all files and Node.js with the right modes', async () => {
   expect([modeOf('node'), modeOf('kubectl-etcd-agent'), modeOf('package.json')]).toEqual([0o755, 0o755, 0o644]);
 });
 
-test('sends nothing the second time', async () => {
+test('a second delivery sends no files', async () => {
   await send();
   expect(await send()).toMatchObject({ sentAny: false, sentBytes: 0 });
 });
@@ -137,7 +137,7 @@ test('replaces a damaged program', async () => {
   expect(readFileSync(join(disk, name, 'kubectl-etcd.cjs'), 'utf8')).toBe('kubectl-etcd.cjs');
 });
 
-describe('leaves nothing behind when', () => {
+describe('a delivery leaves no partial files on the node when', () => {
   test('the connection broke', async () => {
     const broken = send((child, bytes) => {
       if (bytes > 200_000) child.stdin?.destroy();

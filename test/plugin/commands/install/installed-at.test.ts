@@ -10,7 +10,7 @@ const present = (installedAt: string) => ({
   template: templateIn(installationObjects({ ...choices, installedAt })),
 });
 
-test('keeps the timestamp if the installation options are unchanged', () => {
+test('keeps the installation timestamp if the installation options are unchanged', () => {
   expect(dateOf(choices, present(at))).toBe(at);
   expect(dateOf(choices, present(''))).toBe('');
 });

@@ -47,13 +47,13 @@ describe('installationObjects', () => {
     });
 
     test.each([
-      ['amd64', 'Debian GNU/Linux 12 (bookworm)', true],
-      ['arm64', 'Red Hat Enterprise Linux 8.10 (Ootpa)', true],
-      ['arm64', 'SUSE Linux Enterprise Server 15 SP6', true],
-      ['arm64', 'Debian GNU/Linux 12 (bookworm)', false],
-      ['arm64', 'Ubuntu 24.04.1 LTS', false],
-      ['amd64', 'Alpine Linux v3.21', false],
-    ])('decides whether to mount /lib64 on %s with %s: %s', (machine, system, isMounted) => {
+      ['mounts', 'amd64', 'Debian GNU/Linux 12 (bookworm)', true],
+      ['mounts', 'arm64', 'Red Hat Enterprise Linux 8.10 (Ootpa)', true],
+      ['mounts', 'arm64', 'SUSE Linux Enterprise Server 15 SP6', true],
+      ['does not mount', 'arm64', 'Debian GNU/Linux 12 (bookworm)', false],
+      ['does not mount', 'arm64', 'Ubuntu 24.04.1 LTS', false],
+      ['does not mount', 'amd64', 'Alpine Linux v3.21', false],
+    ])('%s /lib64 on an %s node that runs %s', (_, machine, system, isMounted) => {
       expect(JSON.stringify(setFor(machine, system)).includes('"/lib64"')).toBe(isMounted);
     });
   });
@@ -62,7 +62,7 @@ describe('installationObjects', () => {
     [undefined, '127.0.0.1:2382'],
     [':9100', ':9100'],
     ['', ''],
-  ])('passes the metrics address %j as %j', (metrics, told) => {
+  ])('passes the metrics address %j to the agent as %j', (metrics, told) => {
     const text = JSON.stringify(installationObjects({ clusterName: 'a', metrics }));
     expect(text).toContain(`{"name":"KUBECTL_ETCD_METRICS","value":"${told}"}`);
   });

@@ -27,9 +27,13 @@ const withPod = (name: string): NodeView => ({ name, addresses: [], agent: { pod
 const withoutPod = (name: string): NodeView => ({ name, addresses: [] });
 
 test.each<[string, NodeView[], string[]]>([
-  ['reports a node without a pod if other nodes have one', [withPod('cp1'), withoutPod('cp2')], ['cp1', 'cp2']],
-  ['no pod anywhere: nothing is installed', [withoutPod('cp1'), withoutPod('cp2')], []],
-])('%s', async (_, nodes, named) => {
+  [
+    'reports a node without an agent pod as failed if other nodes have a pod',
+    [withPod('cp1'), withoutPod('cp2')],
+    ['cp1', 'cp2'],
+  ],
+  ['reports no failures if no node has an agent pod', [withoutPod('cp1'), withoutPod('cp2')], []],
+])('removing the agents %s', async (_, nodes, named) => {
   const open = () => Promise.reject(new Failure({ reason: 'agent-gone', what: 'it is gone' }));
   const { failed } = await removeResidents(
     { cluster: { name: 'c', uid: undefined }, nodes, open },

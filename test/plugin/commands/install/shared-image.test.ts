@@ -11,12 +11,32 @@ const crowded = (version: string) => ({ images: [], ofStaticPods: kubeadm(versio
 const openshift = `quay.io/openshift-release-dev/ocp-v4.0-art-dev@sha256:${'b'.repeat(64)}`;
 
 test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: string | undefined, image: string]>([
-  ['kubeadm', [kubeadm('v1.36.2'), kubeadm('v1.36.2')], undefined, 'registry.k8s.io/pause:3.10'],
-  ['in the middle of an upgrade', [kubeadm('v1.36.2'), kubeadm('v1.35.1')], undefined, 'registry.k8s.io/pause:3.10'],
-  ['kubeadm, many images', [crowded('v1.36.2'), crowded('v1.36.2')], undefined, api('v1.36.2')],
-  ['many images, and an upgrade', [crowded('v1.36.2'), crowded('v1.35.1')], undefined, 'registry.k8s.io/etcd:3.5.16-0'],
   [
-    'RKE2',
+    'picks the pause image on kubeadm nodes',
+    [kubeadm('v1.36.2'), kubeadm('v1.36.2')],
+    undefined,
+    'registry.k8s.io/pause:3.10',
+  ],
+  [
+    'picks the pause image while the nodes run different Kubernetes versions',
+    [kubeadm('v1.36.2'), kubeadm('v1.35.1')],
+    undefined,
+    'registry.k8s.io/pause:3.10',
+  ],
+  [
+    "picks the API server image if the nodes don't list the pause image",
+    [crowded('v1.36.2'), crowded('v1.36.2')],
+    undefined,
+    api('v1.36.2'),
+  ],
+  [
+    "picks the etcd image during an upgrade if the nodes don't list the pause image",
+    [crowded('v1.36.2'), crowded('v1.35.1')],
+    undefined,
+    'registry.k8s.io/etcd:3.5.16-0',
+  ],
+  [
+    'picks the mirrored pause image on RKE2',
     [
       {
         images: ['docker.io/rancher/hardened-etcd:v3.5', 'docker.io/rancher/mirrored-pause:3.6'],
@@ -27,14 +47,19 @@ test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: str
     'docker.io/rancher/mirrored-pause:3.6',
   ],
   [
-    'k3s, which has no static pods',
+    'picks the mirrored pause image on k3s, which has no static pods',
     [{ images: ['docker.io/rancher/mirrored-pause:3.6', 'docker.io/rancher/klipper-helm:v0.9'], ofStaticPods: [] }],
     undefined,
     'docker.io/rancher/mirrored-pause:3.6',
   ],
-  ['OpenShift', [{ images: [openshift, 'shop/private:1'], ofStaticPods: [openshift] }], undefined, openshift],
   [
-    'a private image that a pod has pulled is the last resort',
+    "picks a static pod's image on OpenShift",
+    [{ images: [openshift, 'shop/private:1'], ofStaticPods: [openshift] }],
+    undefined,
+    openshift,
+  ],
+  [
+    "prefers a static pod's image to a private application image",
     [{ images: ['shop/private:1'], ofStaticPods: [api('v1')] }],
     undefined,
     api('v1'),
@@ -52,18 +77,18 @@ test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: str
     'registry.k8s.io/pause:3.10',
   ],
   [
-    'the newest of several',
+    'picks the newest of several pause images',
     [{ images: ['k8s.gcr.io/pause:3.9', 'k8s.gcr.io/pause:3.10'], ofStaticPods: [] }],
     undefined,
     'k8s.gcr.io/pause:3.10',
   ],
   [
-    'a registry with a port',
+    'recognizes a pause image from a registry with a port',
     [{ images: ['r.example:5000/pause'], ofStaticPods: [api('v1')] }],
     undefined,
     'r.example:5000/pause',
   ],
-])('picks an image that all nodes have: %s', (_setup, nodes, present, image) => {
+])('sharedImage %s', (_setup, nodes, present, image) => {
   expect(sharedImage(nodes, present)).toBe(image);
 });
 

@@ -104,12 +104,12 @@ test.each([
   [422, 'spec.volumes: Invalid value', 'server-cannot-decode'],
   [403, 'podsecuritypolicies.policy is forbidden', 'forbidden'],
   [401, 'Unauthorized', 'unauthorized'],
-])('reports HTTP status %i with the message %s', async (code, message, reason) => {
+])('passes on the API server\'s error with HTTP status %i and the message "%s"', async (code, message, reason) => {
   await using server = await serverOf([{ code, body: statusOf(code, message) }]);
   await expect(decodedBy(server.flags)).rejects.toMatchObject({ reason, why: message });
 });
 
-test('makes no request for a fully known object', async () => {
+test('does not contact the API server if all fields of an object are known', async () => {
   const configMap = Buffer.from('azhzAAoPCgJ2MRIJQ29uZmlnTWFwEgMKAQo=', 'base64');
   const object = decodeObject(configMap);
   if (object.form !== 'protobuf') throw new Error(object.form);

@@ -51,13 +51,17 @@ test('stays small with 100,000 namespaces and keeps the totals', () => {
 
 test.each([
   [
-    'history',
+    'advises compacting if history takes much of the space',
     usageOf([entry('pods', 'a', 500, 100), entry('leases', 'b', 10, 390)]),
     [/^History takes 49 %, most of it from leases in b.*compact/],
   ],
-  ['free space', usageOf([entry('pods', 'a', 500)], { freeBytes: 450 }), [/^45 % of the file is free.*defrag/]],
-  ['nothing', usageOf([entry('pods', 'a', 900, 50)]), []],
-])('gives advice on what is wasting space: %s', (_, usage, advice) => {
+  [
+    'advises defragmenting if much of the file is free',
+    usageOf([entry('pods', 'a', 500)], { freeBytes: 450 }),
+    [/^45 % of the file is free.*defrag/],
+  ],
+  ['gives no advice if little space is wasted', usageOf([entry('pods', 'a', 900, 50)]), []],
+])('the usage page %s', (_, usage, advice) => {
   const shown = shownIn(usagePage(subject, usage));
   expect(shown.advice).toEqual(advice.map((text) => expect.stringMatching(text)));
   expect(shown.about).toBe('snapshot a.db, 1970-01-01T00:00:00Z');

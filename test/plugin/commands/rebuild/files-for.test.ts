@@ -29,7 +29,7 @@ test("reads the old node's settings from its manifests", () => {
   expect(old.images).toContain('registry.example/etcd:v1.30.1');
 });
 
-test('gives a machine the shared files and its own manifests, but nothing that kubeadm issues', () => {
+test('gives a new machine the shared files and its own manifests, but no files that kubeadm generates', () => {
   const made = filesFor(first, target);
   expect(made.files[0]?.path).toBe(`${parkedFolder}/kube-apiserver.yaml`);
   const texts = new Map(made.files.map(({ path, bytes }) => [path, bytes.toString()]));
@@ -97,7 +97,7 @@ test.each([
   expect(made).toBe(`    - --advertise-address=10.1.0.1\n    - --etcd-servers=${after}\n    host: 10.99.0.110\n`);
 });
 
-test('removes old machines from the register and lifts fences', () => {
+test("removes the old machines from the agents' node register and lifts their fences", () => {
   const place = { addresses: ['10.99.0.11'], port: 2378 };
   const fences = [{ node: 'new1', operation: 'r-abcde', at: '2026-01-01T00:00:00Z', by: 'anna' }];
   const known = withNode(withNode({ ...emptyRegister, fences }, { name: 'cp1', ...place }), { name: 'new1', ...place });

@@ -36,22 +36,46 @@ const machine = (text: string, host = 'cp1') =>
   machineFrom(text, { destination: `root@${host}`, host, nodes: cluster.nodes, nowMs: 1_000_000 });
 
 test.each<[what: string, change: (text: string) => string, lacks: readonly RegExp[]]>([
-  ['ready', (text) => text, []],
-  ['no kubelet and no kubeadm', (text) => text.replace(/^kube.*\n/gm, ''), [/no kubelet/, /no kubeadm/]],
-  ['a newer kubelet', (text) => text.replace('v1.30.2', 'v1.31.0'), [/kubelet v1\.31\.0 is newer/]],
-  ['another kubeadm', (text) => text.replace('kubeadm v1.30.1', 'kubeadm v1.29.9'), [/kubeadm is v1\.29\.9/]],
-  ['no runtime', (text) => text.replace(/^runtime.*\n/m, ''), [/no container runtime/]],
-  ['a port in use', (text) => `${text}port 192B\n`, [/listens on port 6443/]],
-  ['swap', (text) => `${text}swap /dev/sda2\n`, [/swap is on \(\/dev\/sda2\)/]],
-  ['a full disk', (text) => text.replace('99999999', '1000'), [/not enough space in \/var\/lib/]],
-  ['no inodes', (text) => `${text}inodes 12\n`, [/not enough space in \/var\/lib/]],
-  ['a small disk for etcd', (text) => `${text}datafree 1000\n`, [/not enough space in \/var\/lib\/etcd/]],
-  ['a read-only mount', (text) => `${text}readonly /etc\n`, [/\/etc is read-only/]],
-  ['another cluster', (text) => `${text}left /etc/kubernetes/manifests/etcd.yaml\n`, [/files of a control plane/]],
-  ['a run that was interrupted', (text) => `${text}left /var/lib/etcd/member\nport 094B\nbegun half\n`, []],
-  ['a clock', (text) => text.replace('time 1000', 'time 2000'), [/1000 s ahead/]],
-  ['an unknown endpoint', (text) => text.replace(/^endpoint.*\n/m, ''), [/cannot resolve api:6443/]],
-])('%s', (_what, change, lacks) => {
+  ['accepts a machine that meets all requirements', (text) => text, []],
+  ['reports a missing kubelet and kubeadm', (text) => text.replace(/^kube.*\n/gm, ''), [/no kubelet/, /no kubeadm/]],
+  [
+    'reports a kubelet that is newer than the cluster',
+    (text) => text.replace('v1.30.2', 'v1.31.0'),
+    [/kubelet v1\.31\.0 is newer/],
+  ],
+  [
+    'reports a kubeadm of another minor version',
+    (text) => text.replace('kubeadm v1.30.1', 'kubeadm v1.29.9'),
+    [/kubeadm is v1\.29\.9/],
+  ],
+  ['reports a missing container runtime', (text) => text.replace(/^runtime.*\n/m, ''), [/no container runtime/]],
+  ["reports that the API server's port is in use", (text) => `${text}port 192B\n`, [/listens on port 6443/]],
+  ['reports that swap is on', (text) => `${text}swap /dev/sda2\n`, [/swap is on \(\/dev\/sda2\)/]],
+  ['reports a full disk', (text) => text.replace('99999999', '1000'), [/not enough space in \/var\/lib/]],
+  ['reports a disk with too few free inodes', (text) => `${text}inodes 12\n`, [/not enough space in \/var\/lib/]],
+  [
+    "reports that etcd's own disk is too small",
+    (text) => `${text}datafree 1000\n`,
+    [/not enough space in \/var\/lib\/etcd/],
+  ],
+  ['reports a read-only mount', (text) => `${text}readonly /etc\n`, [/\/etc is read-only/]],
+  [
+    'reports leftover files of another control plane',
+    (text) => `${text}left /etc/kubernetes/manifests/etcd.yaml\n`,
+    [/files of a control plane/],
+  ],
+  [
+    'accepts the leftovers of an interrupted rebuild',
+    (text) => `${text}left /var/lib/etcd/member\nport 094B\nbegun half\n`,
+    [],
+  ],
+  ['reports a wrong clock', (text) => text.replace('time 1000', 'time 2000'), [/1000 s ahead/]],
+  [
+    'reports a control-plane endpoint that cannot be resolved',
+    (text) => text.replace(/^endpoint.*\n/m, ''),
+    [/cannot resolve api:6443/],
+  ],
+])('the check before a rebuild %s', (_what, change, lacks) => {
   const found = lacksOfMachines([machine(change(said('cp1', '10.0.0.11')))], wanted);
   expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
 });

@@ -75,9 +75,9 @@ test('never stops units that are blocked from starting, because a rollback would
 });
 
 test.each([
-  ['api:6443', undefined],
-  ['new:6443', { from: 'api:6443', to: 'new:6443' }],
-])('records an endpoint change only if the endpoint is new: %s', (endpoint, moved) => {
+  ['records no endpoint change if the endpoint stays the same', 'api:6443', undefined],
+  ['records the old and the new endpoint if the endpoint changes', 'new:6443', { from: 'api:6443', to: 'new:6443' }],
+])('%s', (_, endpoint, moved) => {
   const step = allSteps(planRebuild({ ...facts, endpoint })).find(({ does }) => does.kind === 'update-records')?.does;
   expect(step).toMatchObject({ gone: ['cp9'], joined: ['new2'], labels: { [role]: '' } });
   expect(step?.kind === 'update-records' ? step.endpoint : 'no step').toEqual(moved);

@@ -54,7 +54,7 @@ beforeAll(async () => {
 
 const without = (path: string) => new Map([...target.files].filter(([each]) => each !== path));
 
-test('bundles the units and everything they read', () => {
+test('the recovery bundle includes the systemd units and every file that they read', () => {
   expect([...target.files.keys()]).toEqual(expect.arrayContaining(Object.keys(host)));
   expect(lacksOf(target.files).filter(preventsRebuild)).toEqual([]);
   expect(lacksOf(without('/opt/scheduler.yaml')).filter(preventsRebuild)).toEqual([

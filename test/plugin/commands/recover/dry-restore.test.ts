@@ -42,7 +42,7 @@ test('shows the method, the compared members and the planned steps', async () =>
   );
 });
 
-test('prints the same as JSON', async () => {
+test('prints the same plan as JSON', async () => {
   expect(JSON.parse(await dry('json'))).toMatchObject({
     kind: 'recover',
     method: 'restore',

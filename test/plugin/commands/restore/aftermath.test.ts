@@ -41,9 +41,9 @@ test("gives the same advice for nodes that aren't listed by name", () => {
 });
 
 test.each([
-  ['before the snapshot', '2026-11-19T08:00:00.000Z', false],
-  ['after the snapshot', '2026-11-20T09:00:00.000Z', true],
-])('advises reinstalling only agents that are newer than the snapshot: installed %s', (_what, installedAt, said) => {
+  ['does not advise reinstalling agents that were installed before the snapshot', '2026-11-19T08:00:00.000Z', false],
+  ['advises reinstalling agents that were installed after the snapshot', '2026-11-20T09:00:00.000Z', true],
+])('%s', (_what, installedAt, said) => {
   const lost = { live: null } as LostDocument;
   const found = aftermathOf(snapshotWith({ manifest: manifestOf(prod) }), lost, {
     bumped: true,

@@ -141,17 +141,17 @@ describe('a schedule', () => {
   });
 
   test.each([
-    ['wrong-usage', 'main', { store: 'offsite' }],
-    ['bad-schedule-name', 'Main', base],
-    ['bad-cron', 'main', { ...base, cron: '0 25 * * *' }],
-    ['bad-cron', 'main', { ...base, cron: '* * * * * *' }],
-    ['bad-cron', 'main', { ...base, timeZone: 'Europe/Nowhere' }],
-    ['bad-cron', 'main', { ...base, drill: 'weekly' }],
-    ['bad-store-name', 'main', { ...base, store: 's3://bucket' }],
-    ['bad-time', 'main', { ...base, maxAge: '15' }],
-    ['bad-recipient', 'main', { ...base, encryptTo: ['age1nonsense'] }],
-    ['bad-compression', 'main', { ...base, compress: 'lzma' }],
-  ])('is rejected with the reason %s', async (reason, name, flags) => {
+    ['the cron expression is missing', 'wrong-usage', 'main', { store: 'offsite' }],
+    ['its name has a capital letter', 'bad-schedule-name', 'Main', base],
+    ['the cron expression has an invalid hour', 'bad-cron', 'main', { ...base, cron: '0 25 * * *' }],
+    ['the cron expression has six fields', 'bad-cron', 'main', { ...base, cron: '* * * * * *' }],
+    ['the time zone is unknown', 'bad-cron', 'main', { ...base, timeZone: 'Europe/Nowhere' }],
+    ['the drill time is not a cron expression', 'bad-cron', 'main', { ...base, drill: 'weekly' }],
+    ['the store is a URL instead of a name', 'bad-store-name', 'main', { ...base, store: 's3://bucket' }],
+    ['the maximum age has no unit', 'bad-time', 'main', { ...base, maxAge: '15' }],
+    ['the encryption recipient is invalid', 'bad-recipient', 'main', { ...base, encryptTo: ['age1nonsense'] }],
+    ['the compression is unknown', 'bad-compression', 'main', { ...base, compress: 'lzma' }],
+  ])('is rejected if %s', async (_, reason, name, flags) => {
     const thrown: unknown = await wishOf(name, flags).catch((failure: unknown) => failure);
     expect(thrown).toBeInstanceOf(Failure);
     expect(thrown).toMatchObject({ reason, exit: 2 });

@@ -87,26 +87,36 @@ describe('copy', () => {
   });
 
   test.each<[what: string, store: SpoiltStore, reason: object, left: string[]]>([
-    ['the store alters the snapshot', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }, []],
-    ['the store alters the bundle', spoilt({ alters: bundleSuffix }), { reason: 'snapshot-altered-by-store' }, []],
     [
-      'the manifest was stored, but the response was lost',
+      'leaves no files if the store alters the snapshot',
+      spoilt({ alters: '.db' }),
+      { reason: 'snapshot-altered-by-store' },
+      [],
+    ],
+    [
+      'leaves no files if the store alters the bundle',
+      spoilt({ alters: bundleSuffix }),
+      { reason: 'snapshot-altered-by-store' },
+      [],
+    ],
+    [
+      'leaves no files if the response to storing the manifest is lost',
       spoilt({ breaksAfter: '.json' }),
       { message: 'the connection broke' },
       [],
     ],
     [
-      'keeps the whole snapshot if its manifest cannot be deleted',
+      'keeps the whole snapshot if the cleanup cannot delete its manifest',
       spoilt({ breaksAfter: '.json', keeps: '.json' }),
       { message: 'the connection broke' },
       [name, `${name}.json`, bundleName],
     ],
-  ])('handles a fault in the destination: %s', async (_what, store, reason, left) => {
+  ])('fails and %s', async (_what, store, reason, left) => {
     await expect(copy(store)).rejects.toMatchObject(reason);
     expect(await store.names()).toEqual(left);
   });
 
-  test('keeps existing files when it fails', async () => {
+  test('does not delete existing files when the copy fails', async () => {
     const store = spoilt({});
     const { signal } = new AbortController();
     await store.write(bundleName, once(Buffer.from('of another')), {}, signal);
@@ -133,13 +143,13 @@ describe('save', () => {
   afterAll(() => rmSync(directory, { recursive: true, force: true }));
 
   test.each<[what: string, store: SpoiltStore, reason: object]>([
-    ['the store alters it', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }],
+    ['the store alters the snapshot', spoilt({ alters: '.db' }), { reason: 'snapshot-altered-by-store' }],
     [
-      'the manifest was stored, but the response was lost',
+      'the response to storing the manifest is lost',
       spoilt({ breaksAfter: '.json' }),
       { message: 'the connection broke' },
     ],
-  ])('handles a fault in the store: %s', async (_what, store, reason) => {
+  ])('fails and removes only its own files if %s', async (_what, store, reason) => {
     // A bundle from another snapshot taken in the same second.
     await store.write(bundleName, once(bundleBytes), {}, new AbortController().signal);
     const put = putIntoStore({

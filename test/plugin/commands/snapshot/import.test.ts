@@ -14,13 +14,13 @@ const manifest: SnapshotManifest = {
   signature: { certificate: 'PEM', at: '2026-11-20T08:00:00.000Z', value: 'AA==' },
 };
 
-describe('keptOf', () => {
+describe('importing a snapshot with a manifest', () => {
   test("keeps the snapshot's facts from a trusted manifest, but not its storage details", () => {
     expect(keptOf(manifest, 'good')).toEqual(manifestOf(prod));
   });
 
   test.each<Verdict['verdict'] | undefined>(['unsigned', 'foreign', 'revoked', 'unchecked', 'forged', undefined])(
-    'keeps nothing if the signature is %s',
+    'keeps nothing from the manifest if its signature status is %s',
     (verdict) => expect(keptOf(manifest, verdict)).toBeUndefined(),
   );
 });

@@ -26,16 +26,20 @@ const document = (parts: Partial<Compared>): Compared => ({
 /** The text of the "Lost" line, without its label. */
 const lost = (...paths: string[]) => lostLines(document({ lost: difference(...paths) }))[0]?.slice(27);
 
-describe('the data that a restore would lose', () => {
+describe('the summary of the data that a restore would lose', () => {
   test.each<[what: string, paths: string[], text: string]>([
-    ['nothing', [], 'nothing'],
-    ['one object', ['deployments/shop/cart'], '1 deployment (shop/cart)'],
-    ['several in one namespace', several(3, 'configmaps/shop/c'), '3 configmaps (shop)'],
-    ['several in several namespaces', [...several(13, 'pods/shop/p'), 'pods/web/p'], '14 pods'],
-    ['few without a namespace', ['minions/w1', 'minions/w2'], '2 nodes (w1, w2)'],
-    ['many without a namespace', several(9, 'minions/w'), '9 nodes'],
+    ['says "nothing" if no keys are lost', [], 'nothing'],
+    ['names a single object', ['deployments/shop/cart'], '1 deployment (shop/cart)'],
+    ['counts several objects and names their common namespace', several(3, 'configmaps/shop/c'), '3 configmaps (shop)'],
     [
-      'important resources first, noisy ones last',
+      'only counts objects that are spread over several namespaces',
+      [...several(13, 'pods/shop/p'), 'pods/web/p'],
+      '14 pods',
+    ],
+    ['names a few cluster-scoped objects', ['minions/w1', 'minions/w2'], '2 nodes (w1, w2)'],
+    ['only counts cluster-scoped objects if there are many', several(9, 'minions/w'), '9 nodes'],
+    [
+      'lists important resources first and noisy resources last',
       [
         ...several(412, 'events/shop/e'),
         ...several(14, 'pods/shop/p'),
@@ -47,28 +51,32 @@ describe('the data that a restore would lose', () => {
       '1 deployment (shop/cart), 3 configmaps (shop), 1 widget.example.com (shop/w), 14 pods (shop), 412 events, 2 leases',
     ],
     [
-      'a whole namespace, without counting its events',
+      'names a lost namespace, and counts its events separately',
       ['namespaces/legacy', ...several(60, 'pods/legacy/p'), 'secrets/legacy/s', ...several(5, 'events/legacy/e')],
       'namespace legacy with 61 objects, 5 events',
     ],
     [
-      'a namespace, and something in another',
+      'lists a lost namespace and an object in another namespace',
       ['namespaces/legacy', 'secrets/legacy/s', 'secrets/shop/s'],
       'namespace legacy with 1 object, 1 secret (shop/s)',
     ],
     [
-      'many namespaces: the largest by name',
+      'names only the largest of many lost namespaces',
       several(9, 'n').flatMap((name, at) => [`namespaces/${name}`, ...several(at, `pods/${name}/p`)]),
       'namespace n8 with 8 objects, namespace n7 with 7 objects, namespace n6 with 6 objects, 6 more namespaces with 15 objects',
     ],
     [
-      'more than fits on a line',
+      'groups the resources that don\'t fit on the line as "other objects"',
       ['secrets', 'services/specs', 'daemonsets', 'a', 'b', 'c', 'd', 'e'].map((path) => `${path}/shop/x`),
       '1 daemonset (shop/x), 1 service (shop/x), 1 secret (shop/x), 1 a (shop/x), 1 b (shop/x), 1 c (shop/x), 2 other objects',
     ],
-    ['keys that are not objects', ['.one', '.two', 'pods/shop/a'], '1 pod (shop/a), 2 keys outside Kubernetes'],
-    ['a name that would move the cursor', ['pods/shop/\u001b[2Jx'], '1 pod (shop/x)'],
-  ])('is summarized for: %s', (_what, paths, text) => {
+    [
+      'counts non-Kubernetes keys separately',
+      ['.one', '.two', 'pods/shop/a'],
+      '1 pod (shop/a), 2 keys outside Kubernetes',
+    ],
+    ['strips terminal escape sequences from names', ['pods/shop/\u001b[2Jx'], '1 pod (shop/x)'],
+  ])('%s', (_what, paths, text) => {
     expect(lost(...paths)).toBe(text);
   });
 });

@@ -24,9 +24,9 @@ import type { Refused, Verdict } from '../../../../plugin/snapshot-source/trust.
 import { manifestOf, prod, test7 } from '../../plans/restore/facts.ts';
 import { store, snapshot, trust, signal, of, each, catalogOf, told } from './catalogs.ts';
 
-describe('latest', () => {
+describe('resolving "latest"', () => {
   test.each<[what: string, catalog: Catalog, cluster: typeof prod | undefined, expected: string]>([
-    ['picks the newest', catalogOf(snapshot('08:00'), snapshot('10:00'), snapshot('09:00')), prod, '10:00'],
+    ['picks the newest snapshot', catalogOf(snapshot('08:00'), snapshot('10:00'), snapshot('09:00')), prod, '10:00'],
     [
       'picks the newest verified snapshot',
       catalogOf(snapshot('10:00', { verified: false }), snapshot('09:00')),
@@ -107,7 +107,7 @@ describe('latest', () => {
       prod,
       'no-verified-snapshot',
     ],
-    ['none', catalogOf(), prod, 'no-verified-snapshot'],
+    ['fails if the store is empty', catalogOf(), prod, 'no-verified-snapshot'],
   ])('%s', async (_what, catalog, cluster, expected) => {
     const terminal = { note: () => undefined };
     expect(await told(() => latestOf(catalog, { cluster, trust, terminal }))).toBe(expected);
@@ -213,7 +213,7 @@ describe('increments', () => {
   });
 });
 
-describe('signatures', () => {
+describe('manifest signatures', () => {
   const nowMs = Date.parse('2026-11-20T08:00:00Z');
   const [authority, other] = [
     makeAuthority({ clusterName: 'prod', nowMs }),
@@ -230,15 +230,17 @@ describe('signatures', () => {
   });
   const signed = signManifest(manifestOf(prod), { certificate, key }, nowMs);
   const known = { authority: authority.certificate, revoked: new Set<string>() };
-  test.each<[verdict: Verdict['verdict'], manifest: SnapshotManifest, grounds: Parameters<typeof verdictOf>[1]]>([
-    ['good', signed, known],
-    ['revoked', signed, { ...known, revoked: new Set([serial]) }],
-    ['foreign', signed, { ...known, authority: other.certificate }],
-    ['unsigned', manifestOf(prod), known],
-    ['forged', { ...signed, sha256: '1'.repeat(64) }, known],
-    ['unchecked', signed, { ...known, authority: undefined }],
-    ['unsigned', manifestOf(prod), { ...known, authority: undefined }],
-  ])('are judged correctly: %s', (verdict, manifest, grounds) => {
+  test.each<
+    [what: string, verdict: Verdict['verdict'], manifest: SnapshotManifest, grounds: Parameters<typeof verdictOf>[1]]
+  >([
+    ['a valid signature', 'good', signed, known],
+    ['a signature by a revoked certificate', 'revoked', signed, { ...known, revoked: new Set([serial]) }],
+    ['a signature from another CA', 'foreign', signed, { ...known, authority: other.certificate }],
+    ['a manifest without a signature', 'unsigned', manifestOf(prod), known],
+    ['a manifest that was changed after signing', 'forged', { ...signed, sha256: '1'.repeat(64) }, known],
+    ['a signature without a known CA', 'unchecked', signed, { ...known, authority: undefined }],
+    ['a manifest without a signature or a known CA', 'unsigned', manifestOf(prod), { ...known, authority: undefined }],
+  ])('reports %s as %s', (_, verdict, manifest, grounds) => {
     expect(verdictOf(manifest, grounds).verdict).toBe(verdict);
   });
 
@@ -273,12 +275,12 @@ describe('signatures', () => {
 describe('deletion protects the newest verified snapshot', () => {
   const catalog = catalogOf(snapshot('08:00'), snapshot('09:00'), snapshot('10:00', { verified: false }));
   test.each([
-    [['08:00'], 'goes'],
-    [['10:00'], 'goes'],
-    [['09:00'], 'newest-verified'],
-    [['08:00', '09:00'], 'newest-verified'],
-    [['11:00'], 'snapshot-missing'],
-  ])('deleting %j has the outcome "%s"', async (names, expected) => {
+    ['allows deleting an older snapshot', ['08:00'], 'goes'],
+    ['allows deleting a newer, unverified snapshot', ['10:00'], 'goes'],
+    ['refuses to delete the newest verified snapshot', ['09:00'], 'newest-verified'],
+    ['refuses to delete a list that includes the newest verified snapshot', ['08:00', '09:00'], 'newest-verified'],
+    ['reports a snapshot that does not exist', ['11:00'], 'snapshot-missing'],
+  ])('%s', async (_, names, expected) => {
     const said = await told(async () => {
       refuseNewestVerified(catalog, namedIn(catalog, names, 'b'));
       return Promise.resolve({ name: 'goes' });

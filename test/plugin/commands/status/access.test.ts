@@ -32,46 +32,46 @@ const unwell: AccessState = {
 const file = { path: 'prod.json', holder: 'anna@laptop', expiresAt: inDays(200) };
 
 describe.each<[string, InspectedAccess, string[], (string | null)[]]>([
-  ['all well', { state, file }, ['cp1', 'cp2'], []],
-  ['a node that came later', { state, file: undefined }, ['cp1', 'cp2', 'cp3'], ['cp3']],
+  ['all nodes are enrolled and reachable', { state, file }, ['cp1', 'cp2'], []],
+  ['cp3 joined after the agents were enrolled', { state, file: undefined }, ['cp1', 'cp2', 'cp3'], ['cp3']],
   [
-    'a node that left and is back',
+    'cp2 was removed from the register but is back in the cluster',
     { state: { ...state, register: { ...state.register, nodes: [node('cp1'), node('cp2', true)] } }, file: undefined },
     ['cp1', 'cp2'],
     ['cp2'],
   ],
   ['no node is enrolled', { state: bare, file: undefined, expected: true }, ['cp1', 'cp2'], [null]],
-  ['no node is enrolled, in local mode', { state: bare, file: undefined }, ['cp1', 'cp2'], []],
-  ['an agent that another does not reach', { state, file, peers: new Map([['cp2', silent]]) }, ['cp1', 'cp2'], ['cp2']],
-  ['an unreachable node that is not enrolled', { state, file, peers: new Map([['cp3', silent]]) }, ['cp3'], ['cp3']],
+  ['no node is enrolled in local mode', { state: bare, file: undefined }, ['cp1', 'cp2'], []],
+  ['another agent cannot reach cp2', { state, file, peers: new Map([['cp2', silent]]) }, ['cp1', 'cp2'], ['cp2']],
+  ['cp3 is unreachable and not enrolled', { state, file, peers: new Map([['cp3', silent]]) }, ['cp3'], ['cp3']],
   [
-    'a node that is already known to be down',
+    'an unreachable node is already known to be down',
     { state: { ...state, register: { ...state.register, nodes: [node('down')] } }, file, peers: downs },
     ['down'],
     [],
   ],
   [
-    'a peer with an expiring certificate and a blocked port',
+    'cp2 has an expiring certificate and a blocked port',
     { state, file, peers: new Map([['cp2', unwell]]) },
     ['cp1', 'cp2'],
     ['cp2', 'cp2'],
   ],
-  ['nobody answers', { state: undefined, file }, ['cp1'], []],
-  ['an access file that expires next week', { state, file: { ...file, expiresAt: inDays(7) } }, ['cp1'], [null]],
+  ['no agent answers', { state: undefined, file }, ['cp1'], []],
+  ['the access file expires next week', { state, file: { ...file, expiresAt: inDays(7) } }, ['cp1'], [null]],
   [
-    "an agent's certificate that was not renewed",
+    "the certificate of cp1's agent expires soon",
     { state: { ...state, certificate: { serial: '40000000', expiresAt: inDays(3) } }, file },
     ['cp1'],
     ['cp1'],
   ],
   [
-    'an agent that cannot listen',
+    "cp1's agent cannot listen on its port",
     { state: { ...state, listening: false, problem: { reason: 'port-unavailable', what: 'it cannot' } }, file },
     ['cp1'],
     ['cp1'],
   ],
-])('access problems: %s', (_name, inspected, controlPlane, named) => {
-  test(`reports ${named.length === 0 ? 'nothing' : named.map((each) => each ?? 'the file').join(', ')}`, () => {
+])('when %s', (_name, inspected, controlPlane, named) => {
+  test(`status reports ${named.length === 0 ? 'no access problem' : named.map((each) => `an access problem${each === null ? '' : ` on ${each}`}`).join(' and ')}`, () => {
     const view = accessView(inspected, controlPlane);
     expect(accessProblems(view, inspected, { nowMs, silent: ['down'] }).map((problem) => problem.node)).toEqual(named);
   });

@@ -21,105 +21,113 @@ interface Case {
 
 const cases: readonly Case[] = [
   {
-    is: 'three healthy',
+    is: 'healthy if all three members are up',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower'],
     then: 'healthy 0: 3/3 needs 2, may lose 1',
   },
-  { is: 'one down', members: ['cp1 leader', 'cp2 follower', 'cp3 down'], then: 'degraded 3: 2/3 needs 2, may lose 0' },
   {
-    is: 'two down',
+    is: 'degraded if one of three members is down',
+    members: ['cp1 leader', 'cp2 follower', 'cp3 down'],
+    then: 'degraded 3: 2/3 needs 2, may lose 0',
+  },
+  {
+    is: 'quorum lost if two of three members are down',
     members: ['cp1 no-leader', 'cp2 down', 'cp3 down'],
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'two down, the leader has not noticed',
+    is: 'quorum lost if two of three members are down and the leader has not noticed yet',
     members: ['cp1 leader slow', 'cp2 down', 'cp3 down'],
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'two unreachable members still count as voting if a read is confirmed',
+    is: 'degraded, not quorum lost, if two members are unreachable but a linearizable read succeeds',
     members: ['cp1 leader', 'cp2 down', 'cp3 down'],
     then: 'degraded 3: 1/3 needs 2, may lose 0',
   },
   {
-    is: 'an election',
+    is: 'quorum lost while no member has a leader',
     members: ['cp1 no-leader', 'cp2 no-leader', 'cp3 no-leader'],
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'one cut off',
+    is: 'degraded if one member is cut off from the leader',
     members: ['cp1 leader', 'cp2 follower', 'cp3 no-leader'],
     then: 'degraded 3: 2/3 needs 2, may lose 0',
   },
   {
-    is: 'one confirms no reads',
+    is: 'degraded if one member cannot serve linearizable reads',
     members: ['cp1 leader', 'cp2 follower', 'cp3 slow'],
     then: 'degraded 3: 2/3 needs 2, may lose 1',
   },
   {
-    is: 'a learner has no vote',
+    is: 'healthy with a learner, which does not count towards quorum',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 learner'],
     then: 'healthy 0: 3/3 needs 2, may lose 1',
   },
   {
-    is: 'a learner is down',
+    is: 'degraded if a learner is down',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 learner down'],
     then: 'degraded 3: 3/3 needs 2, may lose 1',
   },
   {
-    is: 'a learner was never started',
+    is: 'degraded if a learner was never started',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', '? learner unstarted'],
     then: 'degraded 3: 3/3 needs 2, may lose 1',
   },
   {
-    is: 'a voter was never started',
+    is: 'quorum lost if one of two voters was never started',
     members: ['cp1 leader slow', '? unstarted'],
     then: 'quorum-lost 4: 0/2 needs 2, may lose 0',
   },
   {
-    is: 'NOSPACE on one',
+    is: 'degraded if one member has a NOSPACE alarm',
     members: ['cp1 leader', 'cp2 follower NOSPACE', 'cp3 follower'],
     then: 'degraded 3: 2/3 needs 2, may lose 1',
   },
   {
-    is: 'NOSPACE on all: they still vote',
+    is: 'degraded, with quorum intact, if all members have a NOSPACE alarm',
     members: ['cp1 leader NOSPACE', 'cp2 follower NOSPACE', 'cp3 follower NOSPACE'],
     then: 'degraded 3: 0/3 needs 2, may lose 1',
   },
   {
-    is: 'a CORRUPT member adds no fault tolerance',
+    is: 'degraded, with no fault tolerance, if one of three members has a CORRUPT alarm',
     members: ['cp1 leader', 'cp2 follower CORRUPT', 'cp3 follower'],
     then: 'degraded 3: 2/3 needs 2, may lose 0',
   },
-  { is: 'a single member', members: ['cp1 leader'], then: 'healthy 0: 1/1 needs 1, may lose 0' },
   {
-    is: 'two members tolerate no failure',
+    is: 'healthy, with no fault tolerance, for a single member',
+    members: ['cp1 leader'],
+    then: 'healthy 0: 1/1 needs 1, may lose 0',
+  },
+  {
+    is: 'healthy, with no fault tolerance, for two members',
     members: ['cp1 leader', 'cp2 follower'],
     then: 'healthy 0: 2/2 needs 2, may lose 0',
   },
   {
-    is: 'four members tolerate only one failure',
+    is: 'healthy, tolerating only one failure, for four members',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 follower'],
     then: 'healthy 0: 4/4 needs 3, may lose 1',
   },
   {
-    is: 'five',
+    is: 'healthy, tolerating two failures, for five members',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 follower', 'cp5 follower'],
     then: 'healthy 0: 5/5 needs 3, may lose 2',
   },
   {
-    is: 'two of five down',
+    is: 'degraded if two of five members are down',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 down', 'cp5 down'],
     then: 'degraded 3: 3/5 needs 3, may lose 0',
   },
   {
-    is: 'three of five down',
+    is: 'quorum lost if three of five members are down',
     members: ['cp1 no-leader', 'cp2 no-leader', 'cp3 down', 'cp4 down', 'cp5 down'],
     then: 'quorum-lost 4: 0/5 needs 3, may lose 0',
   },
 ];
 
-test.each(cases)("assesses the cluster's health: $is", ({ members, then }) => {
+test.each(cases)('reports $is', ({ members, then }) => {
   expect(inShort(inspected(membersOf(members), nodesNamed(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'])))).toBe(then);
 });
 
@@ -139,25 +147,29 @@ const three = nodesNamed(['cp1', 'cp2', 'cp3']);
 
 test.each([
   {
-    is: 'every etcd is down',
+    is: 'quorum lost if every etcd is down',
     reports: [reportOf('cp1', 'x'), reportOf('cp2', 'x'), reportOf('cp3', 'x')],
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'two members are down and the third has no report',
+    is: 'quorum lost if two members are down and the third has no report',
     reports: [reportOf('cp1', 'x'), reportOf('cp2', 'x')],
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'one member is down and the other nodes are off',
+    is: 'unknown health if one member is down and the other nodes are off',
     reports: [reportOf('cp1', 'x')],
     off: ['cp2', 'cp3'],
     then: 'unknown 1',
   },
-  { is: 'no agent is reached', reports: [], off: ['cp1', 'cp2', 'cp3'], then: 'unknown 1' },
-  { is: 'one member is down and two have no report', reports: [reportOf('cp1', 'x')], then: 'unknown 1' },
-  { is: 'there are no reports', reports: [], then: 'unknown 1' },
-])('assesses health without a member list when $is', ({ reports, off = [], then }) => {
+  { is: 'unknown health if no agent is reachable', reports: [], off: ['cp1', 'cp2', 'cp3'], then: 'unknown 1' },
+  {
+    is: 'unknown health if one member is down and two have no report',
+    reports: [reportOf('cp1', 'x')],
+    then: 'unknown 1',
+  },
+  { is: 'unknown health if there are no reports', reports: [], then: 'unknown 1' },
+])('without a member list, reports $is', ({ reports, off = [], then }) => {
   const silent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
   const asked: [string, AgentReport | Failure][] = [
     ...reports.map((report): [string, AgentReport] => [report.node, report]),

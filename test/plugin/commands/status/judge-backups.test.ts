@@ -50,42 +50,52 @@ function state(node: string, runs: readonly RunRecord[], record: ScheduleRecord 
 
 const failed = { result: 'failed', failure: { reason: 'store-full', what: 'the store is full' } } as const;
 
-describe('whether a backup is overdue', () => {
+describe('a scheduled backup', () => {
   // Each backup is due an hour after its scheduled time: one minute of jitter plus a 59-minute limit.
   test.each<[what: string, now: string, states: readonly BackupState[], overdue: boolean]>([
-    ['every tick has had its backup', '09:00', [state('cp1', [run('08:00'), run('06:00')])], false],
+    ['is not overdue if every scheduled run succeeded', '09:00', [state('cp1', [run('08:00'), run('06:00')])], false],
     [
-      'another node took the backup',
+      'is not overdue if another node took it',
       '09:00',
       [state('cp1', [run('06:00')]), state('cp2', [run('08:00', { node: 'cp2' })])],
       false,
     ],
     [
-      'another node found the backup of a node that is now off',
+      'is not overdue if its node is off but another node found the backup in the store',
       '09:00',
       [state('cp2', [run('08:00', { result: 'settled' })])],
       false,
     ],
-    ['the backup is not due yet', '08:59', [state('cp1', [run('06:00')])], false],
-    ['the backup is due and missing', '09:00', [state('cp1', [run('06:00')])], true],
-    ['the backup has failed', '09:00', [state('cp1', [run('08:00', failed), run('06:00')])], true],
-    ['a later backup made up for the failure', '09:30', [state('cp1', [run('09:10'), run('08:00', failed)])], false],
+    ['is not overdue during the grace period', '08:59', [state('cp1', [run('06:00')])], false],
+    ['is overdue if it is still missing after the grace period', '09:00', [state('cp1', [run('06:00')])], true],
+    ['is overdue if its run failed', '09:00', [state('cp1', [run('08:00', failed), run('06:00')])], true],
     [
-      'no backup has been due since the schedule was defined',
+      'is not overdue if a later run made up for the failed run',
+      '09:30',
+      [state('cp1', [run('09:10'), run('08:00', failed)])],
+      false,
+    ],
+    [
+      'is not overdue if no run has been due since the schedule was created',
       '02:30',
       [state('cp1', [], { ...schedule, at: at('02:10') })],
       false,
     ],
     [
-      'the schedule was edited after the missed tick',
+      'stays overdue if the schedule was edited after the missed run',
       '09:00',
       [state('cp1', [], { ...schedule, at: at('08:01'), since: at('00:30') })],
       true,
     ],
-    ['the schedule is paused', '09:00', [state('cp1', [], { ...schedule, paused: true })], false],
-    ['only another schedule has a backup', '09:00', [state('cp1', [run('08:00', { schedule: 'other' })])], true],
-    ['a drill does not count as a backup', '09:00', [state('cp1', [run('08:00', { kind: 'drill' })])], true],
-  ])('is decided correctly when %s', (_what, now, states, overdue) => {
+    ['is not overdue while the schedule is paused', '09:00', [state('cp1', [], { ...schedule, paused: true })], false],
+    [
+      'is overdue if only another schedule took a backup',
+      '09:00',
+      [state('cp1', [run('08:00', { schedule: 'other' })])],
+      true,
+    ],
+    ['is overdue if only a drill ran', '09:00', [state('cp1', [run('08:00', { kind: 'drill' })])], true],
+  ])('%s', (_what, now, states, overdue) => {
     expect(judgeSchedules(states, Date.parse(at(now))).map((each) => each.overdue)).toEqual([overdue]);
   });
 });
@@ -98,35 +108,35 @@ test('uses the newest version of a schedule when a node has a stale one', () => 
 
 test.each<[what: string, states: readonly BackupState[], expected: string | undefined]>([
   [
-    'prefers the record of the node that took the backup',
+    'comes from the record of the node that took the backup',
     [state('cp2', [run('08:00', { result: 'settled', node: 'cp2' })]), state('cp1', [run('08:00')])],
     'done 08:00',
   ],
   // Without the fallback, `status` would show an older success, and backups would wrongly look late.
   [
-    "falls back to another node's record if that node is off",
+    "comes from another node's record if the node that took the backup is off",
     [state('cp2', [run('08:00', { result: 'settled' }), run('06:00', { node: 'cp2' })])],
     'settled 08:00',
   ],
-  ['none', [state('cp1', [run('08:00', failed)])], undefined],
-])('finds the last successful backup: %s', (_what, states, expected) => {
+  ['is undefined if every run failed', [state('cp1', [run('08:00', failed)])], undefined],
+])('the last successful backup %s', (_what, states, expected) => {
   const [last] = judgeSchedules(states, Date.parse(at('09:00'))).map(({ lastSuccess }) => lastSuccess);
   expect(last?.tick && `${last.result} ${last.tick.slice(11, 16)}`).toBe(expected);
 });
 
 test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]]>([
-  ['the backup has failed', [run('08:00', failed)], ['cp1']],
-  ['another node has taken a backup since', [run('08:00', failed), run('08:02', { node: 'cp2' })], []],
-  ['the next backup succeeded', [run('06:00', failed), run('08:00')], []],
+  ['lists a failed backup as unresolved', [run('08:00', failed)], ['cp1']],
+  ['clears a failure once another node has taken a backup', [run('08:00', failed), run('08:02', { node: 'cp2' })], []],
+  ['clears a failure once the next backup succeeds', [run('06:00', failed), run('08:00')], []],
   [
-    "backups by other nodes don't clear member-outside",
+    'keeps listing a member that is outside the cluster, even after another node has taken a backup',
     [
       run('08:00', { result: 'failed', failure: { reason: 'member-outside', what: 'x' } }),
       run('08:02', { node: 'cp2' }),
     ],
     ['cp1'],
   ],
-])('lists the failures that are still unresolved: %s', (_what, runs, expected) => {
+])('%s', (_what, runs, expected) => {
   const [judged] = judgeSchedules([state('cp1', runs)], Date.parse(at('08:30')));
   expect(judged?.failures.map(({ node }) => node)).toEqual(expected);
 });

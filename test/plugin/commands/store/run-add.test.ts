@@ -20,7 +20,7 @@ test.each<
   [what: string, before: StoreDefinition | undefined, SealWish, none: boolean, expected: SealWish, notes: RegExp[]]
 >([
   [
-    'keeps encryption and compression without flags',
+    "keeps the store's encryption and compression if no flag changes them",
     before,
     {},
     false,
@@ -28,7 +28,7 @@ test.each<
     [/Encryption is unchanged: age1old/, /Compression is unchanged: gzip/],
   ],
   [
-    'replaces the recipient',
+    "replaces the store's encryption recipient",
     before,
     { encryptTo: ['age1new'], compress: 'zstd' },
     false,
@@ -51,8 +51,8 @@ test.each<
     { encryptTo: [], compress: 'zstd' },
     [],
   ],
-  ['new', undefined, {}, false, {}, []],
-])('%s', (_what, known, asked, withoutEncryption, expected, notes) => {
+  ['sets no encryption or compression for a new store without flags', undefined, {}, false, {}, []],
+])('store add %s', (_what, known, asked, withoutEncryption, expected, notes) => {
   const found = sealBefore(asked, { before: known, withoutEncryption });
   expect(found.seal).toEqual(expected);
   expect(found.notes).toHaveLength(notes.length);

@@ -57,17 +57,17 @@ test('computes rates from two samples, and none for a member that was silent or 
 
 test.each([
   [
-    'etcd 3.5',
+    'parses a slow request from an etcd 3.5 log',
     String.raw`{"level":"warn","ts":"2026-11-21T10:15:02.1Z","msg":"apply request took too long","took":"236.30294ms","expected-duration":"100ms","prefix":"read-only range ","request":"key:\"/registry/pods/\" range_end:\"/registry/pods0\" ","response":"range_response_count:9"}`,
     { at: '2026-11-21T10:15:02', took: '236.3ms', request: 'read-only range /registry/pods/' },
   ],
   [
-    'etcd 3.4',
+    'parses a slow request from an etcd 3.4 log',
     String.raw`2026-11-21 10:15:02.123456 W | etcdserver: request "header:<ID:1 > put:<key:\"/a\" value_size:1 >" with result "size:5" took too long (1.20345s) to execute`,
     { at: '2026-11-21T10:15:02', took: '1.2s', request: 'write /a' },
   ],
   [
-    'a write of 3.7, with --log-format=console',
+    'parses a slow write from an etcd 3.7 log with --log-format=console',
     [
       '2026-11-21T10:15:02.123456Z',
       'warn',
@@ -77,9 +77,13 @@ test.each([
     ].join('\t'),
     { at: '2026-11-21T10:15:02', took: '120.9µs', request: 'write /a' },
   ],
-  ['a slow heartbeat', '{"msg":"leader failed to send out heartbeat on time; took too long","to":"a1"}', undefined],
-  ['anything else', '{"msg":"compacted","took":"2ms"}', undefined],
-])('parses slow requests from the log: %s', (_, line, expected) => {
+  [
+    'does not count a slow heartbeat as a slow request',
+    '{"msg":"leader failed to send out heartbeat on time; took too long","to":"a1"}',
+    undefined,
+  ],
+  ['ignores a log line that is not about a slow request', '{"msg":"compacted","took":"2ms"}', undefined],
+])('%s', (_, line, expected) => {
   expect(slowRequestIn(line, 'cp1')).toEqual(expected && { node: 'cp1', ...expected });
 });
 

@@ -129,16 +129,16 @@ describe('exec over WebSocket', () => {
 
   test.each([
     [
-      'not bound to the Role',
+      'the user is not bound to the Role',
       'pods "agent" is forbidden: User "anna" cannot create resource "pods/exec" in API group "" in the namespace "kubectl-etcd"',
       { why: expect.stringContaining('User "anna" cannot create'), next: expect.stringContaining('--user=anna') },
     ],
     [
-      'only the verb get, which Kubernetes 1.35 refuses without a reason',
+      'the user has only the verb get, which Kubernetes 1.35 refuses without a reason',
       'pods "agent" is forbidden: ',
       { why: expect.stringContaining('the verb get is not enough'), next: expect.stringContaining('--user=USER') },
     ],
-  ])('explains how to get permission: %s', async (_, message, expected) => {
+  ])('explains how to get exec permission if %s', async (_, message, expected) => {
     const { url } = await farSide({ refuse: { code: 403, body: JSON.stringify({ kind: 'Status', message }) } });
     const opening = openExecStream({ url, options: {}, node: 'cp1' }, new AbortController().signal);
     await expect(opening).rejects.toMatchObject({ reason: 'forbidden', ...expected });

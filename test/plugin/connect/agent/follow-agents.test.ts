@@ -21,15 +21,15 @@ const place = (line: string) => {
 const places = (text: string) => text.split('; ').filter(Boolean).map(place);
 
 test.each<[string, string, string, string | undefined]>([
-  ['nothing is new', 'cp1 a; cp2 b', 'cp1 a; cp2 b', undefined],
+  ['stays the same if the agents report nothing new', 'cp1 a; cp2 b', 'cp1 a; cp2 b', undefined],
   ["keeps an external address that the agents don't know", 'cp1 a,outer', 'cp1 a', undefined],
-  ['ignores a different order', 'cp1 a,b', 'cp1 b,a', undefined],
-  ['a node has moved', 'cp1 a; cp2 b', 'cp1 a; cp2 c', 'cp1 a; cp2 c,b'],
-  ['a port has changed', 'cp1 a', 'cp1 a 2390', 'cp1 a 2390'],
-  ['a node has joined', 'cp1 a', 'cp1 a; cp2 b', 'cp1 a; cp2 b'],
-  ['a node has left', 'cp1 a; cp2 b', 'cp1 a', 'cp1 a'],
-  ['ignores an empty node list', 'cp1 a', '', undefined],
-])("updates the access file's node list if needed: %s", (_, known, told, expected) => {
+  ['stays the same if only the order of the addresses differs', 'cp1 a,b', 'cp1 b,a', undefined],
+  ["gets a moved node's new address, ahead of the old address", 'cp1 a; cp2 b', 'cp1 a; cp2 c', 'cp1 a; cp2 c,b'],
+  ["gets a node's new port", 'cp1 a', 'cp1 a 2390', 'cp1 a 2390'],
+  ['gains a node that has joined', 'cp1 a', 'cp1 a; cp2 b', 'cp1 a; cp2 b'],
+  ['drops a node that has left', 'cp1 a; cp2 b', 'cp1 a', 'cp1 a'],
+  ['stays the same if the agents report no nodes', 'cp1 a', '', undefined],
+])("the access file's node list %s", (_, known, told, expected) => {
   expect(followed(places(known), places(told))).toEqual(expected === undefined ? undefined : places(expected));
 });
 
@@ -79,17 +79,20 @@ describe('the access file', () => {
   });
 
   test.each<[string, () => void]>([
-    ['read-only', () => chmodSync(path, 0o400)],
-    ['its certificate has changed', () => writeFileSync(path, JSON.stringify({ ...access, certificate: 'C2' }))],
+    ['the file is read-only', () => chmodSync(path, 0o400)],
     [
-      'a symlink',
+      'the certificate in the file has changed in the meantime',
+      () => writeFileSync(path, JSON.stringify({ ...access, certificate: 'C2' })),
+    ],
+    [
+      'the file is a symlink',
       () => {
         rmSync(path);
         writeFileSync(join(directory, 'kept'), JSON.stringify(access));
         symlinkSync('kept', path);
       },
     ],
-  ])('is left alone: %s', async (_, make) => {
+  ])('is not rewritten if %s', async (_, make) => {
     make();
     const before = readFileSync(path, 'utf8');
     await follow();

@@ -56,7 +56,7 @@ test.each<[string, Parameters<typeof followStores>[0], () => void]>([
     () => undefined,
   ],
   ['the file is read-only', through, () => chmodSync(path, 0o400)],
-  ['the agents are processes of this machine', { cluster: through.cluster }, () => undefined],
+  ['the agents run as local processes', { cluster: through.cluster }, () => undefined],
 ])("doesn't update the access file, and doesn't fail, when %s", async (_why, reach, make) => {
   make();
   expect(await followStores(reach, first, directory)).toBe(false);

@@ -13,7 +13,7 @@ const never = new AbortController().signal;
 const forbidden = new Failure({ reason: 'forbidden', what: 'you may not exec into the agent' });
 
 /** Two real agent servers, each of which answers with the name of its route. */
-describe('the route for large transfers', () => {
+describe('a large transfer', () => {
   const listeners: Server[] = [];
   const opened: Socket[] = [];
   let through: () => Promise<Socket>;
@@ -44,19 +44,23 @@ describe('the route for large transfers', () => {
     readonly reach: () => Partial<Reach>;
     readonly expected: { readonly way: string; readonly isNarrow: boolean };
   }[] = [
-    { what: 'no access file', reach: () => ({ open: through }), expected: { way: 'through', isNarrow: true } },
     {
-      what: "the node's port is open",
+      what: 'goes through the API server if there is no access file',
+      reach: () => ({ open: through }),
+      expected: { way: 'through', isNarrow: true },
+    },
+    {
+      what: "goes directly to the node if the node's port is open",
       reach: () => ({ open: through, openDirect: past }),
       expected: { way: 'past', isNarrow: false },
     },
     {
-      what: "the node's port is closed",
+      what: "goes through the API server if the node's port is closed",
       reach: () => ({ open: through, openDirect: () => Promise.reject(new Error('ECONNREFUSED')) }),
       expected: { way: 'through', isNarrow: true },
     },
     {
-      what: 'a firewall drops the packets',
+      what: 'goes through the API server if a firewall drops the packets',
       reach: () => ({
         open: through,
         openDirect: (_, signal) => once(signal, 'abort').then(() => Promise.reject(new Error('aborted'))),
@@ -64,7 +68,7 @@ describe('the route for large transfers', () => {
       expected: { way: 'through', isNarrow: true },
     },
     {
-      what: 'the connection is already direct',
+      what: 'uses the existing route if that route is already direct',
       reach: () => ({ open: past, access: { path: '', holder: '', expiresAt: '' } }),
       expected: { way: 'past', isNarrow: false },
     },

@@ -17,10 +17,10 @@ test.each(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])(
 );
 
 test.each([
-  [500, 'etcdserver: request timed out', true],
-  [429, 'storage is (re)initializing', true],
-  [429, 'Too many requests, please try again later.', false],
-])('decides whether HTTP %i "%s" means an etcd outage: %s', (code, message, isEtcd) => {
+  ['treats', 500, 'etcdserver: request timed out', true],
+  ['treats', 429, 'storage is (re)initializing', true],
+  ['does not treat', 429, 'Too many requests, please try again later.', false],
+])('%s HTTP %i "%s" as an etcd outage', (_, code, message, isEtcd) => {
   const failure = apiFailure(new ApiRefusal(code, JSON.stringify({ message })), 'list nodes', 'https://api');
   expect(failure.reason === 'etcd-behind-api-silent').toBe(isEtcd);
   expect(isSilence(failure)).toBe(isEtcd);

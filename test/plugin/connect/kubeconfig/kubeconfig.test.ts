@@ -79,23 +79,27 @@ const idToken = `x.${Buffer.from('{"exp":9999999999}').toString('base64url')}.x`
 const data = (name: string) => readFileSync(join(work, name), 'base64');
 
 test.each<[string, Fields, readonly string[]]>([
-  ['token', { token: 't' }, ['authorization: Bearer t']],
-  ['tokenFile, beside the kubeconfig', { tokenFile: 'token' }, ['authorization: Bearer from-file']],
-  ['tokenFile before token', { token: 't', tokenFile: 'token' }, ['authorization: Bearer from-file']],
-  ['a tokenFile that is gone', { token: 't', tokenFile: 'gone' }, ['authorization: Bearer t']],
+  ['sends token as a bearer token', { token: 't' }, ['authorization: Bearer t']],
+  ['reads tokenFile relative to the kubeconfig', { tokenFile: 'token' }, ['authorization: Bearer from-file']],
+  ['prefers tokenFile to token', { token: 't', tokenFile: 'token' }, ['authorization: Bearer from-file']],
+  ['falls back to token if tokenFile is missing', { token: 't', tokenFile: 'gone' }, ['authorization: Bearer t']],
   [
-    'an auth-provider',
+    "sends an auth-provider's id-token as a bearer token",
     { 'auth-provider': { name: 'oidc', config: { 'id-token': idToken } } },
     [`authorization: Bearer ${idToken}`],
   ],
-  ['username and password', { username: 'a', password: 'b:c' }, ['authorization: Basic YTpiOmM=']],
   [
-    'empty fields',
+    'sends username and password as basic authentication',
+    { username: 'a', password: 'b:c' },
+    ['authorization: Basic YTpiOmM='],
+  ],
+  [
+    'ignores empty user fields',
     { token: 't', tokenFile: '', username: null, exec: null, 'as-groups': null },
     ['authorization: Bearer t'],
   ],
   [
-    'as, as-uid, as-groups, as-user-extra',
+    'sends as, as-uid, as-groups and as-user-extra as impersonation headers',
     { as: 'bob', 'as-uid': '7', 'as-groups': ['a', 'b, c'], 'as-user-extra': { 'x/Y': ['1', '2'], 'Z%': ['3'] } },
     [
       'impersonate-extra-x%2fy: 1',
@@ -107,7 +111,7 @@ test.each<[string, Fields, readonly string[]]>([
       'impersonate-user: bob',
     ],
   ],
-])('sends the right headers for these user fields: %s', async (_, user, headers) => {
+])('%s', async (_, user, headers) => {
   expect(await askedWith({ user })).toEqual({ path: '', headers });
 });
 
@@ -154,7 +158,7 @@ test.each<[Situation, string]>([
   [{ user: { 'as-groups': ['system:masters'] } }, 'it sets a UID, groups or more to impersonate, but no user'],
   [{ user: { tokenFile: 'gone' } }, '/gone'],
   [{ cluster: { 'certificate-authority': 'gone' } }, '/gone'],
-])('fails before sending a request for %j', async (situation, why) => {
+])('fails before sending a request if the kubeconfig has %j', async (situation, why) => {
   await expect(askedWith(situation)).rejects.toMatchObject({
     reason: 'no-credentials',
     why: expect.stringContaining(why),
@@ -164,27 +168,31 @@ test.each<[Situation, string]>([
 
 test.each<[string, (own: SmallApiServer) => Fields, readonly string[]]>([
   [
-    'certificate-authority-data, which comes first',
+    'prefers certificate-authority-data to certificate-authority',
     () => ({ 'certificate-authority-data': data('ca.crt'), 'certificate-authority': 'gone' }),
     ['authorization: Bearer t', 'impersonate-user: bob'],
   ],
   [
-    'insecure-skip-tls-verify',
+    'connects without a CA if insecure-skip-tls-verify is set',
     () => ({ 'certificate-authority': undefined, 'tls-server-name': undefined, 'insecure-skip-tls-verify': true }),
     ['authorization: Bearer t', 'impersonate-user: bob'],
   ],
   [
-    'disable-compression',
+    'asks for uncompressed responses if disable-compression is set',
     () => ({ 'disable-compression': true }),
     ['accept-encoding: identity', 'authorization: Bearer t', 'impersonate-user: bob'],
   ],
   [
-    'plain HTTP, which gets no credentials',
+    'sends no credentials to a plain HTTP server',
     ({ plainPort }) => ({ server: `http://127.0.0.1:${plainPort}` }),
     ['impersonate-user: bob'],
   ],
-  ['no scheme', ({ plainPort }) => ({ server: `127.0.0.1:${plainPort}` }), ['impersonate-user: bob']],
-])('connects correctly with these cluster fields: %s', async (_, cluster, headers) => {
+  [
+    'uses plain HTTP if the server URL has no scheme',
+    ({ plainPort }) => ({ server: `127.0.0.1:${plainPort}` }),
+    ['impersonate-user: bob'],
+  ],
+])('%s', async (_, cluster, headers) => {
   expect(await askedWith({ user: { token: 't', as: 'bob' }, cluster: cluster(server) })).toEqual({ path: '', headers });
 });
 

@@ -20,27 +20,27 @@ test.each(['https://localhost:6443', 'https://127.0.0.1:6443', 'https://127.1.2.
 );
 
 test.each([
-  ['*', 'https://api.example', true],
-  ['other, example ', 'https://api.example', true],
-  ['API.Example', 'https://api.example', true],
-  ['.example', 'https://api.example', true],
-  ['*.example', 'https://api.example', true],
-  ['.api.example', 'https://api.example', false],
-  ['ample', 'https://api.example', false],
-  ['api.example:6443', 'https://api.example:6443', true],
-  ['api.example:443', 'https://api.example', true],
-  ['api.example:443', 'https://api.example:6443', false],
-  ['10.0.0.0/8', 'https://10.1.2.3:6443', true],
-  ['10.0.0.0/8', 'https://11.1.2.3:6443', false],
-  ['10.0.0.0/8', 'https://10.example', false],
-  ['10.1.2.3', 'https://10.1.2.3:6443', true],
-  ['10.1.2.3:443', 'https://10.1.2.3:6443', false],
-  ['10.1.2.3:6443', 'https://10.1.2.3:6443', true],
-  ['fd00::/8', 'https://[fd00::5]:6443', true],
-  ['fd00::5', 'https://[fd00::5]:6443', true],
-  ['[fd00::5]:6443', 'https://[fd00::5]:6443', true],
-  ['10.0.0.0/99,/,:,', 'https://10.1.2.3:6443', false],
-])('with NO_PROXY=%s, decides whether %s bypasses the proxy: %s', (NO_PROXY, url, excepted) => {
+  ['*', 'https://api.example', 'bypasses'],
+  ['other, example ', 'https://api.example', 'bypasses'],
+  ['API.Example', 'https://api.example', 'bypasses'],
+  ['.example', 'https://api.example', 'bypasses'],
+  ['*.example', 'https://api.example', 'bypasses'],
+  ['.api.example', 'https://api.example', 'uses'],
+  ['ample', 'https://api.example', 'uses'],
+  ['api.example:6443', 'https://api.example:6443', 'bypasses'],
+  ['api.example:443', 'https://api.example', 'bypasses'],
+  ['api.example:443', 'https://api.example:6443', 'uses'],
+  ['10.0.0.0/8', 'https://10.1.2.3:6443', 'bypasses'],
+  ['10.0.0.0/8', 'https://11.1.2.3:6443', 'uses'],
+  ['10.0.0.0/8', 'https://10.example', 'uses'],
+  ['10.1.2.3', 'https://10.1.2.3:6443', 'bypasses'],
+  ['10.1.2.3:443', 'https://10.1.2.3:6443', 'uses'],
+  ['10.1.2.3:6443', 'https://10.1.2.3:6443', 'bypasses'],
+  ['fd00::/8', 'https://[fd00::5]:6443', 'bypasses'],
+  ['fd00::5', 'https://[fd00::5]:6443', 'bypasses'],
+  ['[fd00::5]:6443', 'https://[fd00::5]:6443', 'bypasses'],
+  ['10.0.0.0/99,/,:,', 'https://10.1.2.3:6443', 'uses'],
+])('with NO_PROXY=%s, a request to %s %s the proxy', (NO_PROXY, url, expected) => {
   for (const environment of [{ NO_PROXY }, { no_proxy: NO_PROXY }])
-    expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128', ...environment }) === undefined).toBe(excepted);
+    expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128', ...environment }) === undefined).toBe(expected === 'bypasses');
 });

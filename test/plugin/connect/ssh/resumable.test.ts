@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { resumable } from '../../../../plugin/connect/ssh/resumable.ts';
 
-test('returns immediately on Ctrl-C and says how to resume', async () => {
+test('a resumable SSH task returns immediately on Ctrl-C and says how to resume', async () => {
   const interrupted = new AbortController();
   const endless = resumable(new Promise(() => undefined), interrupted.signal);
   interrupted.abort(new Error('interrupted'));

@@ -28,75 +28,75 @@ const notListed = `stop@cp3 set-aside@cp3 add@cp1 ${back}`;
 
 describe('rejoining a node', () => {
   test.each<[what: string, cluster: Cluster, phases: string]>([
-    ['its etcd is down', { standings: { cp3: 'down' } }, usual],
-    ['it runs, and its data is not to be trusted', {}, usual],
-    ['it is the leader, so changes go through another node', { leader: 'cp3' }, usual],
-    ['it is not listed', { standings: { cp3: 'unlisted' } }, notListed],
-    ['an attempt to join was given up', { standings: { cp3: 'unstarted' } }, usual],
-    ['it is a learner', { standings: { cp3: 'learner' } }, usual],
+    ['removes and re-adds the member if its etcd is down', { standings: { cp3: 'down' } }, usual],
+    ['removes and re-adds a running member whose data is suspect', {}, usual],
+    ['changes the membership through another node if the member is the leader', { leader: 'cp3' }, usual],
+    ['skips the removal if the node is not in the member list', { standings: { cp3: 'unlisted' } }, notListed],
+    ['replaces the unstarted member left by an abandoned join', { standings: { cp3: 'unstarted' } }, usual],
+    ['removes and re-adds a learner', { standings: { cp3: 'learner' } }, usual],
     [
-      'it is fenced: lifts the fence once its data is set aside',
+      "lifts a fence once the node's data has been set aside",
       { standings: { cp3: 'unlisted' }, nodeStates: { cp3: { fencedBy: 'r-7kq2m' } } },
       `stop@cp3 set-aside@cp3 lift-fence@cp3 add@cp1 ${back}`,
     ],
     [
-      'it is one of two healthy members: removes it before stopping it',
+      'removes one of two healthy members before stopping it',
       { nodes: 2 },
       'remove@cp1 stop@cp2 set-aside@cp2 add@cp1 start-etcd@cp2 catch-up@cp2 promote@cp1 start-control-plane@cp2',
     ],
     [
-      'another of five is down, and this etcd version still allows an add',
+      'proceeds with another of five members down if the etcd version still allows adding a member',
       { nodes: 5, standings: { cp3: 'down', cp5: 'down' }, version: '3.5.30' },
       usual,
     ],
     [
-      'it has formed a cluster of its own',
+      'replaces a member that has formed its own cluster',
       { views: { cp3: { etcdClusterId: 'dead', members: [memberOf('cp3')] } }, standings: { cp3: 'well' } },
       usual,
     ],
-  ])('plans the right steps when %s', (_, cluster, phases) => {
+  ])('%s', (_, cluster, phases) => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(phases);
   });
 
   test.each<[what: string, cluster: Cluster, reason: string]>([
     ['another member is down too, so there is no quorum', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum'],
     [
-      'another of five is down, and this etcd version would refuse an add',
+      'another of five members is down, and the etcd version would refuse to add a member',
       { nodes: 5, standings: { cp5: 'down' } },
       'another-member-down',
     ],
     [
-      'another member is down, and adding one would lose quorum',
+      'another member is down, and adding a member would lose quorum',
       { nodes: 4, standings: { cp3: 'unlisted', cp4: 'down' }, version: '3.7.1' },
       'another-member-down',
     ],
-    ['it is the only healthy member of two', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
-    ['its agent is silent', { standings: { cp3: 'off' } }, 'node-not-reached'],
+    ['the node has the only healthy member of two', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
+    ["the node's agent does not answer", { standings: { cp3: 'off' } }, 'node-not-reached'],
     ['there is already a learner', { more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
     ['another operation is open', { nodeStates: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
     [
-      'its certificate has expired',
+      "the node's certificate has expired",
       { nodeStates: { cp3: { obstacles: [{ reason: 'certificate-expired', what: 'it has expired' }] } } },
       'certificate-expired',
     ],
     [
-      'etcd would empty what is mounted at --wal-dir',
+      '--wal-dir is a mount point, which etcd would empty',
       { nodeStates: { cp3: { places: { ...placesWith(20 * gib), walDir: '/wal', walIsMounted: true } } } },
       'wal-dir-mounted',
     ],
-    ['the others are two clusters', { views: { cp2: { etcdClusterId: 'dead' } } }, 'two-clusters'],
+    ['the other members form two different clusters', { views: { cp2: { etcdClusterId: 'dead' } } }, 'two-clusters'],
   ])('is refused when %s', (_, cluster, reason) => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(reason);
   });
 
   test.each<[what: string, cluster: Cluster, next: string]>([
     [
-      'another of five was wiped and started its own cluster',
+      'another of five members was wiped and started its own cluster',
       { nodes: 5, views: { cp5: { etcdClusterId: 'dead', members: [memberOf('cp5')] } } },
       'if cp5 lost its data and started over: try again with --wiped cp5',
     ],
     [
-      'two of five are down and block each other',
+      'two of five members are down, and each blocks the rejoin of the other',
       { nodes: 5, standings: { cp3: 'down', cp5: 'down' } },
       'remove that one first: kubectl etcd member remove a005; when this one is back: kubectl etcd member add cp5',
     ],
@@ -128,7 +128,7 @@ describe('the phases of a rejoin', () => {
     expect(new Set(ids).size).toBe(ids.length);
   });
 
-  test("all count as changing the node, and can't be rolled back once the old member has left", () => {
+  test("are all marked as changing the node, and can't be rolled back once the old member has left", () => {
     expect(phases.every(({ touches }) => touches === true)).toBe(true);
     expect(phases.filter(({ servesNewData }) => servesNewData !== true).map(({ name }) => name)).toEqual([
       'stop-cp3',

@@ -13,16 +13,21 @@ const parked = pod.by === 'static-pod' ? [{ ...pod, aside }] : [];
 test.each<
   [what: string, host: Parameters<typeof assertAddressesApply>[1], urls: [peer?: string, client?: string], says: string]
 >([
-  ['no flag', { survey: nodeStateOf('cp3'), parked: [] }, [], ''],
-  ['accepts the same URLs', { survey: nodeStateOf('cp3'), parked: [] }, [peer, client], ''],
+  ['accepts a configured node if no URL flag is given', { survey: nodeStateOf('cp3'), parked: [] }, [], ''],
   [
-    'refuses a different peer URL',
+    "accepts --peer-url and --client-url if they match the node's manifest",
+    { survey: nodeStateOf('cp3'), parked: [] },
+    [peer, client],
+    '',
+  ],
+  [
+    "refuses a --peer-url that differs from the node's manifest",
     { survey: nodeStateOf('cp3'), parked: [] },
     [other],
     '--peer-url: /etc/kubernetes/manifests/etcd.yaml',
   ],
   [
-    'names the set-aside manifest when refusing',
+    'refuses a --client-url that differs from a set-aside manifest, and names that manifest',
     { survey: nodeStateOf('cp3'), parked },
     [peer, other],
     `--client-url: ${aside}`,

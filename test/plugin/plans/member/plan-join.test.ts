@@ -16,7 +16,11 @@ import { complete, bare, type Case, truthful, added, replaced, common, shown, un
 
 describe('adding a member', () => {
   test.each<[what: string, cluster: Case, phases: string]>([
-    ['needs no setup on a prepared node', unlisted, `prepare@cp3 stop@cp3 set-aside@cp3 ${on('cp3')}`],
+    [
+      'skips the setup phases on a node that is already configured',
+      unlisted,
+      `prepare@cp3 stop@cp3 set-aside@cp3 ${on('cp3')}`,
+    ],
     [
       'issues certificates for a bare node before stopping anything',
       { ...unlisted, furnishing: bare },
@@ -32,7 +36,7 @@ describe('adding a member', () => {
       },
       `prepare@cp3 set-aside@cp3 ${on('cp3')}`,
     ],
-    ['refuses a node that has a member', {}, 'member-exists'],
+    ['refuses a node that already has a member', {}, 'member-exists'],
     [
       'refuses while another member is down',
       { nodes: 4, standings: { cp3: 'unlisted', cp2: 'down' } },
@@ -67,9 +71,9 @@ describe('adding a member', () => {
   });
 
   test.each([
-    [511, false],
-    [512, true],
-  ])('with %d MiB to copy, relaxes the startup probe until promotion: %s', (mebibytes, isPatient) => {
+    ['keeps the normal startup probe', 511, false],
+    ['relaxes the startup probe until the new member has caught up', 512, true],
+  ])('%s if the database has %d MiB', (_, mebibytes, isPatient) => {
     const inspection = truthful(unlisted, 3);
     const dbSizeBytes = mebibytes * 1024 * 1024;
     const views = new Map(
@@ -92,7 +96,7 @@ describe('adding a member', () => {
     expect(order).toEqual(isPatient ? ['catch-up', 'list-members', 'promote'] : ['catch-up', 'promote']);
   });
 
-  test("starts etcd from a drafted configuration without changing it, and doesn't let a rollback start it", () => {
+  test("starts etcd from a newly generated configuration without editing its flags, and doesn't let a rollback start that etcd", () => {
     const steps = added({ ...unlisted, furnishing: bare }).phases.flatMap((phase) => phase.steps);
     const start = steps.find(({ id }) => id === 'start-etcd.cp3.start')?.does;
     expect(start).not.toHaveProperty('etcdFlags');
@@ -105,15 +109,15 @@ describe('adding a member', () => {
   });
 
   test.each([
-    ['3.4.23', '3.4.23', true],
-    ['3.3.25', '3.3.25', false],
+    ['learner', '3.4.23', '3.4.23', true],
+    ['voter', '3.3.25', '3.3.25', false],
     // The member without learner support may be the leader.
-    ['3.4.23', '3.3.25', false],
-    ['3.6.4', '3.5.16', true],
+    ['voter', '3.4.23', '3.3.25', false],
+    ['learner', '3.6.4', '3.5.16', true],
     // This version fails to restart once a promoted member has left.
-    ['3.6.3', '3.6.3', false],
-    ['4.0.0', '4.0.0', true],
-  ])('with etcd %s and %s, decides whether to join as a learner: %s', (one, other, isLearner) => {
+    ['voter', '3.6.3', '3.6.3', false],
+    ['learner', '4.0.0', '4.0.0', true],
+  ])('adds the new member as a %s if the other members run etcd %s and %s', (_, one, other, isLearner) => {
     const cluster = inspectionOf(unlisted);
     const versions = new Map([
       ['cp1', one],
@@ -172,7 +176,7 @@ describe("the other nodes' manifests", () => {
     return { phases: phases.filter(({ name }) => name.startsWith('manifest-')), aftermath };
   };
 
-  test("are rewritten if outdated, with the leader's last and a wait for all members before and after each change", () => {
+  test("are rewritten if outdated, the leader's last, with a wait for all members before and after each change", () => {
     const { phases } = manifests(say(2));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2', 'manifest-cp1']);
     expect(phases.map(({ steps }) => steps.map(({ does }) => does.kind))).toEqual(
@@ -247,7 +251,7 @@ describe('replacing a member with another node', () => {
 
   test.each<[what: string, cluster: Cluster, dead: string[], phases: string]>([
     [
-      'keeps a healthy member until the new one votes',
+      'keeps a healthy old member until the new member is a voter',
       four('well'),
       [],
       `${fresh} ${on('cp4')} remove@cp1 ${old} ${heard}`,
@@ -259,7 +263,7 @@ describe('replacing a member with another node', () => {
       `${fresh} ${on('cp4')} remove@cp1 ${old} manifest-cp1@cp1 manifest-cp2@cp2`,
     ],
     [
-      'removes a member that is down first',
+      'removes the old member first if it is down',
       four('down'),
       [],
       `prepare@cp4 settle@cp1 ${old} stop@cp4 set-aside@cp4 remove@cp1 ${on('cp4')} ${heard}`,
@@ -321,7 +325,7 @@ describe('stopping the member that runs on the joining node', () => {
     ]);
   });
 
-  test('assumes that the member list is unchanged and that the other members are serving', () => {
+  test('requires an unchanged member list and that the other members are serving', () => {
     const plan = rejoined({}, 3);
     expect(begins(plan)).toEqual(['prepare', 'settle', 'stop', 'set-aside']);
     const [prepare, , stop] = plan.phases;
@@ -330,7 +334,7 @@ describe('stopping the member that runs on the joining node', () => {
     expect(stop?.assumes).toContainEqual({ node: 'cp1', assumes: { that: 'serving', endpoints } });
   });
 
-  test('when the old member is removed first, assumes an unchanged member list until the new member is added, and the same cluster afterwards', () => {
+  test('if the old member is removed first, requires an unchanged member list until the new member is added, and the same cluster afterwards', () => {
     const raft = {
       clusterId: 'c0ffee',
       memberId: 'a001',
@@ -363,7 +367,7 @@ describe('stopping the member that runs on the joining node', () => {
     expect(() => leavingMember('cp1', inspection, [])).toThrow(only);
   });
 
-  test('skips the recheck if the member is removed first or is a learner', () => {
+  test('skips the quorum recheck if the member is removed first or is a learner', () => {
     expect(begins(rejoined({ nodes: 2 }, 2))).toEqual(['prepare', 'remove', 'stop', 'set-aside']);
     expect(begins(rejoined({ standings: { cp2: 'learner' } }, 3))).toEqual(['prepare', 'stop', 'set-aside', 'remove']);
   });

@@ -41,7 +41,12 @@ describe('removing a member', () => {
     ['removes the leader through another node', 'cp1', {}, 'settle@cp2 stop@cp1 set-aside@cp1 remove@cp2'],
     ['removes a member whose machine is gone', 'cp3', { standings: { cp3: 'off' } }, 'remove@cp1'],
     ['removes a member that never started', 'a004', { more: [memberOf('cp4', 'unstarted')] }, 'remove@cp1'],
-    ['removes one of two before stopping it', 'cp2', { nodes: 2 }, 'remove@cp1 stop@cp2 set-aside@cp2'],
+    [
+      'removes one of two members from the cluster before stopping it',
+      'cp2',
+      { nodes: 2 },
+      'remove@cp1 stop@cp2 set-aside@cp2',
+    ],
     [
       'removes one of two lost members out of five',
       'cp4',
@@ -61,9 +66,9 @@ describe('removing a member', () => {
       { standings: { cp3: 'learner' } },
       'stop@cp3 set-aside@cp3 remove@cp1',
     ],
-    ['refuses the only member', 'cp1', { nodes: 1 }, 'only-member 5'],
-    ['refuses the only member, even if there is an empty node', 'cp1', alone(false), 'only-member 5'],
-    ['refuses a lone member while another node has data', 'cp1', alone(true), 'no-quorum 5'],
+    ['refuses to remove the only member', 'cp1', { nodes: 1 }, 'only-member 5'],
+    ['refuses to remove the only member, even if there is an empty node', 'cp1', alone(false), 'only-member 5'],
+    ['refuses to remove the only listed member while another node has data', 'cp1', alone(true), 'no-quorum 5'],
     ['refuses an unknown member', 'cp9', {}, 'no-member-here 2'],
     [
       'refuses while an operation is open',
@@ -85,17 +90,32 @@ describe('removing a member', () => {
     );
   });
 
-  describe('that is listed for a node where another member runs', () => {
+  describe('when two members are listed for the same node', () => {
     const raft = { clusterId: 'c0ffee', memberId: 'a003', revision: 1, source: 'live' as const };
     const runs: Cluster = { nodeStates: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
     const byHand = { ...memberOf('cp3', 'unstarted'), id: 'a009', peerUrls: ['http://10.0.0.3:2380'] };
     const before = { ...memberOf('cp3', 'down'), id: 'a009', peerUrls: ['https://10.0.0.33:2380'], clientUrls: [] };
     test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
-      ["doesn't stop the node for a learner with a wrong address", 'a009', { ...runs, more: [byHand] }, 'remove@cp1'],
-      ["doesn't stop the node for its previous machine's member", 'a009', { ...runs, more: [before] }, 'remove@cp1'],
-      ["doesn't stop the node if it is unclear which member runs there", 'a009', { more: [before] }, 'remove@cp1'],
       [
-        'stops the node for the member that runs there',
+        "removes a learner with a wrong address without stopping the node's running etcd",
+        'a009',
+        { ...runs, more: [byHand] },
+        'remove@cp1',
+      ],
+      [
+        "removes the previous machine's member without stopping the node's running etcd",
+        'a009',
+        { ...runs, more: [before] },
+        'remove@cp1',
+      ],
+      [
+        "doesn't stop the node's etcd if it is unclear which of the two members is running",
+        'a009',
+        { more: [before] },
+        'remove@cp1',
+      ],
+      [
+        "stops the node's etcd if the removed member is the running member",
         'a003',
         { ...runs, more: [byHand] },
         'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1',
@@ -104,7 +124,7 @@ describe('removing a member', () => {
       expect(outcome(cluster, target)).toBe(expected);
     });
 
-    test("doesn't warn the user to keep that node off", () => {
+    test("doesn't tell the user to keep the node off after removing the stale member", () => {
       expect(checkRemove('a009', inspectionOf({ ...runs, more: [before] })).warnings).toEqual([]);
     });
   });
@@ -132,7 +152,7 @@ describe('removing a member', () => {
     expect(asked?.kind === 'settle' && asked.endpoints.map(({ name }) => name)).toEqual(['cp1', 'cp2', 'cp3']);
   });
 
-  test('assumes an unchanged member list and healthy remaining voters until the removal', () => {
+  test('requires an unchanged member list and healthy remaining voters until the removal', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
     const inspection = inspectionOf(five);
     const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), inspection };

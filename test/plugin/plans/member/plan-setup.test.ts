@@ -68,16 +68,16 @@ function outcome(own: CertificateReport[], theirs?: CertificateReport[]): string
 
 describe('setting up a joining node', () => {
   test.each<[what: string, own: CertificateReport[], theirs: CertificateReport[] | undefined, outcome: string]>([
-    ['issues nothing if all certificates are valid', lying(), undefined, ''],
+    ['issues no certificates if all existing ones are valid', lying(), undefined, ''],
     [
-      'issues everything and fetches the CA on a bare node',
+      'issues all certificates and fetches the CA on a bare node',
       lying(nothing),
       undefined,
       'server peer healthcheck-client apiserver-etcd-client + authority',
     ],
     ['issues a missing certificate from the local CA', lying({ 'etcd-peer': 'missing' }), undefined, 'peer'],
     [
-      'fetches the CA if its key is missing too',
+      "fetches the CA if both a certificate and the CA's key are missing",
       lying({ 'etcd-peer': 'missing', 'etcd-ca': { key: 'missing' } }),
       undefined,
       'peer',
@@ -89,20 +89,30 @@ describe('setting up a joining node', () => {
       'server',
     ],
     [
-      'issues from scratch if the address is not covered',
+      "issues a certificate from scratch if the old one doesn't cover the node's address",
       lying({ 'etcd-server': { notCovered: ['10.0.0.3'] } }),
       undefined,
       'server*',
     ],
-    ['issues from scratch if another CA signed it', lying({ 'etcd-peer': { signed: false } }), undefined, 'peer*'],
+    [
+      'issues a certificate from scratch if another CA signed the old one',
+      lying({ 'etcd-peer': { signed: false } }),
+      undefined,
+      'peer*',
+    ],
     ['reissues a certificate whose key is lost', lying({ 'etcd-peer': { key: 'missing' } }), undefined, 'peer'],
     [
-      "skips the health check's pair if no node has one",
+      'skips the health check client certificate if no node has one',
       lying({ 'etcd-healthcheck-client': 'missing' }),
       lying({ 'etcd-healthcheck-client': 'missing' }),
       '',
     ],
-    ["doesn't fetch the CA's key if nothing must be issued", lying({ 'etcd-ca': { key: 'missing' } }), undefined, ''],
+    [
+      "doesn't fetch the CA's key if no certificate has to be issued",
+      lying({ 'etcd-ca': { key: 'missing' } }),
+      undefined,
+      '',
+    ],
     ["refuses another cluster's CA", lying({ 'etcd-ca': { fingerprints: ['x'] } }), undefined, 'authority-foreign'],
     [
       "refuses if no node has the CA's key",
@@ -124,7 +134,12 @@ describe('setting up a joining node', () => {
     ],
     ['refuses two missing certificates that share a key', sharing(nothing), undefined, 'certificate-shares-key'],
     ['accepts two valid certificates that share a key', sharing({}), undefined, ''],
-    ['etcd makes its own certificates', lying(nothing).filter(({ role }) => role !== 'etcd-ca'), undefined, ''],
+    [
+      'issues no certificates if etcd generates its own',
+      lying(nothing).filter(({ role }) => role !== 'etcd-ca'),
+      undefined,
+      '',
+    ],
   ])('%s', (_, own, theirs, expected) => {
     // Even if a CA's key is missing, the report contains the path where the key is expected.
     const asRead = own.map((each) =>

@@ -12,7 +12,10 @@ function stopped(forcesNewCluster: boolean): NodeState {
   return { ...rest, status: undefined, raft: raftOf('cp1', '100/7.100'), etcd: { ...etcd, initial } } as NodeState;
 }
 
-test.each([false, true])('a rollback never starts etcd with --force-new-cluster (set: %s)', (isForced) => {
+test.each([
+  ['starts etcd again if --force-new-cluster is not set', false],
+  ['leaves etcd stopped if --force-new-cluster is set', true],
+])('rolling back member start %s', (_, isForced) => {
   const own = stopped(isForced);
   const cluster = { name: 'prod', uid: undefined };
   const plan = planStart({ id: 's-7kq2m', now: new Date(0), by: 'anna', cluster, own, nodeStates: [own] });

@@ -21,7 +21,7 @@ const told = (node: string, servers: string, fixed?: string): Partial<NodeState>
 const members = (...numbers: number[]) =>
   numbers.map((at) => ({ ...memberOf(`cp${at}`), node: `cp${at}`, isWell: true }));
 
-describe('the new --etcd-servers on cp1', () => {
+describe('the --etcd-servers list of an API server', () => {
   test.each<[what: string, before: string, from: number[], to: number[], after: string | undefined]>([
     ['is unchanged if it lists only its own member, as with kubeadm', own, [1, 2, 3], [1, 2], undefined],
     ['is unchanged if it lists only its own member, by address', list(1), [1, 2, 3], [1, 2, 3, 4], undefined],
@@ -67,7 +67,7 @@ const lists = (plan: Plan) =>
     ),
   );
 
-describe('the timing of the update', () => {
+describe("updating the API servers' --etcd-servers", () => {
   const remove = (nodeStates: Cluster['nodeStates']) => {
     const inspection = inspectionOf({ nodeStates: nodeStates ?? {} });
     return planRemove('cp3', { ...common, inspection, may: checkRemove('cp3', inspection) });

@@ -15,15 +15,23 @@ const may = recoverable(
 const now = new Date('2026-11-21T08:00:00.000Z');
 const recovery = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });
 
-describe('the extra entries on cp2 when it returns', () => {
+describe('when a member returns after a recovery', () => {
   test.each<[string, Raft | undefined, number | undefined]>([
-    ['it was behind', raftOf('cp2', '4990/7.4990'), undefined],
-    ['it had the same entries', raftOf('cp2', '5000/7.5000'), undefined],
-    ['it kept writing with cp3', raftOf('cp2', '5120/8.5123'), 123],
-    ['it applied entries that its log no longer has', raftOf('cp2', '5120/8.5110'), 120],
-    ['it belongs to another cluster', raftOf('cp2', '9000/9.9000', { clusterId: 'dead' }), undefined],
-    ['its data is gone', undefined, undefined],
-  ])('are reported correctly when %s', (_, raft, entries) => {
+    ['reports no extra log entries if the member was behind the survivor', raftOf('cp2', '4990/7.4990'), undefined],
+    [
+      'reports no extra log entries if the member had the same log as the survivor',
+      raftOf('cp2', '5000/7.5000'),
+      undefined,
+    ],
+    ['counts the entries that the member kept writing with another lost member', raftOf('cp2', '5120/8.5123'), 123],
+    ['counts entries that the member applied but no longer has in its log', raftOf('cp2', '5120/8.5110'), 120],
+    [
+      'reports no extra log entries if the member belongs to another cluster',
+      raftOf('cp2', '9000/9.9000', { clusterId: 'dead' }),
+      undefined,
+    ],
+    ["reports no extra log entries if the member's data is gone", undefined, undefined],
+  ])('%s', (_, raft, entries) => {
     const apart = writesWithoutOthers(raft === undefined ? {} : { raft }, recovery);
     expect(apart?.entries).toBe(entries);
     if (apart !== undefined)
@@ -32,7 +40,7 @@ describe('the extra entries on cp2 when it returns', () => {
       );
   });
 
-  test('are not reported for a node fenced by a restore, whose history is unrelated', () => {
+  test('reports no extra log entries if a restore fenced the node, because the histories are unrelated', () => {
     const phases = recovery.phases.filter(({ name }) => name !== 'force-new-cluster');
     expect(writesWithoutOthers({ raft: raftOf('cp2', '9000/9.9000') }, { ...recovery, phases })).toBeUndefined();
   });

@@ -14,31 +14,36 @@ const million = 1_000_000;
 
 test.each<[what: string, others: NodeState[], by: number | undefined, why: string | undefined]>([
   [
-    "doesn't raise if no other member is ahead",
+    "doesn't raise the revision if no other member is ahead",
     [leftOver('cp2', '4000/7.4000'), leftOver('cp3', '5000/7.5000')],
     undefined,
     undefined,
   ],
-  ['raises by a billion if machines are gone', [], 1001 * million, 'the data on cp2, cp3 is unknown'],
   [
-    'raises by a billion if disks are empty',
+    'raises the revision by a billion if the other machines are gone',
+    [],
+    1001 * million,
+    'the data on cp2, cp3 is unknown',
+  ],
+  [
+    "raises the revision by a billion if the other members' disks are empty",
     [wiped('cp2'), wiped('cp3')],
     1001 * million,
     'the data on cp2, cp3 is unknown',
   ],
   [
-    'raises by a billion if a member is unreadable',
+    "raises the revision by a billion if another member's data is unreadable",
     [leftOver('cp2', '4000/7.4000'), unread('cp3', 'wal-damaged')],
     1001 * million,
     'the data on cp3',
   ],
   [
-    'raises by a million if a readable member is ahead',
+    'raises the revision by a million if a readable member is ahead',
     [leftOver('cp2', '9000/8.9000'), leftOver('cp3', '5000/7.5000')],
     million,
     'cp2 had newer data than cp1',
   ],
-])('%s', (_, others, by, why) => {
+])('recover %s', (_, others, by, why) => {
   const found = chooseRaise(
     { node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState: { ...survivor, members: all } },
     [survivor, ...others],
@@ -56,7 +61,7 @@ test("warns instead of refusing if the tool can't raise revisions", () => {
   });
 });
 
-test('raises above the revisions of an earlier recovery that was rolled back', () => {
+test('raises the revision above that of an earlier recovery that was rolled back', () => {
   const succeeded = [{ from: 'c2', to: 'c2', revision: 1001 * million }];
   const nodeState = { ...survivor, members: all, succeeded };
   const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState]);

@@ -11,12 +11,16 @@ test.each([
   ['prefers a longer log to a higher commit index', '120/7.120 110/7.125', 'cp2 cp1'],
   ['prefers a later term to a longer log', '120/7.130 120/8.125', 'cp2 cp1'],
   ['prefers a later term to a higher commit index', '120/7.120 110/9.130', 'cp2 cp1'],
-  ['a leader that was cut off has a long log that nobody acknowledged', '100/6.900 120/7.120', 'cp2 cp1'],
-  ["ranks a log last if it ends before another's commit index", '120/7.120 110/9.119 100/7.125', 'cp3 cp1 cp2'],
+  ['ranks a cut-off leader last, despite its long unacknowledged log', '100/6.900 120/7.120', 'cp2 cp1'],
+  [
+    "ranks a member last if its log ends before another member's commit index",
+    '120/7.120 110/9.119 100/7.125',
+    'cp3 cp1 cp2',
+  ],
   ['breaks ties by commit index', '119/7.120 120/7.120', 'cp2 cp1'],
   ['breaks remaining ties by name', '120/7.120 120/7.120 120/7.120', 'cp1 cp2 cp3'],
   ['ranks a freshly initialized member last', '0/0.0 1/1.1', 'cp2 cp1'],
-])('%s', (_, held, wanted) => {
+])('choosing a survivor %s', (_, held, wanted) => {
   const survivors = held.split(' ').map((text, at) => ({ node: `cp${at + 1}`, raft: raftOf(`cp${at + 1}`, text) }));
   expect(
     ranked(survivors)
@@ -33,9 +37,9 @@ test('ignores the high current term of an isolated 3.4 member with old data', ()
 });
 
 test.each([
-  ['prefers another member that has all of those entries', '7.120', 'cp2 cp1'],
-  ['prefers it to a member that lacks some', '7.119', 'cp1 cp2'],
-])('ranks a member with an unreadable log by its commit index: %s', (_, end, wanted) => {
+  ['below a member whose log reaches its commit index', '7.120', 'cp2 cp1'],
+  ['above a member whose log ends before its commit index', '7.119', 'cp1 cp2'],
+])('ranks a member with an unreadable log %s', (_, end, wanted) => {
   const raft = raftOf('cp1', '120/7.120', { source: 'live' });
   delete raft.lastEntry;
   const other = { node: 'cp2', raft: raftOf('cp2', `110/${end}`) };
@@ -72,8 +76,8 @@ test('always puts first a member whose log reaches the commit index of every mem
 });
 
 test.each([
-  ['prefers a sound member that holds the same data', '120/7.120', 'cp2'],
-  ['does not prefer a sound member that holds less', '110/7.110', 'cp1'],
+  ['prefers an undamaged member to a damaged member with the same data', '120/7.120', 'cp2'],
+  ['prefers a damaged member to an undamaged member with less data', '110/7.110', 'cp1'],
 ])('%s', (_what, sound, best) => {
   const nodeState = { damage: { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' } };
   const damaged = { node: 'cp1', raft: raftOf('cp1', '120/7.120'), nodeState };

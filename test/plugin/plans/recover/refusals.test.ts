@@ -78,11 +78,21 @@ function inspection(
 
 describe('choosing the survivor', () => {
   test.each<[string, AskedRecovery, NodeState[], string]>([
-    ['uses the last member, running without a quorum', dead('cp2', 'cp3'), [live('cp1')], 'from cp1 out cp2+ cp3+'],
-    ['uses the last member, stopped', dead('cp2', 'cp3'), [leftOver('cp1', '5000/7.5000')], 'from cp1 out cp2+ cp3+'],
+    [
+      'uses the last remaining member if it runs without a quorum',
+      dead('cp2', 'cp3'),
+      [live('cp1')],
+      'from cp1 out cp2+ cp3+',
+    ],
+    [
+      'uses the last remaining member if it is stopped',
+      dead('cp2', 'cp3'),
+      [leftOver('cp1', '5000/7.5000')],
+      'from cp1 out cp2+ cp3+',
+    ],
     ['rejoins two wiped nodes', nobody, [live('cp1'), wiped('cp2'), wiped('cp3')], 'from cp1 back cp2 cp3'],
     [
-      'picks the best of three stopped members',
+      'picks the most up-to-date of three stopped members',
       nobody,
       [leftOver('cp1', '90/7.90'), leftOver('cp2', '100/7.100'), leftOver('cp3', '95/7.95')],
       'from cp2 back cp1 cp3',
@@ -117,8 +127,8 @@ describe('choosing the survivor', () => {
       'from cp2 back cp1 out cp3+',
     ],
     ['refuses if no member has data', dead('cp3'), [wiped('cp1'), wiped('cp2')], 'no-survivor'],
-    ['no agent answers', dead('cp1', 'cp2', 'cp3'), [], 'no-survivor'],
-    ['a learner is not taken', dead('cp3'), [learner('cp1'), leftOver('cp2', '80/7.80')], 'from cp2 back cp1 out cp3+'],
+    ['refuses if no agent answers', dead('cp1', 'cp2', 'cp3'), [], 'no-survivor'],
+    ['never picks a learner', dead('cp3'), [learner('cp1'), leftOver('cp2', '80/7.80')], 'from cp2 back cp1 out cp3+'],
     [
       "ignores a wiped node's own cluster, even with a longer log",
       nobody,
@@ -138,7 +148,7 @@ describe('choosing the survivor', () => {
       'clusters-differ',
     ],
     [
-      'uses the named node of two equal clusters',
+      'uses the named node to choose between two clusters of equal size',
       from('cp1'),
       [live('cp1'), leftOver('cp2', raftOf('cp2', '9000/2.9000', { clusterId: 'bad' })), wiped('cp3')],
       'from cp1 back cp2 cp3',
@@ -197,31 +207,31 @@ describe('an unreadable member, which may be the best survivor', () => {
       'data-in-use',
     ],
     [
-      'blocks it even if another node is named',
+      'blocks the recovery even if another node is named',
       from('cp1', 'cp2'),
       [live('cp1'), unread('cp3', 'data-in-use')],
       'data-in-use',
     ],
     [
-      "isn't reported as no-survivor if it is the only one",
+      'is reported as in use, not as "no survivor", if no other member has data',
       nobody,
       [wiped('cp1'), wiped('cp2'), unread('cp3', 'data-in-use')],
       'data-in-use',
     ],
     [
-      'blocks it if only its member list is unreadable',
+      'blocks the recovery even if only its member list is unreadable',
       nobody,
       [live('cp1'), wiped('cp2'), without(leftOver('cp3', '9000/7.9000'), 'members')],
       'data-in-use',
     ],
     [
-      "doesn't block it if it is damaged",
+      "doesn't block the recovery if its data is damaged",
       nobody,
       [live('cp1'), wiped('cp2'), unread('cp3', 'wal-damaged')],
       'from cp1 back cp2 cp3',
     ],
     [
-      'is reported after an existing quorum',
+      'is not the main reason for refusing if the other members have a quorum',
       nobody,
       [healthy('cp1'), healthy('cp2'), unread('cp3', 'data-in-use')],
       'quorum-exists',
@@ -234,7 +244,13 @@ describe('an unreadable member, which may be the best survivor', () => {
 describe('preventing two clusters', () => {
   test.each<[string, AskedRecovery, NodeState[], MemberAnswer[], string]>([
     ['refuses while a quorum exists', nobody, [wiped('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
-    ['all are well', nobody, [healthy('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
+    [
+      'refuses if all members are healthy',
+      nobody,
+      [healthy('cp1'), healthy('cp2'), healthy('cp3')],
+      [],
+      'quorum-exists',
+    ],
     [
       'counts members with silent agents towards the quorum',
       dead('cp1'),
@@ -242,8 +258,20 @@ describe('preventing two clusters', () => {
       [answering('cp3')],
       'quorum-exists',
     ],
-    ['two are silent and not declared dead', nobody, [live('cp1')], [], 'left-out-quorum'],
-    ['one of the two is declared dead', dead('cp2'), [live('cp1')], [], 'from cp1 out cp2+ cp3'],
+    [
+      "refuses if two of three nodes don't answer and neither is declared dead",
+      nobody,
+      [live('cp1')],
+      [],
+      'left-out-quorum',
+    ],
+    [
+      'proceeds if one of two unreachable nodes is declared dead',
+      dead('cp2'),
+      [live('cp1')],
+      [],
+      'from cp1 out cp2+ cp3',
+    ],
     [
       "leaves out one silent node that can't form a quorum",
       nobody,
@@ -251,9 +279,15 @@ describe('preventing two clusters', () => {
       [],
       'from cp1 back cp2 out cp3',
     ],
-    ['one that is declared dead answers', dead('cp2', 'cp3'), [live('cp1'), wiped('cp2')], [], 'dead-node-answers'],
     [
-      'the etcd of a node declared dead answers',
+      'refuses if the agent of a node declared dead answers',
+      dead('cp2', 'cp3'),
+      [live('cp1'), wiped('cp2')],
+      [],
+      'dead-node-answers',
+    ],
+    [
+      'refuses if the etcd of a node declared dead answers',
       dead('cp2', 'cp3'),
       [live('cp1')],
       [answering('cp2')],
@@ -344,7 +378,7 @@ describe('obstacles on the survivor', () => {
   });
 });
 
-describe('a snapshot newer than the survivor', () => {
+describe('an existing snapshot', () => {
   const snapshot = { path: '/operations/r-7kq2m/before.db', takenAt: '2026-11-21T08:00:00.000Z', clusterId: 'c0ffee' };
   const held = (more: Partial<Raft>, ...revisions: number[]) => [
     leftOver('cp1', raftOf('cp1', '5000/7.5000', { revision: 2000, ...more })),
@@ -352,16 +386,21 @@ describe('a snapshot newer than the survivor', () => {
   ];
 
   test.each<[string, AskedRecovery, NodeState[], string]>([
-    ['blocks the recovery', dead('cp3'), held({}, 1500, 2001), 'snapshot-newer'],
-    ["doesn't include one at the same revision", dead('cp3'), held({}, 2000), 'from cp1 back cp2 out cp3+'],
+    ['blocks the recovery if it is newer than the survivor', dead('cp3'), held({}, 1500, 2001), 'snapshot-newer'],
     [
-      "doesn't include one from another cluster",
+      'does not block the recovery if it has the same revision as the survivor',
+      dead('cp3'),
+      held({}, 2000),
+      'from cp1 back cp2 out cp3+',
+    ],
+    [
+      "doesn't block the recovery if it is from another cluster",
       dead('cp3'),
       held({ clusterId: 'dead' }, 9000),
       'from cp1 back cp2 out cp3+',
     ],
     [
-      'is ignored with --ignore-snapshots',
+      'does not block the recovery with --ignore-snapshots, even if it is newer than the survivor',
       { ...dead('cp3'), ignoreSnapshots: true },
       held({}, 9000),
       'from cp1 back cp2 out cp3+',
@@ -371,10 +410,22 @@ describe('a snapshot newer than the survivor', () => {
   });
 
   test.each<[what: string, entry: { term: number; index: number }, isNewer: boolean]>([
-    ["the survivor's log has it, although its database lags", { term: 3, index: 50 }, false],
-    ["the survivor's log ends before it", { term: 3, index: 51 }, true],
-    ["a later leader has replaced the survivor's entries", { term: 4, index: 50 }, true],
-  ])('decides whether a backup with a higher revision blocks the recovery when %s', (_, entry, isNewer) => {
+    [
+      "with a higher revision doesn't block the recovery if the survivor's log has its writes, although the database lags",
+      { term: 3, index: 50 },
+      false,
+    ],
+    [
+      "with a higher revision blocks the recovery if the survivor's log ends before the snapshot",
+      { term: 3, index: 51 },
+      true,
+    ],
+    [
+      "with a higher revision blocks the recovery if a later leader has replaced the survivor's entries",
+      { term: 4, index: 50 },
+      true,
+    ],
+  ])('%s', (_, entry, isNewer) => {
     const [survivor] = held({ lastEntry: { term: 3, index: 50 }, commitIndex: 40, appliedIndex: 40 });
     if (survivor?.raft === undefined) throw new Error('no survivor');
     const { node, raft } = survivor;
@@ -382,7 +433,7 @@ describe('a snapshot newer than the survivor', () => {
     expect(newerSnapshot({ node, raft }, known, new Date())).toHaveLength(isNewer ? 1 : 0);
   });
 
-  test('is reported with both ages and the restore command', () => {
+  test('that is newer than the survivor is reported with both ages and the restore command', () => {
     const [survivor] = held({ writtenAt: '2026-11-21T07:00:00.000Z' });
     if (survivor?.raft === undefined) throw new Error('no survivor');
     const { node, raft } = survivor;

@@ -23,13 +23,29 @@ const backup = {
 };
 
 test.each<[string, NodeState[], string | undefined]>([
-  ['no member can start', [wiped('cp1'), damaged('cp2', 7, 6500), damaged('cp3', 7, 6400)], 'cp2'],
-  ['the survivor is older than the backup', [leftOver('cp1', '5000/7.5000'), damaged('cp2', 7, 6500)], 'cp2'],
-  ['the survivor is newer than the backup', [leftOver('cp1', '6200/7.6200'), damaged('cp2', 7, 6500)], undefined],
-  ['the log ends before the backup', [damaged('cp2', 7, 5500)], undefined],
-  ['the log is from another cluster', [damaged('cp2', 7, 6500, 'beef')], undefined],
-  ['a member has not been read yet', [unread('cp1', 'data-in-use'), damaged('cp2', 7, 6500)], undefined],
-])('decides which log, if any, recover replays when %s', (_, nodeStates, node) => {
+  [
+    'replays the longest log on top of the backup if no member can start',
+    [wiped('cp1'), damaged('cp2', 7, 6500), damaged('cp3', 7, 6400)],
+    'cp2',
+  ],
+  [
+    "replays a damaged member's log if the survivor is older than the backup",
+    [leftOver('cp1', '5000/7.5000'), damaged('cp2', 7, 6500)],
+    'cp2',
+  ],
+  [
+    'replays no log if the survivor is newer than the backup',
+    [leftOver('cp1', '6200/7.6200'), damaged('cp2', 7, 6500)],
+    undefined,
+  ],
+  ['does not replay a log that ends before the backup', [damaged('cp2', 7, 5500)], undefined],
+  ['does not replay a log from another cluster', [damaged('cp2', 7, 6500, 'beef')], undefined],
+  [
+    'replays no log while a member has not been read yet',
+    [unread('cp1', 'data-in-use'), damaged('cp2', 7, 6500)],
+    undefined,
+  ],
+])('recover %s', (_, nodeStates, node) => {
   expect(logAfterBackup(nodeStates, [backup])?.node).toBe(node);
 });
 

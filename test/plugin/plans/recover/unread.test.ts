@@ -27,7 +27,7 @@ async function looks(
 const busy = unread('cp3', 'data-in-use');
 const quiet = leftOver('cp3', '9000/7.9000');
 
-test('retries until the member is readable, but not if it is damaged', async () => {
+test('retries reading a member until it is readable, but does not retry a damaged member', async () => {
   expect(await looks(60_000, busy, quiet)).toEqual({ last: quiet, waits: ['cp3'] });
   expect(await looks(60_000, unread('cp3', 'wal-damaged'))).toMatchObject({ waits: [] });
 });

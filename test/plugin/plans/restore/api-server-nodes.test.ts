@@ -43,14 +43,20 @@ const newServers = (plan: Plan) =>
     does.kind === 'start' && does.etcdServers ? [`${node} ${does.etcdServers.to}`] : [],
   );
 
-describe('nodesByRole', () => {
+describe('nodes that run only an API server', () => {
   test.each([
-    { when: 'all answer', api: ['api8', 'api9'], away: [], dead: [], refused: [] },
-    { when: 'an API server is silent', api: ['api8'], away: ['api9'], dead: [], refused: ['node-not-reached'] },
-    { when: 'an API server is dead', api: ['api8'], away: ['api9'], dead: ['api9'], refused: [] },
-    { when: 'all API servers are dead', api: [], away: ['api8', 'api9'], dead: ['api8', 'api9'], refused: [] },
-    { when: 'a dead one answers', api: ['api8', 'api9'], away: [], dead: ['api9'], refused: ['dead-node-answers'] },
-  ])('never fences an API server node: $when', ({ api, away, dead, refused }) => {
+    { when: 'all of them answer', api: ['api8', 'api9'], away: [], dead: [], refused: [] },
+    { when: 'one of them does not answer', api: ['api8'], away: ['api9'], dead: [], refused: ['node-not-reached'] },
+    { when: 'one of them is declared dead', api: ['api8'], away: ['api9'], dead: ['api9'], refused: [] },
+    { when: 'all of them are declared dead', api: [], away: ['api8', 'api9'], dead: ['api8', 'api9'], refused: [] },
+    {
+      when: 'a node that is declared dead answers',
+      api: ['api8', 'api9'],
+      away: [],
+      dead: ['api9'],
+      refused: ['dead-node-answers'],
+    },
+  ])('are not fenced when $when', ({ api, away, dead, refused }) => {
     const nodeStates = [...members, ...api.map((node) => onlyApiServer(node))];
     const roles = nodesByRole({ nodes: undefined, dead }, { known: all, nodeStates, unreached: silent(...away) });
     expect(roles).toMatchObject({ known, asked: { dead: [] } });
@@ -126,9 +132,14 @@ test('a recovery points every API server at the survivor, and fences only the lo
 });
 
 test.each([
-  { list: balancer, restarts: 0, next: 'in that load balancer or DNS name: add 10.0.0.4:2379, remove 10.0.0.3:2379' },
-  { list: direct, restarts: 1, next: 'kubeadm-config' },
-])('replacing a member updates API servers whose --etcd-servers is $list', ({ list, restarts, next }) => {
+  {
+    does: 'only advises updating a load balancer',
+    list: balancer,
+    restarts: 0,
+    next: 'in that load balancer or DNS name: add 10.0.0.4:2379, remove 10.0.0.3:2379',
+  },
+  { does: 'restarts the API server with the new list', list: direct, restarts: 1, next: 'kubeadm-config' },
+])('replacing a member $does if --etcd-servers is $list', ({ list, restarts, next }) => {
   const served = (...numbers: number[]) =>
     numbers.map((at) => ({ node: `cp${at}`, clientUrls: [`https://10.0.0.${at}:2379`] }));
   const change = { before: served(1, 2, 3), after: served(1, 2, 4) };

@@ -28,22 +28,22 @@ function cannot(node: { readonly name: string; readonly nodeState: NodeState }) 
   return { ...node, nodeState: { ...node.nodeState, tool } };
 }
 
-describe('auto', () => {
+describe('an automatic revision bump', () => {
   test.each<[what: string, revisions: (number | undefined)[], bump: number]>([
-    ['reaches 1.2 times the highest revision', [200_000_000, 250_000_000, 240_000_000], 200_000_000],
-    ['uses the members that answer', [undefined, 250_000_000, undefined], 200_000_000],
-    ['bumps an up-to-date snapshot too', [100_000_000, 100_000_000, 100_000_000], 20_000_000],
-    ['bumps by a billion if no member answers', [undefined, undefined, undefined], 1_000_000_000],
-    ['bumps by a billion if there are no nodes', [], 1_000_000_000],
-    ['bumps by a billion if the members were recreated', [1, 1, 1], 1_000_000_000],
+    ["reaches 1.2 times the members' highest revision", [200_000_000, 250_000_000, 240_000_000], 200_000_000],
+    ['is based on the members that answer', [undefined, 250_000_000, undefined], 200_000_000],
+    ['is applied to an up-to-date snapshot too', [100_000_000, 100_000_000, 100_000_000], 20_000_000],
+    ['is one billion if no member answers', [undefined, undefined, undefined], 1_000_000_000],
+    ['is one billion if there are no nodes', [], 1_000_000_000],
+    ['is one billion if the members were recreated empty', [1, 1, 1], 1_000_000_000],
   ])('%s', (_what, revisions, bump) => {
     expect(chooseBump('auto', snapshot, nodesAt(...revisions))).toEqual({ bump, warnings: [] });
   });
 
   test.each<[what: string, onDisk: number, bump: number]>([
-    ["exceeds an earlier restore's bump found on disk", 1_500_000_000, 1_700_000_000],
-    ['bumps by a billion even if the disks are only slightly ahead', 200_000_000, 1_000_000_000],
-  ])('when no member answers: %s', (_what, onDisk, bump) => {
+    ["exceeds an earlier restore's bump that is found on disk", 1_500_000_000, 1_700_000_000],
+    ['is one billion even if the data on disk is only slightly ahead', 200_000_000, 1_000_000_000],
+  ])('%s, when no member answers', (_what, onDisk, bump) => {
     const nodes = nodesAt(undefined, undefined).map(({ name, nodeState }) => ({
       name,
       nodeState: { ...nodeState, raft: raftAt(onDisk) },
@@ -103,11 +103,14 @@ describe('an explicit bump', () => {
     expect(chosen.warnings).toHaveLength((bump ?? 0) < 200_000_000 ? 1 : 0);
   });
 
-  test.each(['', '-1', '1.5', '1e9', 'AUTO', 'none', '1000000000000000', '0x10', ' 1'])('rejects %j', (flag) => {
-    expect(() => chooseBump(flag, snapshot, nodesAt(1))).toThrow(
-      expect.objectContaining({ reason: 'wrong-usage', exit: 2 }),
-    );
-  });
+  test.each(['', '-1', '1.5', '1e9', 'AUTO', 'none', '1000000000000000', '0x10', ' 1'])(
+    'rejects --bump-revision %j',
+    (flag) => {
+      expect(() => chooseBump(flag, snapshot, nodesAt(1))).toThrow(
+        expect.objectContaining({ reason: 'wrong-usage', exit: 2 }),
+      );
+    },
+  );
 
   test("refuses any bump other than 0 if a node's restore tool can't bump the revision", () => {
     const nodes = nodesAt(1).map(cannot);

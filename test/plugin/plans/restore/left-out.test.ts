@@ -39,49 +39,74 @@ function thrownBy(action: () => unknown): unknown {
   throw new Error('it is not refused');
 }
 
-describe('nodes left out', () => {
-  test.each<[members: number, nodes: string | undefined, dead: string, up: string, refused: string]>([
-    [1, undefined, '', 'cp1', ''],
-    [1, 'cp1', '', 'cp1', ''],
-    [3, undefined, '', 'cp1 cp2 cp3', ''],
-    [3, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
+describe('restoring on only some nodes', () => {
+  test.each<[what: string, members: number, nodes: string | undefined, dead: string, up: string, refused: string]>([
+    ['accepts restoring a single member', 1, undefined, '', 'cp1', ''],
+    ['accepts restoring a single member named in --nodes', 1, 'cp1', '', 'cp1', ''],
+    ['accepts restoring all three members', 3, undefined, '', 'cp1 cp2 cp3', ''],
+    ['accepts restoring all three members named in --nodes', 3, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
     // One member of three can't form a quorum, so a node whose agent doesn't respond may be left out without being
     // declared dead.
-    [3, 'cp1 cp2', '', 'cp1 cp2', ''],
-    [3, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
-    [3, undefined, 'cp3', 'cp1 cp2', ''],
+    ['accepts leaving out one unreachable member of three', 3, 'cp1 cp2', '', 'cp1 cp2', ''],
+    ['accepts leaving out one dead member of three', 3, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
+    ['accepts --dead for one member of three without --nodes', 3, undefined, 'cp3', 'cp1 cp2', ''],
     // cp3's etcd is running.
-    [3, 'cp1 cp2', '', 'cp1 cp2 cp3', 'left-out-node-answers'],
-    [3, 'cp1 cp2', 'cp3', 'cp1 cp2 cp3', 'dead-node-answers'],
+    ['refuses to leave out a member that is running', 3, 'cp1 cp2', '', 'cp1 cp2 cp3', 'left-out-node-answers'],
+    ['refuses --dead for a member that is running', 3, 'cp1 cp2', 'cp3', 'cp1 cp2 cp3', 'dead-node-answers'],
     // Two of three can form a quorum.
-    [3, 'cp1', '', 'cp1', 'left-out-quorum'],
-    [3, 'cp1', 'cp2', 'cp1', ''],
-    [3, 'cp1', 'cp2 cp3', 'cp1', ''],
-    [3, undefined, 'cp2 cp3', 'cp1', ''],
-    [3, 'cp1', 'cp2', 'cp1 cp3', 'left-out-node-answers'],
-    [3, 'cp1', '', 'cp1 cp2 cp3', 'left-out-quorum left-out-node-answers left-out-node-answers'],
-    [3, 'cp1', 'cp2 cp3', 'cp1 cp2', 'dead-node-answers'],
-    [5, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
-    [5, 'cp1 cp2', '', 'cp1 cp2', 'left-out-quorum'],
-    [5, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
-    [5, 'cp1', 'cp2', 'cp1', 'left-out-quorum'],
-    [5, 'cp1', 'cp2 cp3', 'cp1', ''],
-    [5, undefined, 'cp2 cp3 cp4 cp5', 'cp1', ''],
+    ['refuses to leave out two of three members if neither is declared dead', 3, 'cp1', '', 'cp1', 'left-out-quorum'],
+    ['accepts leaving out two of three members if one is declared dead', 3, 'cp1', 'cp2', 'cp1', ''],
+    ['accepts leaving out two dead members of three', 3, 'cp1', 'cp2 cp3', 'cp1', ''],
+    ['accepts --dead for two members of three without --nodes', 3, undefined, 'cp2 cp3', 'cp1', ''],
+    [
+      'refuses to leave out a running member even if another is declared dead',
+      3,
+      'cp1',
+      'cp2',
+      'cp1 cp3',
+      'left-out-node-answers',
+    ],
+    [
+      'gives every reason for refusing to leave out two running members',
+      3,
+      'cp1',
+      '',
+      'cp1 cp2 cp3',
+      'left-out-quorum left-out-node-answers left-out-node-answers',
+    ],
+    ['refuses --dead for two members if one of them is running', 3, 'cp1', 'cp2 cp3', 'cp1 cp2', 'dead-node-answers'],
+    ['accepts leaving out two unreachable members of five', 5, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
+    [
+      'refuses to leave out three of five members if none is declared dead',
+      5,
+      'cp1 cp2',
+      '',
+      'cp1 cp2',
+      'left-out-quorum',
+    ],
+    ['accepts leaving out three of five members if one is declared dead', 5, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
+    [
+      'refuses to leave out four of five members if only one is declared dead',
+      5,
+      'cp1',
+      'cp2',
+      'cp1',
+      'left-out-quorum',
+    ],
+    ['accepts leaving out four of five members if two are declared dead', 5, 'cp1', 'cp2 cp3', 'cp1', ''],
+    ['accepts --dead for four members of five without --nodes', 5, undefined, 'cp2 cp3 cp4 cp5', 'cp1', ''],
     // With four members, two aren't a quorum but three are.
-    [4, 'cp1 cp2', '', 'cp1 cp2', ''],
-    [4, 'cp1', '', 'cp1', 'left-out-quorum'],
-  ])(
-    'with %i members, restoring on [%s] with [%s] declared dead and [%s] reachable gives the refusal [%s]',
-    (members, nodes, dead, up, refused) => {
-      const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
-      const part = choosePart(asked, inspection(members, words(up)));
-      expect(part.refusals.map(({ reason }) => reason)).toEqual(words(refused));
-      for (const { exit, next } of part.refusals)
-        expect({ exit, told: next !== undefined }).toEqual({ exit: 5, told: true });
-      const left = names(members).filter((name) => !part.nodes.has(name));
-      expect(part.leftOut).toEqual(left.map((node) => ({ node, declaredDead: words(dead).includes(node) })));
-    },
-  );
+    ['accepts leaving out two unreachable members of four', 4, 'cp1 cp2', '', 'cp1 cp2', ''],
+    ['refuses to leave out three of four members if none is declared dead', 4, 'cp1', '', 'cp1', 'left-out-quorum'],
+  ])('%s', (_, members, nodes, dead, up, refused) => {
+    const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
+    const part = choosePart(asked, inspection(members, words(up)));
+    expect(part.refusals.map(({ reason }) => reason)).toEqual(words(refused));
+    for (const { exit, next } of part.refusals)
+      expect({ exit, told: next !== undefined }).toEqual({ exit: 5, told: true });
+    const left = names(members).filter((name) => !part.nodes.has(name));
+    expect(part.leftOut).toEqual(left.map((node) => ({ node, declaredDead: words(dead).includes(node) })));
+  });
 
   const onto = (nodes: string, dead = ''): AskedPart => ({ nodes: words(nodes), dead: words(dead) });
   const known = knownNodes(names(3));
@@ -162,8 +187,8 @@ describe('wrong usage: exit code 2', () => {
   test.each<[what: string, asked: AskedPart, reason: string]>([
     ['an unknown node in --nodes', { nodes: ['cp1', 'cp9'], dead: [] }, 'unknown-node'],
     ['an unknown node in --dead', { nodes: ['cp1'], dead: ['cp9'] }, 'unknown-node'],
-    ['all of them dead', { nodes: undefined, dead: names(3) }, 'wrong-usage'],
-  ])('%s', (_what, asked, reason) => {
+    ['--dead for all nodes', { nodes: undefined, dead: names(3) }, 'wrong-usage'],
+  ])('refuses %s', (_what, asked, reason) => {
     expect(thrownBy(() => choosePart(asked, inspection(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
   });
 });

@@ -8,12 +8,12 @@ const unit: Workload = { by: 'systemd', component: 'kube-apiserver', unit: 'kube
 const process: Workload = { by: 'process', component: 'etcd' };
 
 test.each([
-  ['as kubeadm sets them up', nodeStateOf('cp2').workloads, prod.uid, undefined],
-  ['its manifest was moved away', [etcd], prod.uid, 'cp2'],
-  ['a systemd unit', [etcd, unit], prod.uid, undefined],
-  ['plain processes', [process], prod.uid, undefined],
-  ['a snapshot without Kubernetes data', [etcd], undefined, undefined],
-])('warns about a node without an API server: %s', (_, workloads, clusterUid, named) => {
+  ['does not warn about a standard kubeadm node', nodeStateOf('cp2').workloads, prod.uid, undefined],
+  ['warns about a node whose API server manifest was moved away', [etcd], prod.uid, 'cp2'],
+  ['does not warn if the API server runs as a systemd unit', [etcd, unit], prod.uid, undefined],
+  ['does not warn about a missing API server if etcd runs as a plain process', [process], prod.uid, undefined],
+  ['does not warn about a missing API server if the snapshot has no Kubernetes data', [etcd], undefined, undefined],
+])('a restore %s', (_, workloads, clusterUid, named) => {
   const { nodes } = factsOf([nodeStateOf('cp1'), nodeStateOf('cp2', { workloads: [...workloads] })]);
   const found = withoutApiServer(nodes, { clusterUid });
   expect(found.map(({ what }) => /API server found on (\S+) \(/.exec(what)?.[1])).toEqual(

@@ -204,13 +204,13 @@ describe('step contents', () => {
       if (!does.workloads.some(({ component }) => component === 'etcd')) expect(does.etcdFlags).toBeUndefined();
   });
 
-  test("sets manifests aside in the operation's own folder, outside the kubelet's", () => {
+  test("sets manifests aside in the operation's own folder, outside the kubelet's manifest directory", () => {
     for (const { does } of [...stepsOf(plan, 'stop'), ...stepsOf(plan, 'start')])
       for (const workload of does.workloads)
         expect(workload).toMatchObject({ aside: `/etc/kubernetes/kubectl-etcd/r-7kq2m/${workload.component}.yaml` });
   });
 
-  test("without a bump, restarts kubelets and expects the snapshot's own revision", () => {
+  test("without a revision bump, restarts kubelets and expects the snapshot's own revision", () => {
     const unbumped = planRestore(factsOf(three, { bump: undefined }));
     // Kubelets would miss changes that reuse a revision they have already seen.
     expect(lines(planRestore({ ...factsOf(three, { bump: undefined }), restartKubelets: undefined })).at(-1)).toMatch(

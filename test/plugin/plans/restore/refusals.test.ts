@@ -70,7 +70,7 @@ describe('individual refusals', () => {
   test.each<[reason: string, what: string, looked: Partial<RestoreInspection>, says: RegExp]>([
     [
       'node-not-reached',
-      'an agent that does not answer',
+      "a node's agent does not answer",
       {
         nodeStates: all.slice(1).map((nodeState) => without(nodeState, 'members')),
         unreached: new Map([['cp1', new Failure({ reason: 'agent-silent', what: 'it is silent', node: 'cp1' })]]),
@@ -79,7 +79,7 @@ describe('individual refusals', () => {
     ],
     [
       'etcd-not-found',
-      'a node without an etcd',
+      'a node has no etcd',
       {
         nodeStates: [
           cp(1),
@@ -101,7 +101,7 @@ describe('individual refusals', () => {
     ],
     [
       'no-etcd-tool',
-      'no tool of etcd',
+      'a node has no etcd restore tool',
       {
         nodeStates: [
           cp(1),
@@ -113,7 +113,7 @@ describe('individual refusals', () => {
     ],
     [
       'certificate-expired',
-      'a certificate that is not valid',
+      'a certificate has expired',
       { nodeStates: [cp(1, { obstacles: [expired] }), cp(2), cp(3)] },
       /^cp1: the certificate/,
     ],
@@ -125,37 +125,37 @@ describe('individual refusals', () => {
     ],
     [
       'operation-open',
-      'another operation',
+      'another operation is open',
       { nodeStates: [cp(1), cp(2, { openOperation: 'r-2222' }), cp(3)] },
       /^cp2: operation r-2222 is not finished/,
     ],
     [
       'different-cluster',
-      'another cluster’s snapshot',
+      'the snapshot is from another cluster',
       { snapshot: snapshotWith({ clusterUid: test7.uid }) },
       /another cluster/,
     ],
     [
       'not-a-different-cluster',
-      '--different-cluster for a snapshot of this cluster',
+      '--different-cluster is given for a snapshot of this cluster',
       { differentCluster: 'test7' },
       /is from this cluster, not from "test7"/,
     ],
     [
       'versions-differ',
-      'an upgrade half done',
+      'the members run different minor versions of etcd',
       { nodeStates: [cp(1), cp(2, { etcdVersion: '3.4.30' }), cp(3)] },
       /cp1: 3\.5\.16, cp2: 3\.4\.30, cp3: 3\.5\.16/,
     ],
     [
       'snapshot-of-newer-etcd',
-      'a snapshot of a newer etcd',
+      'the snapshot was written by a newer etcd',
       { snapshot: snapshotWith({ etcdVersion: '3.6' }) },
       /written by etcd 3\.6, but 3\.5 runs here/,
     ],
     [
       'node-fenced',
-      'a node that was left out of an earlier restore',
+      'a node is still fenced by an earlier restore',
       {
         nodeStates: [
           cp(1, { members: [] }),
@@ -182,26 +182,26 @@ describe('individual refusals', () => {
     ],
     [
       'member-elsewhere',
-      'a member that nobody would restore',
+      'a member is on none of the nodes being restored',
       { nodeStates: [cp(1), cp(2)] },
       /member cp3 \(a003\) is on none of the nodes/,
     ],
     [
       'client-urls-shared',
-      'members that advertise only localhost',
+      'members advertise only localhost',
       { nodeStates: [cp(1), ...all.slice(1).map(onLocalhost)] },
       /^the members on cp2, cp3 advertise the same client URL.*localhost:2379/,
     ],
     [
       'snapshot-undecryptable',
-      'a key that no API server has',
+      "no API server has the snapshot's encryption key",
       {
         snapshot: snapshotWith({ encryption: [secrets] }),
         nodeStates: [cp(1), ...all.slice(1).map((nodeState) => without(nodeState, 'encryption'))],
       },
       /40 secrets: aescbc key1/,
     ],
-  ])('refuses with the reason %s: %s', (reason, _what, looked, says) => {
+  ])('refuses with the reason %s if %s', (reason, _what, looked, says) => {
     const refused = refusalOf(inspection(looked));
     expect(refused).toMatchObject({ reason, exit: 5 });
     expect(refused.message).toMatch(says);
@@ -235,7 +235,7 @@ test('combines all refusals under the first reason, listing each problem and eac
   expect(refused.next).toContain('--different-cluster test7');
 });
 
-describe("the snapshot's cluster", () => {
+describe('the check that a snapshot belongs to this cluster', () => {
   const named = (name: string, uid?: string) => manifestOf({ name, uid });
   const anonymous = { name: 'prod-eu1', uid: undefined };
   test.each<
@@ -248,9 +248,9 @@ describe("the snapshot's cluster", () => {
       refused: string | undefined,
     ]
   >([
-    ['its UID is this cluster’s', prod, prod.uid, undefined, undefined, undefined],
+    ["accepts a snapshot that contains this cluster's UID", prod, prod.uid, undefined, undefined, undefined],
     [
-      'its UID is this cluster’s, whatever the manifest says',
+      "accepts a snapshot that contains this cluster's UID, whatever its manifest says",
       prod,
       prod.uid,
       named('test7', test7.uid),
@@ -258,7 +258,7 @@ describe("the snapshot's cluster", () => {
       undefined,
     ],
     [
-      'its UID is another cluster’s, whatever the manifest says',
+      "refuses a snapshot that contains another cluster's UID, whatever its manifest says",
       prod,
       test7.uid,
       named('prod-eu1', prod.uid),
@@ -266,7 +266,7 @@ describe("the snapshot's cluster", () => {
       'different-cluster',
     ],
     [
-      'its UID is unreadable, and the manifest has this cluster’s UID',
+      "accepts a snapshot with an unreadable UID if its manifest has this cluster's UID",
       prod,
       undefined,
       named('x', prod.uid),
@@ -274,38 +274,87 @@ describe("the snapshot's cluster", () => {
       undefined,
     ],
     [
-      'its UID is unreadable, and the manifest has another cluster’s UID',
+      "refuses a snapshot with an unreadable UID if its manifest has another cluster's UID",
       prod,
       undefined,
       named('prod-eu1', test7.uid),
       undefined,
       'different-cluster',
     ],
-    ['there is no UID, and the name matches', prod, undefined, named('prod-eu1'), undefined, undefined],
-    ['there is no UID, and the name differs', prod, undefined, named('test7'), undefined, 'different-cluster'],
-    ['nothing shows which cluster it is from', prod, undefined, undefined, undefined, undefined],
-    ['a cluster without a UID, by its name', anonymous, prod.uid, named('prod-eu1', prod.uid), undefined, undefined],
     [
-      'a cluster without a UID, another name',
+      'accepts a snapshot without a UID if the cluster name matches',
+      prod,
+      undefined,
+      named('prod-eu1'),
+      undefined,
+      undefined,
+    ],
+    [
+      'refuses a snapshot without a UID if the cluster name differs',
+      prod,
+      undefined,
+      named('test7'),
+      undefined,
+      'different-cluster',
+    ],
+    ['accepts a snapshot with neither a UID nor a manifest', prod, undefined, undefined, undefined, undefined],
+    [
+      "accepts a matching name if this cluster's UID is unknown",
+      anonymous,
+      prod.uid,
+      named('prod-eu1', prod.uid),
+      undefined,
+      undefined,
+    ],
+    [
+      "refuses a different name if this cluster's UID is unknown",
       anonymous,
       test7.uid,
       named('test7', test7.uid),
       undefined,
       'different-cluster',
     ],
-    ['a cluster without a UID, and no name', anonymous, test7.uid, undefined, undefined, 'different-cluster'],
-    ['another cluster, allowed by name', prod, test7.uid, named('test7', test7.uid), 'test7', undefined],
-    ['another cluster, allowed by UID', prod, test7.uid, undefined, test7.uid, undefined],
     [
-      'another cluster, with the wrong name given',
+      "refuses a snapshot without a manifest if this cluster's UID is unknown",
+      anonymous,
+      test7.uid,
+      undefined,
+      undefined,
+      'different-cluster',
+    ],
+    [
+      "accepts another cluster's snapshot if --different-cluster gives its name",
+      prod,
+      test7.uid,
+      named('test7', test7.uid),
+      'test7',
+      undefined,
+    ],
+    [
+      "accepts another cluster's snapshot if --different-cluster gives its UID",
+      prod,
+      test7.uid,
+      undefined,
+      test7.uid,
+      undefined,
+    ],
+    [
+      "refuses another cluster's snapshot if --different-cluster gives a wrong name",
       prod,
       test7.uid,
       named('test7', test7.uid),
       'test8',
       'different-cluster',
     ],
-    ['this cluster, but --different-cluster is given', prod, prod.uid, undefined, 'test7', 'not-a-different-cluster'],
-  ])('is compared with the target cluster: %s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
+    [
+      "refuses --different-cluster for this cluster's own snapshot",
+      prod,
+      prod.uid,
+      undefined,
+      'test7',
+      'not-a-different-cluster',
+    ],
+  ])('%s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
     const looked = inspection({ cluster, snapshot: snapshotWith({ clusterUid, manifest }), differentCluster });
     if (refused === undefined) expect(readyNodes(looked)).toHaveLength(3);
     else expect(refusalOf(looked)).toMatchObject({ reason: refused, exit: 5 });
@@ -313,16 +362,16 @@ describe("the snapshot's cluster", () => {
 });
 
 describe('versions', () => {
-  test.each<[written: string | undefined, runs: string, refused: boolean]>([
-    ['3.4', '3.5.16', false],
-    ['3.5', '3.5.0', false],
-    ['3.5.30', '3.5.0', false],
-    ['3.6', '3.5.16', true],
-    ['3.10', '3.9.1', true],
-    ['3.9', '3.10.1', false],
-    ['4.0', '3.6.1', true],
-    [undefined, '3.4.1', false],
-  ])('decides whether to refuse a snapshot from etcd %s on a node that runs %s: %s', (etcdVersion, runs, refused) => {
+  test.each<[verdict: string, written: string | undefined, runs: string, refused: boolean]>([
+    ['accepts', '3.4', '3.5.16', false],
+    ['accepts', '3.5', '3.5.0', false],
+    ['accepts', '3.5.30', '3.5.0', false],
+    ['refuses', '3.6', '3.5.16', true],
+    ['refuses', '3.10', '3.9.1', true],
+    ['accepts', '3.9', '3.10.1', false],
+    ['refuses', '4.0', '3.6.1', true],
+    ['accepts', undefined, '3.4.1', false],
+  ])('%s a snapshot from etcd %s on a node that runs %s', (_, etcdVersion, runs, refused) => {
     const looked = inspection({
       snapshot: snapshotWith({ etcdVersion }),
       nodeStates: all.map((nodeState) => ({ ...nodeState, etcdVersion: runs })),

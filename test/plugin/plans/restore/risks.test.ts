@@ -19,11 +19,16 @@ test("warns about an agent that runs only in its pod and wouldn't survive a rebo
 
 /** The restore writes 1.25 GiB of etcd data, and 2 GiB into the operation's folder. */
 test.each<[what: string, freeGib: number, more: object, warns: boolean]>([
-  ['enough stays free', 21, {}, false],
-  ['the restore takes free space below the threshold', 20, {}, true],
-  ['the restore writes to other disks', 20, { hasData: false, hasState: false }, false],
-  ['free space is already low', 16, { hasData: false, hasState: false }, true],
-])('warns about image eviction only if needed: %s', (_what, freeGib, more, warns) => {
+  ['does not warn about image eviction if enough disk space stays free', 21, {}, false],
+  ["warns about image eviction if the restore takes free space below the kubelet's threshold", 20, {}, true],
+  [
+    'does not warn about image eviction if the restore writes to other disks',
+    20,
+    { hasData: false, hasState: false },
+    false,
+  ],
+  ['warns about image eviction if free space is already low', 16, { hasData: false, hasState: false }, true],
+])('%s', (_what, freeGib, more, warns) => {
   const imageDisk = { totalBytes: 100 * gib, freeBytes: freeGib * gib, hasData: true, hasState: true, ...more };
   const risks = risksOf([readyOf(nodeStateOf('cp1', { imageDisk }))], snapshot);
   expect(risks).toEqual(

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, utim
 import { join } from 'node:path';
 import { PrivateFolder } from '../../../../plugin/snapshot-source/store/private-folder.ts';
 
-test('has mode 0700, and is deleted with its contents even after a failure', async () => {
+test('the private folder has mode 0700, and is deleted with its contents even after a failure', async () => {
   const base = mkdtempSync('/tmp/kepf-');
   let path = '';
   await expect(

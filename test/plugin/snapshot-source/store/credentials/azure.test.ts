@@ -12,12 +12,12 @@ const azurite = 'http://127.0.0.1:10000';
 const china = 'https://acct.blob.core.chinacloudapi.cn';
 
 test.each<[string, Input, object, string?]>([
-  ['a key', `# prod\n${key}\n`, byKey],
+  ['a file with only an account key', `# prod\n${key}\n`, byKey],
   ['a connection string', `${connection};EndpointSuffix=core.windows.net`, byKey],
   ['a connection string that begins with the key', `AccountKey=${key};AccountName=acct`, byKey],
-  ["a connection string's BlobEndpoint", `${connection};BlobEndpoint=${azurite}/acct;`, byKey, azurite],
+  ['a connection string with a BlobEndpoint', `${connection};BlobEndpoint=${azurite}/acct;`, byKey, azurite],
   [
-    'the suffix of a multi-line connection string',
+    'a multi-line connection string with an EndpointSuffix',
     `${connection};EndpointSuffix=core.chinacloudapi.cn`.replaceAll(';', ';\n'),
     byKey,
     china,
@@ -31,7 +31,7 @@ test.each<[string, Input, object, string?]>([
   ['a connection string in JSON', JSON.stringify({ connectionString: connection }), byKey],
   ['a connection string with a SAS', `BlobEndpoint=${china}/;SharedAccessSignature=${sasToken}`, bySas, china],
   [
-    'az storage account keys list',
+    'the output of `az storage account keys list`',
     JSON.stringify([
       { keyName: 'key1', value: key },
       { keyName: 'key2', value: `A${key.slice(1)}` },
@@ -39,56 +39,80 @@ test.each<[string, Input, object, string?]>([
     byKey,
   ],
   [
-    "Velero's cloud",
+    "Velero's Secret",
     { secret: { cloud: `AZURE_STORAGE_ACCOUNT_ACCESS_KEY=${key}\nAZURE_CLOUD_NAME=AzureChinaCloud\n` } },
     byKey,
     china,
   ],
   ["Gardener's Secret", { secret: { storageAccount: 'acct', storageKey: key } }, byKey],
   ['a Secret with a bare connection string', { secret: { value: connection } }, byKey],
-  ['rclone', `[blob]\ntype = azureblob\naccount = acct\nkey = ${key}\n`, byKey],
-  ['a SAS', `?${sasToken}`, bySas],
-  ['a SAS in quotes', `"${sasToken}"\n`, bySas],
-  ['a SAS in a variable', `sas=${sasToken}\n`, bySas],
+  ['an rclone configuration', `[blob]\ntype = azureblob\naccount = acct\nkey = ${key}\n`, byKey],
+  ['a SAS token', `?${sasToken}`, bySas],
+  ['a SAS token in quotes', `"${sasToken}"\n`, bySas],
+  ['a SAS token in a variable', `sas=${sasToken}\n`, bySas],
   ['a SAS URL', `https://acct.blob.core.windows.net/etcd?${sasToken}\n`, bySas],
-  ["a SAS URL of one's own server", `${azurite}/acct/etcd?${sasToken}`, bySas, azurite],
-  ['an application', `AZURE_TENANT_ID=t\nAZURE_CLIENT_ID=c\nAZURE_CLIENT_SECRET=${secret}\n`, byApplication],
-  ['az ad sp create-for-rbac', JSON.stringify({ appId: 'c', password: secret, tenant: 't' }), byApplication],
+  ['a SAS URL for a self-hosted server', `${azurite}/acct/etcd?${sasToken}`, bySas, azurite],
   [
-    'AKS',
+    "a service principal's variables",
+    `AZURE_TENANT_ID=t\nAZURE_CLIENT_ID=c\nAZURE_CLIENT_SECRET=${secret}\n`,
+    byApplication,
+  ],
+  [
+    'the output of `az ad sp create-for-rbac`',
+    JSON.stringify({ appId: 'c', password: secret, tenant: 't' }),
+    byApplication,
+  ],
+  [
+    'an AKS cloud configuration',
     JSON.stringify({ cloud: 'AzurePublicCloud', tenantId: 't', aadClientId: 'c', aadClientSecret: secret }),
     byApplication,
   ],
   [
-    "Azure's variable among others",
+    "an environment that also has other services' variables",
     { environment: { GCP_SERVICE_ACCOUNT_KEY: 'eyJ9', AZURE_STORAGE_KEY: key } },
     byKey,
   ],
-])('reads %s', async (_what, input, expected, ...[endpoint]) => {
+])('reads Azure credentials from %s', async (_what, input, expected, ...[endpoint]) => {
   const { credentials, options } = await taken(url, input);
   expect(credentials).toEqual(expected);
   expect(options.endpoint).toBe(endpoint);
 });
 
 const github = { AZURE_TENANT_ID: 't', GITHUB_CLIENT_ID: 'c', GITHUB_CLIENT_SECRET: secret };
-test.each<[Input, string]>([
-  [`AZURE_CLIENT_SECRET=${secret}\n`, 'Azure needs'],
-  [{ environment: { GCP_SERVICE_ACCOUNT_KEY: key } }, 'Azure needs'],
-  [{ environment: github }, 'Azure needs'],
-  [{ secret: github }, 'Azure needs'],
-  [`GCP_SERVICE_ACCOUNT_KEY=${secret}AA`, 'Azure needs'],
-  [`AccountEndpoint=https://acct.documents.azure.com;AccountKey=${key};`, 'Azure needs'],
-  ['AZURE_STORAGE_KEY=${KEY}', 'not expanded'],
-  [`AZURE_STORAGE_KEY=${secret}!`, 'not an account key'],
-  [connection.replace('acct', 'another'), 'AccountName is not acct'],
-  [`${connection};BlobEndpoint=https://backups.example`, 'not the blob service'],
-  [`QueueEndpoint=https://acct.queue.example;SharedAccessSignature=${sasToken}`, 'no BlobEndpoint'],
-  [`AZURE_STORAGE_KEY=${key}\nAZURE_CLOUD_NAME=Mars`, 'no known Azure cloud'],
-  [`https://another.blob.core.windows.net/etcd?${sasToken}`, 'not the blob service of the account acct'],
-  [`https://acct.blob.core.windows.net/logs?${sasToken}`, 'for the container logs'],
-  [`${sasToken}&se=2020-01-01T00%3A00%3A00Z`, 'expired at 2020-01-01'],
-  [`${sasToken}&ss=qt`, 'blob service'],
-  ['AZURE_STORAGE_SAS_TOKEN=sv=2025-01-05', 'no signature'],
-])('refuses %j without showing the secret', async (input, why) => {
+test.each<[string, Input, string]>([
+  ['a client secret without a tenant and client ID', `AZURE_CLIENT_SECRET=${secret}\n`, 'Azure needs'],
+  ["another service's key in the environment", { environment: { GCP_SERVICE_ACCOUNT_KEY: key } }, 'Azure needs'],
+  ["another service's client secret in the environment", { environment: github }, 'Azure needs'],
+  ["another service's client secret in a Secret", { secret: github }, 'Azure needs'],
+  ["another service's key in a file", `GCP_SERVICE_ACCOUNT_KEY=${secret}AA`, 'Azure needs'],
+  [
+    'a Cosmos DB connection string',
+    `AccountEndpoint=https://acct.documents.azure.com;AccountKey=${key};`,
+    'Azure needs',
+  ],
+  ['an unexpanded variable', 'AZURE_STORAGE_KEY=${KEY}', 'not expanded'],
+  ['a malformed account key', `AZURE_STORAGE_KEY=${secret}!`, 'not an account key'],
+  ['a connection string for another account', connection.replace('acct', 'another'), 'AccountName is not acct'],
+  [
+    "a BlobEndpoint that is not the account's blob service",
+    `${connection};BlobEndpoint=https://backups.example`,
+    'not the blob service',
+  ],
+  [
+    'a SAS connection string without a BlobEndpoint',
+    `QueueEndpoint=https://acct.queue.example;SharedAccessSignature=${sasToken}`,
+    'no BlobEndpoint',
+  ],
+  ['an unknown Azure cloud', `AZURE_STORAGE_KEY=${key}\nAZURE_CLOUD_NAME=Mars`, 'no known Azure cloud'],
+  [
+    'a SAS URL for another account',
+    `https://another.blob.core.windows.net/etcd?${sasToken}`,
+    'not the blob service of the account acct',
+  ],
+  ['a SAS URL for another container', `https://acct.blob.core.windows.net/logs?${sasToken}`, 'for the container logs'],
+  ['an expired SAS token', `${sasToken}&se=2020-01-01T00%3A00%3A00Z`, 'expired at 2020-01-01'],
+  ['a SAS token that excludes the blob service', `${sasToken}&ss=qt`, 'blob service'],
+  ['a SAS token without a signature', 'AZURE_STORAGE_SAS_TOKEN=sv=2025-01-05', 'no signature'],
+])('refuses %s without showing the secret', async (_what, input, why) => {
   expect(await refused(url, input)).toContain(why);
 });

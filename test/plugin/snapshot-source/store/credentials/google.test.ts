@@ -8,21 +8,25 @@ const keyWith = (more: object) => JSON.stringify({ ...account, ...more });
 const key = keyWith({});
 
 test.each<[string, Input]>([
-  ['a key', `${key}\n`],
-  ['a key in base64', Buffer.from(key).toString('base64')],
-  ['a key in a file of variables', `GOOGLE_CREDENTIALS='${key}'\n`],
+  ['a JSON file', `${key}\n`],
+  ['a base64-encoded file', Buffer.from(key).toString('base64')],
+  ['a file of variables', `GOOGLE_CREDENTIALS='${key}'\n`],
   ['a Secret', { secret: { bucket: 'x', 'serviceaccount.json': key } }],
   ['the environment', { environment: { FIREBASE_KEY: keyWith({ client_email: 'c@d' }), GOOGLE_CREDENTIALS: key } }],
-])('reads %s', async (_what, input) => {
+])('reads a service account key from %s', async (_what, input) => {
   expect((await taken(url, input)).credentials).toEqual({ kind: 'google', key });
 });
 
 test.each<[string, Input, string]>([
-  ['an identity that names a file and a server', `{"type":"external_account","x":"${secret}"}`, 'JSON key'],
-  ['half a file', key.slice(0, -2), 'not valid JSON'],
+  ['external_account credentials', `{"type":"external_account","x":"${secret}"}`, 'JSON key'],
+  ['a truncated key file', key.slice(0, -2), 'not valid JSON'],
   ['a damaged private key', keyWith({ private_key: secret }), 'private_key is damaged'],
-  ['another universe without an endpoint', keyWith({ universe_domain: 'x.example' }), 'https://storage.x.example'],
-  ['two keys', { secret: { a: key, b: keyWith({ client_email: 'c@d' }) } }, 'a and b disagree'],
+  [
+    'a custom universe_domain without an endpoint',
+    keyWith({ universe_domain: 'x.example' }),
+    'https://storage.x.example',
+  ],
+  ['a Secret with two different keys', { secret: { a: key, b: keyWith({ client_email: 'c@d' }) } }, 'a and b disagree'],
   ["another service's variable", { environment: { FIREBASE_KEY: key } }, 'JSON key'],
   ['a missing file', { environment: { GOOGLE_APPLICATION_CREDENTIALS: `/${secret}` } }, 'ENOENT'],
 ])('refuses %s without showing the secret', async (_what, input, why) => {
