@@ -75,7 +75,7 @@ describe('restore milestones', () => {
     ['ignores a probe sent before all API servers had stopped', [ready('cp1', 1.9, 2.1)], []],
     ['uses the first probe sent after the stop', [ready('cp1', 2, 2.2), ready('cp1', 2.4)], [['cp1', 2.2]]],
     ['uses the earliest response when probes overlap', [ready('cp1', 3, 3.9), ready('cp1', 3.2, 3.3)], [['cp1', 3.3]]],
-  ])('%s', (_, seen, expected) => {
+  ])('measuring API server downtime %s', (_, seen, expected) => {
     const again = [...readyAgain(seen, firstStopMs + 2_000)];
     expect(again.map(([node, ms]) => [node, (ms - firstStopMs) / 1000])).toEqual(expected);
   });

@@ -62,7 +62,7 @@ const points = [
 
 describe('resuming without the dead node', () => {
   testEach(points, ['exchange.n3.exchange'])(
-    'finishes the restore when a node dies during %s',
+    'finishes the restore when a node dies during the step %s',
     async (step) => {
       const dead = step.split('.')[1] ?? '';
       const living = scene.names.filter((name) => name !== dead);

@@ -105,7 +105,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
   }, 120_000);
 
   testEach(resumable, ['start-etcd'])(
-    'resumes after the plugin is killed during %s',
+    'resumes after the plugin is killed during the %s phase',
     async (phase) => {
       await leftBare();
       const id = await scene.killPluginAt(phase, add());
@@ -115,7 +115,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
   );
 
   testEach(canGoBack, ['start-etcd'])(
-    'rolls back without leftovers after the plugin is killed during %s',
+    'rolls back without leftovers after the plugin is killed during the %s phase',
     async (phase) => {
       await leftBare();
       const before = scene.etcdctl('n1', 'member', 'list');
@@ -129,7 +129,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
   );
 
   testEach(phases, [])(
-    'continues after the agent is killed and restarted during %s',
+    'continues after the agent is killed and restarted during the %s phase',
     async (phase) => {
       await leftBare();
       await expectThere(await scene.killAgentAt(phase, add()));

@@ -60,7 +60,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version
   }, 180_000);
 
   testEach(['set-up', 'add', 'start-etcd', 'promote', 'stop-n3', 'remove'], [])(
-    'resumes after the plugin is killed during %s, then swaps the members back',
+    'resumes after the plugin is killed during the %s phase, then swaps the members back',
     async (phase) => {
       const id = await scene.killPluginAt(phase, replace('n3', 'n4'));
       await expectMembers(await scene.plugin('operation', 'resume', id), 'n1', 'n2', 'n4');

@@ -28,7 +28,7 @@ async function savedAs(name: string, uid: string): Promise<void> {
   expect(await scene.plugin('snapshot', 'save', `${name}.db`)).toMatchObject({ code: 0 });
 }
 
-test('takes on the identity of the cluster that the restored snapshot came from', async () => {
+test("restoring another cluster's snapshot gives this cluster the other cluster's identity", async () => {
   await savedAs('first', first);
   await savedAs('other', other);
   expect(await restore('first')).toEqual({ code: 0, reason: undefined });

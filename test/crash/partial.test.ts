@@ -111,7 +111,7 @@ describe('restoring two of three nodes', () => {
     120_000,
   );
 
-  testEach(['not killed', 'the plugin killed when the fence is being lifted'], ['not killed'])(
+  testEach(['uninterrupted', 'resumed after the plugin is killed while lifting the fence'], ['uninterrupted'])(
     'rejoin lifts the fence, and the agent leaves the new etcd running (%s)',
     async (who) => {
       const { etcd, agent } = scene.cluster.member('n3');
@@ -120,7 +120,7 @@ describe('restoring two of three nodes', () => {
       for (const process of [etcd, agent]) process.kill('SIGCONT');
       await untilStopped('n3');
       const rejoin = ['member', 'rejoin', 'n3', ...consent];
-      if (who === 'not killed') expectCode(await scene.plugin(...rejoin), 0);
+      if (who === 'uninterrupted') expectCode(await scene.plugin(...rejoin), 0);
       else expectCode(await scene.plugin('operation', 'resume', await scene.killPluginAt('lift-fence', rejoin)), 0);
       await sleep(nextPollMs);
       for (const name of ['n1', 'n3']) {

@@ -362,7 +362,7 @@ const steps = [
 const usualStep = 'force-new-cluster.n1.force-new-cluster';
 
 describeEach(versions, ['3.5'])('etcd %s', (version) => {
-  describeEach(steps, [usualStep])('killed during %s', (step) => killedAt(step, version));
+  describeEach(steps, [usualStep])('a recovery interrupted during the step %s', (step) => killedAt(step, version));
 });
 
 function killedAt(step: string, version: EtcdVersion): void {

@@ -109,7 +109,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     phases.filter((phase) => phase !== 'prepare'),
     ['set-aside'],
   )(
-    'resumes after the plugin is killed during %s',
+    'resumes after the plugin is killed during the %s phase',
     async (phase) => {
       const id = await rejoinKilledAt(phase);
       await expectBack(await plugin('operation', 'resume', id));
@@ -118,7 +118,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
   );
 
   testEach(canGoBack, ['set-aside'])(
-    'rolls back to the original members after the plugin is killed during %s',
+    'rolls back to the original members after the plugin is killed during the %s phase',
     async (phase) => {
       const before = etcdctl('n1', 'member', 'list');
       const id = await rejoinKilledAt(phase);
@@ -148,7 +148,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
   );
 
   testEach(phases, ['remove'])(
-    'continues after the agent is killed and restarted during %s',
+    'continues after the agent is killed and restarted during the %s phase',
     async (phase) => {
       await expectBack(await scene.killAgentAt(phase, rejoining));
     },

@@ -100,7 +100,7 @@ describe('an interrupted restore', () => {
   );
 
   testEach(stopped, ['start-etcd.n1.start'])(
-    'resumes after the plugin is killed during %s',
+    'resumes after the plugin is killed during the step %s',
     async (step) => {
       const later = writeLater();
       const id = await restoreKilledAt(step);
@@ -126,7 +126,7 @@ describe('an interrupted restore', () => {
   );
 
   testEach(steps, ['stop-etcd.n3.stop', 'exchange.n2.exchange'])(
-    'rolls back after the plugin is killed during %s',
+    'rolls back after the plugin is killed during the step %s',
     async (step) => {
       const later = writeLater();
       const id = await restoreKilledAt(step);
@@ -136,7 +136,7 @@ describe('an interrupted restore', () => {
   );
 
   testEach(steps, ['prepare.n2.build', 'exchange.n2.exchange'])(
-    'continues after the agent is killed and restarted during %s',
+    'continues after the agent is killed and restarted during the step %s',
     async (step) => {
       const later = writeLater();
       await expectRestored(await scene.killAgentAt(step, ['restore', snapshot, ...consent]), later);

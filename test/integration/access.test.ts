@@ -273,7 +273,7 @@ describe('access files', () => {
     ['in a newer format', 'access-file-version', (good) => ({ text: JSON.stringify({ ...good, formatVersion: 2 }) })],
     ['expired', 'access-file-expired', (good) => ({ text: JSON.stringify({ ...good, ...expired }) })],
     ['from another installation', 'agent-untrusted', (good) => ({ text: JSON.stringify({ ...good, ...foreign }) })],
-  ])('rejects a file that is %s with reason %s and a next step', async (_, reason, make) => {
+  ])('rejects an access file that is %s, with the reason %s and a next step', async (_, reason, make) => {
     const file = join(work, 'bad.json');
     const { text, mode = 0o600 } = make(JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess);
     writeFileSync(file, text, { mode: 0o600 });
@@ -354,7 +354,7 @@ describe('enrolling', () => {
     expect(await register('n1')).toEqual(before);
   });
 
-  test('an agent with a damaged register opens no port and reports why, until it is enrolled again', async () => {
+  test('an agent with a damaged node register opens no port and reports why, until it is enrolled again', async () => {
     const state = join(cluster.member('n2').directory, 'state/access');
     const before = readFileSync(join(state, 'register.json'), 'utf8');
     cpSync(state, join(work, 'kept'), { recursive: true });

@@ -105,25 +105,28 @@ afterEach(async () => {
   expect({ status, log }).toEqual({ status: 200, log: expect.not.stringContaining('unhandled rejection') as unknown });
 });
 
-test('finds the routes and their parameters', () => {
+test("this suite discovers the agent's routes and their parameters", () => {
   expect(routes).toContainEqual({ method: 'POST', path: '/v1/backup/take' });
   expect(routes.length).toBeGreaterThan(50);
   expect(parameters).toContain('revision');
 });
 
 test.each<[what: string, body: string | Buffer]>([
-  ['JSON that is cut short', '{"store":{"name":'],
+  ['truncated JSON', '{"store":{"name":'],
   ['null', 'null'],
-  ['fields of the wrong type', '{"store":7,"name":[],"names":"x","plan":null,"revision":"1","draft":true}'],
+  ['JSON with fields of the wrong type', '{"store":7,"name":[],"names":"x","plan":null,"revision":"1","draft":true}'],
   ['binary data', Buffer.alloc(70_000, 0xfe)],
-])('survives a bad request body: %s', async (_what, body) => {
+])('the agent survives a request body of %s', async (_what, body) => {
   await Promise.all(routes.map((route) => send(route, { body })));
 });
 
-test.each(['', '-1', '1e99', 'no/such/../thing', '%00', '%ff%'])('survives "%s" in every parameter', async (value) => {
-  const query = parameters.map((name) => `${name}=${value}`).join('&');
-  await Promise.all(routes.map(({ method, path }) => send({ method, path: `${path}?${query}` })));
-});
+test.each(['', '-1', '1e99', 'no/such/../thing', '%00', '%ff%'])(
+  'the agent survives "%s" in every parameter',
+  async (value) => {
+    const query = parameters.map((name) => `${name}=${value}`).join('&');
+    await Promise.all(routes.map(({ method, path }) => send({ method, path: `${path}?${query}` })));
+  },
+);
 
 test('survives unknown IDs, nodes and methods', async () => {
   const below = ['r-0000', 'r-0000/steps', 'n9/v1/agent', 'n1/v1/nothing', '%', '/'];
@@ -140,7 +143,7 @@ test('survives callers that cancel before the answer', async () => {
 
 const mistypedStores = ['node://WORK/missing/parent/dir', 'node://WORK/file/below', 'exec://no-such-program'];
 
-test.each(mistypedStores)('survives well-formed requests for the store %s', async (url) => {
+test.each(mistypedStores)('the agent survives well-formed requests for the unusable store %s', async (url) => {
   const store = { definition: { url: url.replace('WORK', work) } };
   const names = { name: 'missing.db', names: ['missing.db'], snapshot: 'latest' };
   const body = JSON.stringify({ store, ...names, rules: { keepLast: 1 }, dryRun: true, cluster: { name: 'local' } });

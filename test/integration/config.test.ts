@@ -30,11 +30,16 @@ async function valuesOf(name: string): Promise<string[] | undefined> {
 }
 
 test.each([
-  [`quota=8 ${agreed}`, 5, /would fill this quota/],
-  [`heartbeat-interval=500 ${agreed}`, 5, /config set heartbeat-interval=500 election-timeout=5000/],
-  ['data-dir=/tmp', 2, /not a setting/],
-  [`log-level=default ${agreed}`, 0, /Nothing to do/],
-])('config set %s changes nothing', async (words, code, says) => {
+  ['refuses a quota that the data would already fill', `quota=8 ${agreed}`, 5, /would fill this quota/],
+  [
+    'refuses a heartbeat interval that is too long for the election timeout',
+    `heartbeat-interval=500 ${agreed}`,
+    5,
+    /config set heartbeat-interval=500 election-timeout=5000/,
+  ],
+  ['rejects a flag that is not a supported setting', 'data-dir=/tmp', 2, /not a setting/],
+  ['does nothing if a setting already has the requested value', `log-level=default ${agreed}`, 0, /Nothing to do/],
+])('config set %s', async (_, words, code, says) => {
   const ran = await plugin(`config set ${words}`);
   expect(ran.stdout + ran.stderr).toMatch(says);
   expect(ran.code).toBe(code);

@@ -152,7 +152,7 @@ describe('a member selected with --from', () => {
     ['record', 'disk'],
     ['record', './named/ --compress zstd'],
   ] as const)(
-    'with a bad %s is not saved to %s, and is marked as damaged until a check passes',
+    'with a damaged database %s is not saved to "%s", and is marked as damaged until a check passes',
     async (how, to) => {
       const before = stored();
       const repair = await spoil('n2', how);

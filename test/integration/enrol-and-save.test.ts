@@ -64,7 +64,7 @@ test('signs manifests through an agent when there is no access file', async () =
   expect(await signerOf(silent)).toBeUndefined();
 });
 
-test('a second run changes nothing', async () => {
+test('a second install changes nothing', async () => {
   const before = read(join(directory, 'prod.json'));
   expect(await run()).toMatchObject({ enrolled: ['cp1'], written: false });
   expect(read(join(directory, 'prod.json'))).toEqual(before);

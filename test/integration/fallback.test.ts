@@ -81,14 +81,14 @@ const listening = async (server: Server): Promise<number> => {
 };
 
 test.each<[string, () => Promise<number>]>([
-  ['nobody listens', () => freePort()],
+  ["nothing listens on the API server's port", () => freePort()],
   ['the API server is silent', () => listening(createServer())],
   ['the API server hangs up', () => listening(createServer((socket) => socket.destroy()))],
   ['the API server is silent after the handshake', () => listening(silent())],
   ['the API server returns 503', () => listening(answering(503, 'service unavailable'))],
   ['the API server returns 504', () => listening(answering(504, 'context deadline exceeded'))],
 ])(
-  'falls back within 3 s and says so when %s',
+  'falls back to direct access within 3 s, and says so, when %s',
   async (_, start) => {
     const port = await start();
     const ran = await status(await situation(port));
@@ -117,7 +117,7 @@ test.each<[string, () => Server, string]>([
   ],
   ['the certificate is not valid yet', () => answering(200, '', shown(authority, 48 * 3_600_000)), 'api-certificate'],
 ])(
-  'does not fall back when %s',
+  'does not fall back to direct access when %s',
   async (_, make, reason) => {
     const ran = await status(await situation(await listening(make())));
     expect(ran.stderr).toContain(`reason  ${reason}`);

@@ -180,9 +180,9 @@ describe('without a kubeconfig or access file', () => {
 
 describe('with a kubeconfig whose API server is down', () => {
   test.each<[string, () => { server: string; certificate: string }]>([
-    ['the one that the agents know', () => ({ server: apiServer.url, certificate: api })],
+    ['the API server that the agents know', () => ({ server: apiServer.url, certificate: api })],
     ['on this node, as kubeadm configures it', () => ({ server: 'https://127.0.0.1:1', certificate: api })],
-  ])('uses the local agent if the server is %s', async (_, of) => {
+  ])("uses the local agent if the kubeconfig's server is %s", async (_, of) => {
     const { server, certificate } = of();
     const ran = await plugin(['status'], onNode('n2', { KUBECONFIG: kubeconfig(server, certificate) }));
     expect(ran).toMatchObject({
@@ -207,7 +207,7 @@ describe('with a kubeconfig whose API server is down', () => {
   test.each<[string, () => { server: string; certificate: string }]>([
     ['from another cluster', () => ({ server: 'https://127.0.0.1:1', certificate: other })],
     ['on another machine with the same CA', () => ({ server: 'https://127.9.9.9:1', certificate: api })],
-  ])('does not use the local agent if the server is %s, but suggests --access', async (_, of) => {
+  ])("suggests --access instead of using the local agent if the kubeconfig's server is %s", async (_, of) => {
     const { server, certificate } = of();
     const ran = await plugin(['status'], onNode('n2', { KUBECONFIG: kubeconfig(server, certificate) }));
     expect(ran).toMatchObject({ code: 1, stdout: '' });

@@ -1,4 +1,4 @@
-/** A client may vanish at any moment: a closed laptop, Ctrl-C, a killed script. The agent must survive that. */
+/** The agent must survive a client that disconnects at any moment, for example on Ctrl-C or when a laptop sleeps. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -46,7 +46,7 @@ describe('the agents survive a plugin killed at any moment', () => {
     ['doctor', () => ['doctor']],
     ['logs', () => ['logs', 'n1', '--follow']],
   ])(
-    '%s',
+    'during %s',
     async (_, argv) => {
       for (const [at, momentMs] of momentsMs.entries())
         await plugin(argv(at), { meanwhile: (child) => void sleep(momentMs).then(() => child.kill('SIGKILL')) });

@@ -52,14 +52,17 @@ afterAll(async () => {
 });
 
 describe('snapshots', () => {
-  test.each(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift'])('verifies %s', async (given) => {
-    const { stdout, stderr } = done(await plugin('snapshot', 'verify', given));
-    expect(stdout).toContain('is intact and unaltered');
-    expect(stderr).not.toContain('write-ahead');
-  });
+  test.each(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift'])(
+    'snapshot verify accepts the input "%s"',
+    async (given) => {
+      const { stdout, stderr } = done(await plugin('snapshot', 'verify', given));
+      expect(stdout).toContain('is intact and unaltered');
+      expect(stderr).not.toContain('write-ahead');
+    },
+  );
 
   test.each(['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'])(
-    'reads %s, including writes that are only in its log',
+    'reads a member\'s data from "%s", including writes that are only in its write-ahead log',
     async (given) => {
       const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
       expect(stdout).toContain('/early');
@@ -109,11 +112,11 @@ describe('snapshots', () => {
   });
 
   test.each([
-    ['two', 5, 'two/snapshot_1.db, two/snapshot_2.db'],
-    ['empty', 1, 'without member/snap/db'],
-    ['cut.db.xz', 1, 'cut off'],
-    ['-', 1, 'it is empty'],
-  ])('refuses the input "%s" and says why', async (given, code, words) => {
+    ['a directory with two snapshots', 'two', 5, 'two/snapshot_1.db, two/snapshot_2.db'],
+    ['an empty directory', 'empty', 1, 'without member/snap/db'],
+    ['a truncated xz file', 'cut.db.xz', 1, 'cut off'],
+    ['empty standard input', '-', 1, 'it is empty'],
+  ])('refuses %s and says why', async (_, given, code, words) => {
     expect(expectCode(await plugin('snapshot', 'status', given), code).stderr).toContain(words);
   });
 

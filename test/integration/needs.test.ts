@@ -92,7 +92,7 @@ describe('defrag', () => {
   });
 
   test.each(['n2', 'n1'])(
-    'is refused by the agent of %s even without an earlier check, as in a scheduled run',
+    'of a member with a full disk is refused by the agent on %s even without an earlier check, as in a scheduled run',
     async (node) => {
       using _ = filledUp(4 * mib);
       const signal = AbortSignal.timeout(30_000);

@@ -45,7 +45,7 @@ describe('the standard tools open our files', () => {
     ['zstd', ['zstd', '-d', '-q', '-c']],
     ['gzip', ['gzip', '-d', '-c']],
     ['none', ['cat']],
-  ] as const)('open an encrypted file with the compression "%s"', async (compress, [program, ...flags]) => {
+  ] as const)('decrypt and unpack a file with the compression "%s"', async (compress, [program, ...flags]) => {
     await writeFile(at('ours.age'), await all(seal(file('plain'), { compress, encryptTo: [recipient] }).bytes));
     await run('age', ['-d', '-i', at('key'), '-o', at('ours'), at('ours.age')]);
     await run('sh', ['-c', `${[program, ...flags].join(' ')} <"$1" >"$2"`, 'sh', at('ours'), at('opened')]);
@@ -75,10 +75,10 @@ describe('we open files from the standard tools', () => {
     ['zstd -19 --long', 'zstd -q -19 --long -c "$1" | age -r "$2"'],
     ['zstd in two frames', '{ head -c 1000 "$1" | zstd -q -c; tail -c +1001 "$1" | zstd -q -c; } | age -r "$2"'],
     ['zstd without a checksum', 'zstd -q --no-check -c "$1" | age -r "$2"'],
-    ['zstd by several threads', 'zstd -q -T4 -c "$1" | age -r "$2"'],
+    ['multi-threaded zstd', 'zstd -q -T4 -c "$1" | age -r "$2"'],
     ['gzip', 'gzip -c "$1" | age -r "$2"'],
-    ['age alone', 'age -r "$2" "$1"'],
-  ])('%s', async (_, line) => {
+    ['age without compression', 'age -r "$2" "$1"'],
+  ])('opens a file written by %s', async (_, line) => {
     await run('sh', ['-c', `(${line}) >"$3"`, 'sh', at('plain'), recipient, at('theirs')]);
     expect((await all(unseal(file('theirs'), { identities }).bytes)).equals(plain)).toBe(true);
   });

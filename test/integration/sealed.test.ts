@@ -82,7 +82,7 @@ test.each([
   ['get', 'widgets.example.com/two'],
   ['keys', '/registry', '--values'],
   ['usage', '-o', 'json'],
-])('%s prints the same for a sealed and a plain snapshot', async (command, ...more) => {
+])('snapshot %s prints the same for an encrypted and a plain snapshot', async (command, ...more) => {
   const sealed = await plugin('snapshot', command, `s/${name}`, ...more, '--identity', 'key.txt');
   const plain = await plugin('snapshot', command, 'plain.db', ...more);
   expect(sealed).toMatchObject({ code: 0, stdout: plain.stdout });
@@ -94,7 +94,7 @@ test.each([
   });
 });
 
-test("status shows the same figures, with the sealed file's name", async () => {
+test("status shows the same figures for an encrypted snapshot, with the encrypted file's name", async () => {
   const figures = async (...argv: string[]) => {
     const { hash, revision, totalKey, file } = JSON.parse(
       (await plugin('snapshot', 'status', ...argv, '-o', 'json')).stdout,
@@ -107,8 +107,8 @@ test("status shows the same figures, with the sealed file's name", async () => {
 });
 
 test.each<[string, () => string[]]>([
-  ['a file', () => [`s/${name}`]],
-  ['the newest of a store', () => ['latest', '--store', './s']],
+  ['an encrypted file', () => [`s/${name}`]],
+  ['the newest snapshot in a store', () => ['latest', '--store', './s']],
 ])('diff of %s shows what a restore would lose', async (_what, given) => {
   const { code, stdout } = await plugin('snapshot', 'diff', ...given(), '--identity', 'key.txt', '-o', 'json');
   expect(code).toBe(0);
@@ -125,7 +125,7 @@ describe('prompts for the key at a terminal without echoing it', () => {
 
   test.each<[string, () => Typed[]]>([
     ['the key itself', () => [{ when: asked, type: `${identity}\r` }]],
-    ['the name of its file', () => [{ when: asked, type: 'key.txt\r' }]],
+    ['the name of a key file', () => [{ when: asked, type: 'key.txt\r' }]],
     [
       'a second attempt after a typo',
       () => [

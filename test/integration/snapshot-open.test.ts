@@ -181,7 +181,7 @@ test.each([
   [['before.db', '--shell', '-o', 'json'], 2, /--shell needs standard input/],
   [['before.db', '--node', 'n9'], 2, /no control-plane node "n9"/],
   [['missing.db'], 1, /missing\.db/],
-])('rejects %j', async (argv, code, message) => {
+])('snapshot open rejects the arguments %j', async (argv, code, message) => {
   const ran = await plugin(['snapshot', 'open', ...argv]);
   expectCode(ran, code);
   expect(ran.stderr).toMatch(message);

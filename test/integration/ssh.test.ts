@@ -86,12 +86,12 @@ test("transfers bytes unchanged and reports a failed command's stderr", async ()
 });
 
 describe('through a jump host', () => {
-  test('ProxyJump', async () => {
+  test('connects with ProxyJump', async () => {
     configure('  ProxyJump bastion');
     expect(await whoIsThere()).toMatchObject(there());
   });
 
-  test('ProxyCommand', async () => {
+  test('connects with ProxyCommand', async () => {
     configure('  ProxyCommand ssh -W %h:%p bastion');
     expect(await whoIsThere()).toMatchObject(there());
   });

@@ -139,8 +139,8 @@ test.each([
 });
 
 test.each([
-  ['every address of both families', '::', ['::1', '127.0.0.1']],
-  ['IPv6 alone', '::1', ['::1']],
+  ['all IPv4 and IPv6 addresses', '::', ['::1', '127.0.0.1']],
+  ['a single IPv6 address', '::1', ['::1']],
 ])(
   'listens on %s',
   async (_, host, addresses) => {
@@ -183,7 +183,7 @@ test('reports a port that is in use, and binds it once it is free', async () => 
 }, 20_000);
 
 describe('socket-only requests', () => {
-  test('refuses network requests for the CA key, for updates to the register and for one-off certificates', async () => {
+  test('refuses network requests for the CA key, for updates to the node register and for one-off certificates', async () => {
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
     using session = new AgentSession(await dialAgent(target, anna, AbortSignal.timeout(5_000)), agent.node);
     const send = { method: 'PUT', json: { nodes: [], certificates: [], revocations: [] } } as const;

@@ -105,7 +105,7 @@ test('an exec into the pod suggests running install while the program is missing
   expect(exitedWith('', stderr, 'cp1')).toMatchObject({ next: 'kubectl etcd install', node: 'cp1' });
 });
 
-test('runs the keeper and the bridge as soon as the program has been delivered', async () => {
+test("the pod runs the agent's keep and bridge commands as soon as the program has been delivered", async () => {
   program(onNodes.program, 'new');
   await untilSaid('new: /usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs keep');
   expect((await bridge()).stdout).toBe('new: /usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs bridge\n');

@@ -110,7 +110,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('takes every scheduled backup, and none from the split-off member', async () => {
+test('takes every scheduled backup, but never from a member that has formed its own cluster', async () => {
   const path = join(work, 'backups');
   mkdirSync(path);
   await ask('n2', 'PUT', storePath.stores, storeReply, { store: { name: 'nas', url: `node://${path}` } });

@@ -12,7 +12,7 @@ test("the project's manifest follows every rule and has the current version", ()
   expect(parseDocument(text).getIn(['spec', 'version'])).toBe(`v${programVersion}`);
 });
 
-describe('rejects what krew would reject', () => {
+describe("validation by krew's rules", () => {
   const long = 'word '.repeat(17).trim();
   const amd64 = { matchLabels: { os: 'linux', arch: 'amd64' } };
   test.each<[path: (string | number)[], value: unknown, problem: string]>([
@@ -48,7 +48,7 @@ describe('rejects what krew would reject', () => {
     [['spec', 'platforms', 0, 'files', 3, 'from'], 'COPYING', 'spec.platforms.0.files: LICENSE is missing'],
     [['spec', 'platforms', 0, 'bin'], 'kubectl-other', 'spec.platforms.0.bin: kubectl-other is not among'],
     [['spec', 'platforms', 0, 'checksum'], 'x', 'spec.platforms.0.checksum: Invalid key'],
-  ])('the field %j set to %j', (path, value, problem) => {
+  ])('rejects the field %j set to %j', (path, value, problem) => {
     const broken: unknown = structuredClone(parse(text));
     setIn(broken, path, value);
     expect(manifestProblems('etcd.yaml', broken)).toContainEqual(expect.stringContaining(problem));

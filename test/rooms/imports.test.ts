@@ -58,7 +58,7 @@ describe('rooms', () => {
     expect(own.filter(({ to }) => others.some((other) => within(to, other))).map(arrow)).toEqual([]);
   });
 
-  test('CONTRIBUTING.md lists every room, and each imports only rooms below it', () => {
+  test('CONTRIBUTING.md lists every source folder ("room"), and each imports only from lower layers', () => {
     const [, lists = ''] = /```rooms\n([^]*?)```/.exec(read('CONTRIBUTING.md')) ?? [];
     const levels = new Map<string, number>();
     let side = '';
@@ -76,7 +76,7 @@ describe('rooms', () => {
   });
 
   test.each(rooms)(
-    '%s is imported only through the files listed in its DOORS, and each of those files is used',
+    '%s is imported only through the entry points in its DOORS file, and each entry point is used',
     (room) => {
       const [purpose, ...lines] = read(`${room}/DOORS`).split('\n');
       const doors = lines.filter(Boolean).map((line) => `${room}/${line}`);

@@ -14,7 +14,7 @@ beforeAll(() => {
 afterAll(() => giveBack());
 
 test.each(reported)(
-  '$title: violates $rule without the safety checks, and does no harm with them',
+  'if $title, the rule "$rule" is violated only when the safety checks are off',
   async ({ rule, ...story }) => {
     // Try several seeds, because some stories are races, and one extra request in the product shifts every later random
     // delay.

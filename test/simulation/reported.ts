@@ -17,7 +17,7 @@ const laterMs = 3_600_000;
 
 export const reported: readonly Reported[] = [
   {
-    title: 'nodes with all data are rejoined to the empty cluster of a wiped one',
+    title: "nodes that have all the data are rejoined to a wiped node's empty cluster",
     rule: 'write-lost',
     acts: [
       { afterMs: soonMs, text: 'cp1 loses its data' },
@@ -39,7 +39,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a restore that had stopped nothing is resumed when the cluster has served for long',
+    title: 'a restore that had stopped nothing is resumed after the cluster has long been serving',
     rule: 'write-lost',
     acts: [
       { afterMs: soonMs, text: 'restore a.db', killedWhen: '"event":"begun","step":"prepare' },
@@ -47,7 +47,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a restore that had stopped one API server is resumed when the cluster has served for long',
+    title: 'a restore that had stopped one API server is resumed after the cluster has long been serving',
     rule: 'write-lost',
     acts: [
       { afterMs: soonMs, text: 'restore a.db', killedWhen: '"event":"begun","step":"stop-control-plane' },
@@ -73,7 +73,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a member is rejoined by two people',
+    title: 'two people rejoin the same member',
     rule: 'wrong-member',
     acts: [
       { afterMs: soonMs, text: 'member rejoin cp3', thinksMs },
@@ -89,7 +89,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a second restore sets revisions back',
+    title: 'a second restore lowers the revision',
     rule: 'revision-again',
     acts: [
       { afterMs: soonMs, text: 'restore a.db', thinksMs },
@@ -97,7 +97,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a recovery from a member that lags sets revisions back',
+    title: 'a recovery from a lagging member lowers the revision',
     rule: 'revision-again',
     acts: [
       { afterMs: soonMs, text: 'cp1 is cut off' },

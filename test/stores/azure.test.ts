@@ -73,7 +73,7 @@ describe('under faults', () => {
     [403, 'AuthorizationPermissionMismatch', 'store-forbidden'],
     [403, 'AuthenticationFailed', 'store-credentials-refused'],
     [404, 'ContainerNotFound', 'store-bucket-missing'],
-  ])('%d %s fails immediately, without a retry', async (answer, code, reason) => {
+  ])('a request that gets HTTP %d %s fails immediately, without a retry', async (answer, code, reason) => {
     const store = await open('refused', proxy.endpoint);
     proxy.asked.length = 0;
     proxy.fault = () => ({ answer, code });

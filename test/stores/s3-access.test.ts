@@ -98,21 +98,21 @@ describe('temporary credentials', () => {
   });
 
   test.each<[string, () => NodeJS.ProcessEnv]>([
-    ['of this shell', () => ({ ...keys(), AWS_SESSION_TOKEN: sessionToken })],
-    ['of a profile', () => ({ AWS_PROFILE: 'backup' })],
+    ['from environment variables', () => ({ ...keys(), AWS_SESSION_TOKEN: sessionToken })],
+    ['from an AWS profile', () => ({ AWS_PROFILE: 'backup' })],
     [
-      "of the machine's role",
+      "from the machine's IAM role",
       () => ({ AWS_EC2_METADATA_DISABLED: 'false', AWS_EC2_METADATA_SERVICE_ENDPOINT: roles.endpoint }),
     ],
     [
-      "of a pod's role, through Pod Identity",
+      "from a pod's role, through Pod Identity",
       () => ({
         AWS_CONTAINER_CREDENTIALS_FULL_URI: `${roles.endpoint}/pod`,
         AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE: join(home, 'token'),
       }),
     ],
     [
-      "of a service account's role",
+      "from a service account's role",
       () => ({
         AWS_WEB_IDENTITY_TOKEN_FILE: join(home, 'token'),
         AWS_ROLE_ARN: 'arn:aws:iam::123456789012:role/backup',
@@ -120,7 +120,7 @@ describe('temporary credentials', () => {
         AWS_REGION: 'us-east-1',
       }),
     ],
-  ])('accepts the credentials %s', async (_whose, environment) => {
+  ])('are accepted %s', async (_whose, environment) => {
     const { accessKeyId, secretAccessKey } = swift.credentials;
     const profile = [`aws_access_key_id=${accessKeyId}`, `aws_secret_access_key=${secretAccessKey}`];
     writeFileSync(

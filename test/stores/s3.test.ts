@@ -69,12 +69,12 @@ describe('under faults', () => {
   const askedFor = (matching: RegExp) => proxy.asked.filter((line) => matching.test(line)).length;
 
   test.each<[string, RegExp, Fault]>([
-    ['a part is answered with 500', /partNumber=2/, { answer: 500, code: 'InternalError' }],
+    ['the upload of a part gets HTTP 500', /partNumber=2/, { answer: 500, code: 'InternalError' }],
     ['the server responds with SlowDown', /^(PUT|POST)/, { answer: 503, code: 'SlowDown' }],
-    ['the connection breaks in a part', /partNumber=1/, { cutRequestAfter: 1_000_000 }],
+    ['the connection breaks during the upload of a part', /partNumber=1/, { cutRequestAfter: 1_000_000 }],
     ['the response to a part is lost', /partNumber=2/, { cutAnswerAfter: 0 }],
-    ['the last request is answered with 500', /POST.*uploadId/, { answer: 500, code: 'InternalError' }],
-    ['the response to the last request is lost', /POST.*uploadId/, { cutAnswerAfter: 0 }],
+    ['the request that completes the upload gets HTTP 500', /POST.*uploadId/, { answer: 500, code: 'InternalError' }],
+    ['the response to the request that completes the upload is lost', /POST.*uploadId/, { cutAnswerAfter: 0 }],
     ['every response is slow', /./, { delayMs: 300 }],
   ])('a write succeeds when %s', async (_what, matching, fault) => {
     fails(matching, 2, fault);
@@ -98,9 +98,9 @@ describe('under faults', () => {
   });
 
   test.each<[string, RegExp, Fault]>([
-    ['cut in the middle, again and again', /^GET/, { cutAnswerAfter: 5_000_000 }],
-    ['answered with 503', /^GET/, { answer: 503, code: 'SlowDown' }],
-  ])('a read succeeds when it is %s', async (_what, matching, fault) => {
+    ['the response is repeatedly cut off midway', /^GET/, { cutAnswerAfter: 5_000_000 }],
+    ['the server responds with HTTP 503', /^GET/, { answer: 503, code: 'SlowDown' }],
+  ])('a read succeeds when %s', async (_what, matching, fault) => {
     await put('one');
     fails(matching, 3, fault);
     expect((await readAll(store, 'one')).equals(large)).toBe(true);
@@ -167,8 +167,8 @@ describe('under faults', () => {
   test.each<[string, number, string, string]>([
     ['access is denied for a part', 403, 'AccessDenied', 'store-forbidden'],
     ['the token has expired', 400, 'ExpiredToken', 'store-credentials-expired'],
-    ['the key is not known', 403, 'InvalidAccessKeyId', 'store-credentials-refused'],
-    ['there is no room', 507, 'InsufficientStorage', 'store-full'],
+    ['the access key is unknown', 403, 'InvalidAccessKeyId', 'store-credentials-refused'],
+    ['the store is full', 507, 'InsufficientStorage', 'store-full'],
   ])('fails immediately, without a retry, when %s', async (_what, answer, code, reason) => {
     fails(/partNumber=2/, 100, { answer, code });
     await expect(put('one')).rejects.toMatchObject({ reason, message: withUrl(store) });

@@ -37,11 +37,11 @@ export function storeSuite(options: {
 
   describe('a written file', () => {
     test.each([
-      ['empty', 0],
-      ['one byte', 1],
-      ['100 kB', 100_000],
-      ['more than a part', largeBytes],
-    ])('can be read and listed with the right size: %s', async (_what, sizeBytes) => {
+      ['is empty', 0],
+      ['has one byte', 1],
+      ['has 100 kB', 100_000],
+      ['is larger than one upload part', largeBytes],
+    ])('can be read, and is listed with the right size, if it %s', async (_what, sizeBytes) => {
       const bytes = randomBytes(sizeBytes);
       const startedMs = Date.now();
       const written = await store.write('one.db', inPieces(bytes), { expectedBytes: sizeBytes }, never);
@@ -86,15 +86,15 @@ export function storeSuite(options: {
     });
 
     test.each([
-      ['the middle', { offsetBytes: 10, lengthBytes: 20 }, [10, 30]],
+      ['in the middle', { offsetBytes: 10, lengthBytes: 20 }, [10, 30]],
       ['from an offset to the end', { offsetBytes: 999_990 }, [999_990, 1_000_000]],
-      ['the beginning', { offsetBytes: 0, lengthBytes: 1 }, [0, 1]],
-      ['longer than the file', { offsetBytes: 999_999, lengthBytes: 500 }, [999_999, 1_000_000]],
-      ['at its end', { offsetBytes: 1_000_000 }, [0, 0]],
-      ['past its end', { offsetBytes: 2_000_000, lengthBytes: 5 }, [0, 0]],
-      ['zero bytes', { offsetBytes: 5, lengthBytes: 0 }, [0, 0]],
-      ['over several buffers', { offsetBytes: 100_001, lengthBytes: 777_777 }, [100_001, 877_778]],
-    ])('can be read by range: %s', async (_what, range, [from = 0, to = 0]) => {
+      ['at the beginning', { offsetBytes: 0, lengthBytes: 1 }, [0, 1]],
+      ['that extends past the end', { offsetBytes: 999_999, lengthBytes: 500 }, [999_999, 1_000_000]],
+      ['that starts at the end', { offsetBytes: 1_000_000 }, [0, 0]],
+      ['that starts past the end', { offsetBytes: 2_000_000, lengthBytes: 5 }, [0, 0]],
+      ['of zero bytes', { offsetBytes: 5, lengthBytes: 0 }, [0, 0]],
+      ['that spans several buffers', { offsetBytes: 100_001, lengthBytes: 777_777 }, [100_001, 877_778]],
+    ])('can be read with a range %s', async (_what, range, [from = 0, to = 0]) => {
       const bytes = randomBytes(1_000_000);
       await store.write('ranged', inPieces(bytes), {}, never);
       expect((await readAll(store, 'ranged', range)).equals(bytes.subarray(from, to))).toBe(true);
@@ -153,10 +153,10 @@ export function storeSuite(options: {
 
   describe('an unfinished write', () => {
     test.each([
-      ['at once', 0],
+      ['immediately', 0],
       ['after 100 kB', 100_000],
       ['after parts were sent', largeBytes],
-    ])("leaves nothing and rethrows the source's error: %s", async (_when, sizeBytes) => {
+    ])('leaves nothing and rethrows the error if the source fails %s', async (_when, sizeBytes) => {
       const broken = new Error('the source broke');
       const breaking = interrupted(randomBytes(sizeBytes), () => Promise.reject(broken));
       await expect(store.write('broken', breaking, {}, never)).rejects.toBe(broken);
@@ -214,8 +214,8 @@ export function storeSuite(options: {
     }
   });
 
-  describe('a missing file', () => {
-    test("is reported with the store's URL, and deleting it succeeds", async () => {
+  describe('a file', () => {
+    test("that is missing is reported with the store's URL, and deleting it succeeds", async () => {
       const missing = { reason: 'store-file-missing', message: withUrl(store) };
       await expect(store.stat('nowhere', never)).rejects.toMatchObject(missing);
       await expect(readAll(store, 'nowhere')).rejects.toMatchObject(missing);
@@ -225,7 +225,7 @@ export function storeSuite(options: {
     });
 
     test.each(['', '.hidden', 'a/b', '../a', 'a\0b', 'a\nb', 'half.part', 'x'.repeat(201)])(
-      'is rejected if its name is invalid: %j',
+      'with the invalid name %j is rejected',
       async (name) => {
         const bad = { reason: 'bad-file-name' };
         await expect(store.write(name, inPieces(Buffer.from('x')), {}, never)).rejects.toMatchObject(bad);

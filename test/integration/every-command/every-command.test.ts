@@ -33,7 +33,7 @@ function leavesOf(command: Command, above: readonly string[] = []): string[] {
   return command.commands.flatMap((each) => leavesOf(each, [...above, each.name()]));
 }
 
-test('every command has a step', () => {
+test('this suite runs every command', () => {
   // Listing the commands doesn't use the context.
   const commands = leavesOf(kubectlEtcd({} as CommandContext));
   expect(commands).toContain('snapshot save');
