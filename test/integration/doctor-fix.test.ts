@@ -32,7 +32,7 @@ test.each([
   ['--allow-data-loss', 2, 'need --fix'],
   ['--fix --dead n9', 2, 'n9'],
 ])(
-  'doctor %s exits with %d',
+  '`doctor %s` is refused with exit code %d',
   async (flags, code, words) => {
     const ran = await scene.plugin('doctor', ...flags.split(' '));
     expect({ code: ran.code, stderr: ran.stderr }).toEqual({ code, stderr: expect.stringContaining(words) });
@@ -63,11 +63,11 @@ test('-o json lists the remedy, and with --fix also the commands that ran', asyn
 }, 60_000);
 
 testAll.each([
-  ['a wrong name', 'other\r', 5, 'not "other"'],
-  ['Ctrl-C', '\u0003', 130, 'nothing was touched'],
-  ["the cluster's name", 'local\r', 0, 'Ran: kubectl etcd member start n1'],
+  ['refuses to act on a wrong cluster name', 'other\r', 5, 'not "other"'],
+  ['changes nothing on Ctrl-C', '\u0003', 130, 'nothing was touched'],
+  ["runs the remedy once the user types the cluster's name", 'local\r', 0, 'Ran: kubectl etcd member start n1'],
 ])(
-  'at a terminal, shows the plan and acts on what the user types: %s',
+  'at a terminal, doctor --fix shows the plan and %s',
   async (_, type, exit, words) => {
     await scene.powerCut();
     const { environment, directory: cwd } = scene.cluster;

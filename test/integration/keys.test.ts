@@ -93,7 +93,7 @@ async function change(...argv: string[]) {
 
 describe('put and del', () => {
   test.concurrent.each(encrypted)(
-    '%s: the undo restores the stored bytes, and nothing is stored in plain text',
+    'with %s encryption, the undo restores the stored bytes, and nothing is stored in plain text',
     async (_, resource, kind) => {
       const key = `/registry/${resource}/default/db`;
       await kubernetes.create('default', {
@@ -131,11 +131,11 @@ describe('put and del', () => {
   );
 
   test.concurrent.each([
-    ['bytes', Buffer.from([0x2f, 0xff, 0x00, 0x0a]), Buffer.from([0xff, 0x00, 0xfe])],
-    ['quotes and a long name', Buffer.from(`/it's ${'größe '.repeat(80)}`), Buffer.alloc(0)],
-    ['the form of a flag', Buffer.from('--force'), Buffer.from('x')],
-    ['the form of an object', Buffer.from('pods/x'), Buffer.from('x')],
-  ])('the undo restores key, value and lease: %s', async (_, key, value) => {
+    ['has non-UTF-8 bytes', Buffer.from([0x2f, 0xff, 0x00, 0x0a]), Buffer.from([0xff, 0x00, 0xfe])],
+    ['is long and contains a quote', Buffer.from(`/it's ${'größe '.repeat(80)}`), Buffer.alloc(0)],
+    ['looks like a flag', Buffer.from('--force'), Buffer.from('x')],
+    ['looks like an object name', Buffer.from('pods/x'), Buffer.from('x')],
+  ])('undoing del restores the key, value and lease if the key %s', async (_, key, value) => {
     const lease = String(randomBytes(8).readBigUInt64BE() >> 1n);
     await gateway('lease/grant', { ID: lease, TTL: 3600 });
     await gateway('kv/put', { key: key.toString('base64'), value: value.toString('base64'), lease });

@@ -33,7 +33,7 @@ describe('volumes', () => {
     ['claim-first', 'pvc/data', 1, 'pv/claim-first'],
     ['volume-first', 'pv/volume-first', 0, 'pvc/data'],
   ])(
-    'rebinds a volume whose reclaim policy is Delete to its new claim (%s)',
+    'rebinds a volume whose reclaim policy is Delete to its new claim (put-back order: %s)',
     async (namespace, first, code, second) => {
       const here = await withBoundClaim(namespace, 'Delete');
       await here.lose('pv');

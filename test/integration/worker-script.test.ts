@@ -30,7 +30,7 @@ function run(node: string, authority: Credentials, cutOff = 0) {
 }
 
 test.each(['a file', 'embedded'])(
-  'installs the new certificate and the extended CA if the old certificate was %s',
+  'installs the new certificate and the extended CA on a worker whose old certificate was %s',
   (where) => {
     const conf = '/etc/kubernetes/kubelet.conf';
     const old = read(kubeletPem);
@@ -52,10 +52,14 @@ test.each(['a file', 'embedded'])(
 );
 
 test.each([
-  ['another node', () => run('worker-1', ca), /is not worker-1;/],
-  ['another cluster', () => run('worker-10', makeAuthority({ clusterName: 'kubernetes' })), /another cluster/],
-  ['a truncated script', () => run('worker-10', ca, 150), /syntax error/i],
-])('changes nothing when run with %s', (_, attempt, said) => {
+  ['it runs on another node', () => run('worker-1', ca), /is not worker-1;/],
+  [
+    'it runs in another cluster',
+    () => run('worker-10', makeAuthority({ clusterName: 'kubernetes' })),
+    /another cluster/,
+  ],
+  ['it is truncated', () => run('worker-10', ca, 150), /syntax error/i],
+])('the worker script changes nothing if %s', (_, attempt, said) => {
   const before = filesBelow(root);
   const { status, stderr } = attempt();
   expect({ failed: status !== 0, stderr }).toEqual({ failed: true, stderr: expect.stringMatching(said) });

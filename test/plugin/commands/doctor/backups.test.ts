@@ -63,30 +63,36 @@ test.each<
     as?: ScheduleRecord,
   ]
 >([
-  ['no backup for a day', [run(-2)], { ...main, cron: '0 3 * * 0' }, ['no-recent-snapshot', again], [run(0)]],
   [
-    'the last backup is missing',
+    'reports that there has been no backup for a day',
+    [run(-2)],
+    { ...main, cron: '0 3 * * 0' },
+    ['no-recent-snapshot', again],
+    [run(0)],
+  ],
+  [
+    'reports that the last scheduled backup is missing',
     [run(-7 * hour, failed('store-full', 'make room')), run(-0.9)],
     main,
     ['backup-overdue', status, 'make room', again],
     [run(0)],
   ],
   [
-    'a manual backup failed',
+    'reports a failed manual backup',
     [run(-1 * hour, failed('store-full', 'make room')), thisMorning],
     main,
     ['backup-failed', 'make room', again],
     [run(0)],
   ],
   [
-    'a member had a cluster of its own, and is back',
+    'does not report an old failure of a member that had formed its own cluster and has since rejoined',
     [run(-7 * hour, { ...failed('member-outside', 'bring it back'), node: 'cp3' }), thisMorning],
     main,
     [],
     [],
   ],
   [
-    'changes are not saved',
+    'reports that incremental backups are failing',
     [thisMorning, changes(-2 * hour), changes(-hour / 60, failed('database-out-of-reach', 'turn them off'))],
     increments,
     ['backup-overdue', status, 'turn them off'],
@@ -94,7 +100,7 @@ test.each<
     main,
   ],
   [
-    'the backup holds far less data',
+    'reports a backup that holds far less data than the previous backup',
     [run(-7 * hour, { holdsLess })],
     main,
     [
@@ -106,13 +112,13 @@ test.each<
     [run(0)],
   ],
   [
-    'the backup failed its drill',
+    'reports a backup that failed its restore drill',
     [thisMorning, run(-6 * hour, { kind: 'drill', ...failed('drill-differs', 'look at the disk') })],
     main,
     ['drill-failed', 'look at the disk', 'kubectl etcd drill latest --store nas'],
     [run(0, { kind: 'drill' })],
   ],
-])('reports backup problems: %s', (_what, before, schedule, expected, done, as = schedule) => {
+])('doctor %s', (_what, before, schedule, expected, done, as = schedule) => {
   expect(findings(before, [schedule])).toEqual(expected.length === 0 ? [] : [expected]);
   expect(findings([...before, ...done], [as])).toEqual([]);
 });

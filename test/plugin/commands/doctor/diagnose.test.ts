@@ -35,7 +35,7 @@ describe('advice', () => {
   const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
   const cases: [string, (Change | undefined)[], string, string[], number][] = [
     [
-      'quorum kept, one node off: replace it only if it is gone for good',
+      'one node is off, quorum is intact: switch the node on, and replace it only if it is gone for good',
       [undefined, undefined, agentSilent],
       'critical member-down cp3',
       [
@@ -46,14 +46,14 @@ describe('advice', () => {
       1,
     ],
     [
-      'quorum kept, a damaged log: rejoin the member',
+      "one member's log is damaged, quorum is intact: rejoin the member",
       [undefined, undefined, exits(crc)],
       'critical member-down cp3',
       ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
       1,
     ],
     [
-      'quorum kept, one data directory is empty',
+      'one data directory is empty, quorum is intact: rejoin the member',
       [
         undefined,
         undefined,
@@ -64,7 +64,7 @@ describe('advice', () => {
       1,
     ],
     [
-      'quorum lost, a survivor answers: save a snapshot, then recover with --dead',
+      'quorum is lost and a survivor answers: save a snapshot, then recover with --dead',
       [leaderless(0), agentSilent, exits(crc)],
       'critical quorum-lost cp2,cp3',
       [
@@ -75,14 +75,14 @@ describe('advice', () => {
       4,
     ],
     [
-      'quorum lost to expired certificates: renew them instead of recovering or restoring',
+      'quorum is lost to expired certificates: renew them instead of recovering or restoring',
       [0, 1, 2].map(() => exits('tls: bad certificate', expired)),
       'critical quorum-lost cp1,cp2,cp3',
       ['kubectl etcd certs renew', 'if that does not help: kubectl etcd recover'],
       4,
     ],
     [
-      'quorum lost by full disks',
+      'quorum is lost to full disks: save a snapshot, then free up space',
       [leaderless(0), exits('wal: no space left on device'), exits('write: no space left on device')],
       'critical quorum-lost cp2,cp3',
       [
@@ -94,7 +94,7 @@ describe('advice', () => {
       4,
     ],
     [
-      'nothing left but snapshots',
+      "every member's log is damaged: try a salvage, then restore a snapshot",
       [0, 1, 2].map(() => exits(crc, { snapshots: [] })),
       'critical quorum-lost cp1,cp2,cp3',
       [
@@ -104,7 +104,7 @@ describe('advice', () => {
       4,
     ],
     [
-      'an operation has stopped etcd: resume it first',
+      'an operation has stopped etcd: resume the operation first',
       [0, 1, 2].map(() =>
         exits('stopped by a signal', {
           process: { state: 'absent' },
@@ -122,7 +122,7 @@ describe('advice', () => {
       4,
     ],
     [
-      'enough members but no leader: no recovery is advised',
+      "enough members run but none is leader: save snapshots, but don't recover",
       [leaderless(0), leaderless(1), leaderless(2)],
       'critical no-leader',
       [
@@ -133,7 +133,7 @@ describe('advice', () => {
       1,
     ],
     [
-      'two machines are off or partitioned: no recovery is advised',
+      "two machines are off or partitioned: save a snapshot and bring them back, but don't recover",
       [leaderless(0), agentSilent, agentSilent],
       'critical quorum-unseen cp2,cp3',
       [
@@ -143,14 +143,14 @@ describe('advice', () => {
       4,
     ],
     [
-      'three single-member clusters: the user must choose',
+      'there are three single-member clusters: save each, and let the user choose',
       names.map((name, at) => ({ member: { ...member(at, [name]), ...ownIds(at), memberId: member(at).memberId } })),
       'critical cluster-unclear cp1,cp2,cp3',
       names.map((name) => `kubectl etcd snapshot save --node ${name}`),
       1,
     ],
     [
-      'another process has locked the database: name that process',
+      'another process has locked the database: inspect that process',
       [
         undefined,
         undefined,
@@ -165,14 +165,14 @@ describe('advice', () => {
       1,
     ],
     [
-      'no node answers: the state is unknown',
+      'no node answers: check the status',
       [agentSilent, agentSilent, agentSilent],
       'critical quorum-unknown cp1,cp2,cp3',
       ['kubectl etcd status'],
       1,
     ],
     [
-      'a wiped node formed its own cluster: save both, then rejoin it',
+      'a wiped node formed its own cluster: save both clusters, then rejoin the node',
       [undefined, undefined, { member: { ...member(2, ['cp3']), etcdClusterId: 'bad' } }],
       'critical cluster-of-its-own cp3',
       [
@@ -184,28 +184,28 @@ describe('advice', () => {
       1,
     ],
     [
-      'a wiped first node with its old ids does not count as a survivor',
+      'a wiped first node runs alone with its old IDs: save the real survivor, then recover',
       [{ member: member(0, ['cp1']) }, exits(crc), leaderless(2)],
       'critical quorum-lost cp1,cp2',
       ['kubectl etcd snapshot save --node cp3', 'kubectl etcd recover'],
       4,
     ],
     [
-      'two were wiped, and have clusters of their own with their old ids',
+      'two wiped nodes run alone with their old IDs: save the survivor, then recover',
       [leaderless(0), ...[1, 2].map((at) => ({ member: { ...member(at, names.slice(at, at + 1)), ...ownIds(at) } }))],
       'critical quorum-lost cp2,cp3',
       ['kubectl etcd snapshot save --node cp1', 'kubectl etcd recover'],
       4,
     ],
     [
-      'NOSPACE, read from Status',
+      'a NOSPACE alarm is raised: save a snapshot, then defragment',
       [0, 1, 2].map((at) => ({ member: member(at, names, alarm('NOSPACE')) })),
       'critical alarm-nospace cp3',
       ['kubectl etcd snapshot save --node cp3', 'kubectl etcd defrag'],
       1,
     ],
     [
-      'CORRUPT: save the healthy members, then rejoin the corrupt one',
+      'a CORRUPT alarm is raised: save the healthy members, then rejoin the corrupt member',
       [0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT')) })),
       'critical alarm-corrupt cp3',
       [
@@ -217,7 +217,7 @@ describe('advice', () => {
       1,
     ],
   ];
-  test.each(cases)('suggests the right commands: %s', (_, changes, first, commands, exit) => {
+  test.each(cases)('when %s', (_, changes, first, commands, exit) => {
     const inspection = inspected(changes);
     expect(rulesIn(inspection)[0]).toBe(first);
     expect(diagnose(inspection).diagnosis.findings[0]?.commands.slice(0, commands.length)).toEqual(commands);

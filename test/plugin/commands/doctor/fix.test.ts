@@ -11,7 +11,7 @@ import { inspected } from './inspections.ts';
 
 const anyRemedy = fc.record({ isLossy: fc.boolean(), outcome: fc.constantFrom('refused', 'fails', 'succeeds') });
 
-test('terminates, saves a snapshot first, never runs a refused remedy, and never loses data without permission', async () => {
+test('doctor --fix always terminates, saves a snapshot first, never runs a refused remedy, and never loses data without permission', async () => {
   const inspection = inspected();
   const terminal = terminalInto(() => undefined);
   await fc.assert(

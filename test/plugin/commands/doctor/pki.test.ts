@@ -38,41 +38,57 @@ const withKey = (name: string) => [
 const withPki = { withPki: true };
 
 test.each<[what: string, nodes: readonly Partial<InspectedNode>[], commands: readonly string[] | undefined]>([
-  ['without the PKI', [node([schedule('main')])], ['kubectl etcd schedule set main --with-pki']],
-  ['with the PKI, encrypted by the store', [node([schedule('main', withPki)])], undefined],
   [
-    'with the PKI, encrypted by the schedule',
+    'advises --with-pki if the schedule omits the PKI',
+    [node([schedule('main')])],
+    ['kubectl etcd schedule set main --with-pki'],
+  ],
+  ['is satisfied if the PKI is included and the store encrypts it', [node([schedule('main', withPki)])], undefined],
+  [
+    'is satisfied if the PKI is included and the schedule encrypts it',
     [node([schedule('main', { ...withPki, encryptTo: [key] })], [open])],
     undefined,
   ],
-  ['with the PKI, but the store no longer encrypts', [node([schedule('main', withPki)], [open])], withKey('main')],
-  ['nothing is encrypted', [node([schedule('main')], [open])], withKey('main')],
-  ['not encrypted, though the store would', [node([schedule('main', { encryptTo: [] })])], withKey('main')],
-  ['one of two schedules includes the PKI', [node([schedule('a'), schedule('b', withPki)])], undefined],
   [
-    'prefers the schedule that encrypts',
+    'advises an encryption key if the PKI is included but the store no longer encrypts',
+    [node([schedule('main', withPki)], [open])],
+    withKey('main'),
+  ],
+  [
+    'advises an encryption key and --with-pki if nothing is encrypted',
+    [node([schedule('main')], [open])],
+    withKey('main'),
+  ],
+  [
+    "advises an encryption key if the schedule turns off the store's encryption",
+    [node([schedule('main', { encryptTo: [] })])],
+    withKey('main'),
+  ],
+  ['is satisfied if one of two schedules includes the PKI', [node([schedule('a'), schedule('b', withPki)])], undefined],
+  [
+    'advises adding the PKI to the schedule that encrypts',
     [node([schedule('a', { encryptTo: [] }), schedule('b')])],
     ['kubectl etcd schedule set b --with-pki'],
   ],
   [
-    'the schedule that includes the PKI is paused',
+    'advises --with-pki if the only schedule that includes the PKI is paused',
     [node([schedule('a'), schedule('b', { ...withPki, paused: true })])],
     ['kubectl etcd schedule set a --with-pki'],
   ],
   [
-    'a node that was away knows older versions',
+    'ignores an outdated schedule on a node that was away',
     [node([schedule('main')], [open]), node([schedule('main', { ...withPki, version: 2 })])],
     undefined,
   ],
-  ['no schedules', [node([])], undefined],
-  ['schedules could not be read', [{}], undefined],
+  ['reports nothing if there are no schedules', [node([])], undefined],
+  ['reports nothing if the schedules could not be read', [{}], undefined],
   [
-    'one schedule could not be read',
+    'reports nothing if one schedule could not be read',
     [node([schedule('main')], [sealed], [{ name: 'new', why: 'keep: unknown' }])],
     undefined,
   ],
-  ['stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
-])('warns if no backup includes the PKI: %s', (_what, ofNodes, commands) => {
+  ['reports nothing if the stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
+])('the PKI backup check %s', (_what, ofNodes, commands) => {
   const { findings } = diagnose(inspected([], { ofNodes })).diagnosis;
   expect(findings.map(({ severity, rule, commands: all }) => [severity, rule, all])).toEqual(
     commands === undefined ? [] : [['info', 'pki-not-saved', commands]],
@@ -94,7 +110,7 @@ test('lists what the newest bundle lacks', () => {
 test.each<[what: string, change: Change]>([
   ['a distribution keeps the PKI elsewhere', { etcd: { ...details(0).etcd, managedBy: 'k3s' } as never }],
   ['there is no API server', { apiServer: undefined }],
-])('reports nothing if the PKI cannot be saved: %s', (_what, change) => {
+])('does not advise backing up the PKI if %s', (_what, change) => {
   const inspection = inspected([change, change, change], { ofNodes: [node([schedule('main')])] });
   expect(diagnose(inspection).diagnosis.findings).toEqual([]);
 });

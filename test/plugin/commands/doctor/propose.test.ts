@@ -45,48 +45,68 @@ const well: Node = [undefined];
 const off: Node = [agentSilent];
 
 test.each<[string, Node[], string[], string[]]>([
-  ['a stopped member is started', [well, well, sound(2)], [], ['member start cp3']],
-  ['a damaged member rejoins, whatever its log says', [well, well, damaged(2)], [], ['member rejoin cp3']],
-  ['a member without a data directory rejoins', [well, well, wiped(2)], [], ['member rejoin cp3']],
-  ['a machine that is off is left alone', [well, well, off], [], []],
-  ['a machine that is declared dead loses its member', [well, well, off], ['cp3'], ['member remove cp3']],
-  ['two sound members are started', [sound(0), sound(1), damaged(2)], [], ['member start cp1', 'member start cp2']],
-  ['no data is lost if the other logs are not longer', [damaged(0, 100), damaged(1, 99), sound(2)], [], ['recover']],
+  ['proposes starting a stopped member', [well, well, sound(2)], [], ['member start cp3']],
+  ['proposes rejoining a damaged member, whatever its log says', [well, well, damaged(2)], [], ['member rejoin cp3']],
+  ['proposes rejoining a member without a data directory', [well, well, wiped(2)], [], ['member rejoin cp3']],
+  ['proposes nothing for a machine that is off', [well, well, off], [], []],
   [
-    'extra entries on one member were never acknowledged',
+    'proposes removing the member of a machine that is declared dead',
+    [well, well, off],
+    ['cp3'],
+    ['member remove cp3'],
+  ],
+  [
+    'proposes starting two undamaged members',
+    [sound(0), sound(1), damaged(2)],
+    [],
+    ['member start cp1', 'member start cp2'],
+  ],
+  [
+    'proposes a lossless recovery if no damaged member has a longer log than the survivor',
+    [damaged(0, 100), damaged(1, 99), sound(2)],
+    [],
+    ['recover'],
+  ],
+  [
+    'proposes a lossless recovery if only one member has extra entries, which were never acknowledged',
     [damaged(0, 103), damaged(1, 100), sound(2)],
     [],
     ['recover'],
   ],
   [
-    'extra entries on two members are salvaged, or would be lost',
+    'proposes a salvage before a lossy recovery if two members have extra entries',
     [damaged(0, 103), damaged(1, 103), sound(2)],
     [],
     ['salvage --node cp1 --restore --exact', 'recover, with loss'],
   ],
-  ['two unreadable logs may hold lost writes', [damaged(0), damaged(1), sound(2)], [], ['recover, with loss']],
+  [
+    'marks a recovery as lossy if two logs are unreadable',
+    [damaged(0), damaged(1), sound(2)],
+    [],
+    ['recover, with loss'],
+  ],
   ['never declares a node dead by itself', [damaged(0), off, sound(2)], [], []],
   [
-    'members with sound files are started first, whatever their logs say',
+    'proposes starting members with undamaged files first, whatever their logs say',
     [sound(0, 'walpb: crc mismatch'), sound(1), damaged(2)],
     [],
     ['member start cp1', 'member start cp2', 'recover'],
   ],
   [
-    'without a sound member, the logs of a quorum may give an exact salvage',
+    'proposes an exact salvage first if every member is damaged but a quorum of logs is readable',
     [damaged(0, 103), damaged(1, 100), wiped(2)],
     [],
     ['salvage --restore --exact', 'salvage --restore, with loss'],
   ],
   [
-    'a salvage from one log of three may be a loss',
+    'marks a salvage as lossy if only one log of three is readable',
     [damaged(0, 103), damaged(1), wiped(2)],
     [],
     ['salvage --restore, with loss'],
   ],
-  ['nothing is salvaged while a node is off', [damaged(0, 103), damaged(1, 100), off], [], []],
-  ['--dead is passed on', [damaged(0), off, sound(2)], ['cp2'], ['recover --dead cp2, with loss']],
-])('%s', (_, nodes, dead, expected) => {
+  ['proposes no salvage while a node is off', [damaged(0, 103), damaged(1, 100), off], [], []],
+  ['passes --dead on to recover', [damaged(0), off, sound(2)], ['cp2'], ['recover --dead cp2, with loss']],
+])('doctor %s', (_, nodes, dead, expected) => {
   const remedies = findingsOf(nodes, dead).flatMap((finding) => finding.remedies ?? []);
   expect(remedies.map(({ args, loses }) => args.join(' ') + (loses === undefined ? '' : ', with loss'))).toEqual(
     expected,
@@ -109,10 +129,20 @@ test('points to an intact database when no member can start', () => {
 });
 
 test.each<[string, string, Node[], string[]]>([
-  ['recovery', 'v-7kq2m', [well, well], ['rollback', 'resume, with loss']],
-  ['readdress without quorum', 'n-7kq2m', [sound(1), sound(2)], ['rollback', 'resume, with loss']],
-  ['readdress with quorum', 'n-7kq2m', [well, well], ['resume', 'rollback']],
-])('proposes resuming an interrupted %s first only if resuming loses no data', (_, id, others, expected) => {
+  ['rolling back before resuming an interrupted recovery', 'v-7kq2m', [well, well], ['rollback', 'resume, with loss']],
+  [
+    'rolling back before resuming an interrupted readdress that has no quorum',
+    'n-7kq2m',
+    [sound(1), sound(2)],
+    ['rollback', 'resume, with loss'],
+  ],
+  [
+    'resuming before rolling back an interrupted readdress that has quorum',
+    'n-7kq2m',
+    [well, well],
+    ['resume', 'rollback'],
+  ],
+])('doctor proposes %s', (_, id, others, expected) => {
   const openOperation = { id, title: 'something', by: 'anna', undoing: false };
   const first: Node = others.includes(well) ? [{ openOperation }] : [exits('x', { openOperation })];
   const { remedies } = findingsOf([first, ...others]).find(({ rule }) => rule === 'operation-open') ?? {};
@@ -120,9 +150,9 @@ test.each<[string, string, Node[], string[]]>([
 });
 
 test.each([
-  [-5, false],
-  [5, true],
-])('rejoining a minority member loses data only if it is ahead (lead of %d revisions: %s)', (ahead, isLoss) => {
+  ['lossless if the member is behind the others', -5, false],
+  ['lossy if the member is ahead of the others', 5, true],
+])('rejoining a member whose revision differs is %s', (_, ahead, isLoss) => {
   const holding = (at: number, revision: number): Node => [
     { member: member(at, ['cp1', 'cp2', 'cp3'], { revision, raftIndex: 5000, raftAppliedIndex: 5000 }) },
   ];

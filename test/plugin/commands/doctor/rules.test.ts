@@ -37,7 +37,7 @@ test('reports disk latency in milliseconds', () => {
   ]);
 });
 
-describe('each rule', () => {
+describe('doctor', () => {
   const gib = 1024 ** 3;
   const disk = (freeBytes: number) => ({ disk: { dataDir: '/d', totalBytes: 100 * gib, freeBytes, hasMember: true } });
   const histogram = (upToSeconds: number[], counts: number[]) => ({
@@ -84,119 +84,155 @@ describe('each rule', () => {
   });
 
   const cases: [string, Inspection, string[]][] = [
-    ['disk at 9 %', inspected([disk(9 * gib)]), ['warning disk-nearly-full cp1']],
-    ['disk at 1 %', inspected([disk(1 * gib)]), ['critical disk-nearly-full cp1']],
-    ['disk at 10 %', inspected([disk(10 * gib)]), []],
+    ['warns about a disk with 9 % free', inspected([disk(9 * gib)]), ['warning disk-nearly-full cp1']],
+    ['reports a disk with 1 % free as critical', inspected([disk(1 * gib)]), ['critical disk-nearly-full cp1']],
+    ['accepts a disk with 10 % free', inspected([disk(10 * gib)]), []],
     [
-      'at the quota, most of it free within the file',
+      'notes a database near its quota that is mostly free space',
       inspected([{ member: member(0, names, { dbSizeBytes: 1.7 * gib }) }]),
       ['info quota-nearly-full cp1'],
     ],
     [
-      'at the quota, in use',
+      'warns about a database near its quota that is mostly in use',
       inspected([{ member: member(0, names, { dbSizeBytes: 1.7 * gib, dbInUseBytes: 1.65 * gib }) }]),
       ['warning quota-nearly-full cp1'],
     ],
-    ['a member restarted empty and has caught up', inspected([setBack('nothing')]), ['info member-set-back cp1']],
-    ['a member restarted empty, with unknown losses', inspected([setBack('unknown')]), ['warning member-set-back cp1']],
     [
-      'a member restarted empty, and writes were lost',
+      'notes a member that restarted empty and has caught up',
+      inspected([setBack('nothing')]),
+      ['info member-set-back cp1'],
+    ],
+    [
+      'warns about a member that restarted empty with unknown losses',
+      inspected([setBack('unknown')]),
+      ['warning member-set-back cp1'],
+    ],
+    [
+      'reports a member that restarted empty and lost writes as critical',
       inspected([setBack('something')]),
       ['critical member-set-back cp1'],
     ],
-    ['equal hashes', inspected([], hashed([1, 5], [1, 5], [1, 5])), []],
-    ['one hash differs', inspected([], hashed([1, 5], [2, 5], [1, 5])), ['critical hashes-differ cp2']],
+    ['accepts equal data hashes', inspected([], hashed([1, 5], [1, 5], [1, 5])), []],
+    [
+      'blames the member whose data hash differs',
+      inspected([], hashed([1, 5], [2, 5], [1, 5])),
+      ['critical hashes-differ cp2'],
+    ],
     ['ignores hashes at different compaction revisions', inspected([], hashed([1, 5], [2, 6], [1, 5])), []],
     ['ignores hashes at different revisions', inspected([], hashed([1, 5, 899], [2, 5], [2, 5])), []],
     [
-      'two members differ, so neither can be blamed',
+      'names both members if there are only two hashes and they differ',
       inspected([], hashed([1, 5], [2, 5])),
       ['critical hashes-differ cp1,cp2'],
     ],
-    ['a fast disk', inspected([{ durations: { walFsync: histogram([0.001, 0.008, 0.016], [500, 999, 1000]) } }]), []],
     [
-      'slower than recommended',
+      'accepts a fast disk',
+      inspected([{ durations: { walFsync: histogram([0.001, 0.008, 0.016], [500, 999, 1000]) } }]),
+      [],
+    ],
+    [
+      'notes a disk that is slower than recommended',
       inspected([{ durations: { walFsync: histogram([0.01, 0.016, 0.032], [500, 980, 1000]) } }]),
       ['info slow-disk cp1'],
     ],
     [
-      'so slow that leaders are lost',
+      'warns about a disk that is slow enough to cause leader elections',
       inspected([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [500, 980, 1000]) } }]),
       ['warning slow-disk cp1'],
     ],
-    ['too few samples', inspected([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [1, 2, 3]) } }]), []],
     [
-      'slower than the last bucket',
+      'does not judge disk latency from too few samples',
+      inspected([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [1, 2, 3]) } }]),
+      [],
+    ],
+    [
+      "warns about disk latency beyond the histogram's last bucket",
       inspected([{ durations: { backendCommit: { ...histogram([0.1, 8], [1, 2]), total: 900 } } }]),
       ['warning slow-disk cp1'],
     ],
-    ['clocks within a second', inspected([], clocks(0, 900, -300)), []],
-    ['skew above a second, but within the measurement error', inspected([], clocks(0, 1150, 0)), []],
-    ['one clock two seconds ahead', inspected([], clocks(0, 2000, 0)), ['warning clocks-differ cp2']],
-    ['this machine’s own clock is wrong: no finding about the nodes', inspected([], clocks(7000, 7000, 7000)), []],
-    ['expired', inspected([ofRole('etcd-server', { notAfter: inDays(-1) })]), ['critical certificate-expired cp1']],
+    ['accepts clocks that agree within a second', inspected([], clocks(0, 900, -300)), []],
+    ['accepts clock skew above a second if it is within the measurement error', inspected([], clocks(0, 1150, 0)), []],
+    ['warns about a clock that is two seconds ahead', inspected([], clocks(0, 2000, 0)), ['warning clocks-differ cp2']],
     [
-      'expires in 29 days',
+      "does not blame the nodes if only the local machine's clock is wrong",
+      inspected([], clocks(7000, 7000, 7000)),
+      [],
+    ],
+    [
+      'reports an expired certificate as critical',
+      inspected([ofRole('etcd-server', { notAfter: inDays(-1) })]),
+      ['critical certificate-expired cp1'],
+    ],
+    [
+      'warns about a certificate that expires in 29 days',
       inspected([ofRole('etcd-peer', { notAfter: inDays(29) })]),
       ['warning certificate-soon cp1'],
     ],
-    ['expires in 31 days', inspected([ofRole('etcd-peer', { notAfter: inDays(31) })]), []],
+    ['accepts a certificate that expires in 31 days', inspected([ofRole('etcd-peer', { notAfter: inDays(31) })]), []],
     [
-      'the authority expires in half a year',
+      'warns about a CA that expires in 100 days',
       inspected([ofRole('etcd-ca', { notAfter: inDays(100) })]),
       ['warning authority-soon cp1'],
     ],
     [
-      'a key that does not match',
+      'reports a key that does not match its certificate',
       inspected([ofRole('etcd-server', { key: 'other' })]),
       ['critical certificate-key cp1'],
     ],
-    ['no key', inspected([ofRole('apiserver-etcd-client', { key: 'missing' })]), ['critical certificate-key cp1']],
     [
-      'a certificate from another CA',
+      'reports a certificate whose key is missing',
+      inspected([ofRole('apiserver-etcd-client', { key: 'missing' })]),
+      ['critical certificate-key cp1'],
+    ],
+    [
+      'reports a certificate from another CA',
       inspected([ofRole('etcd-peer', { signed: false })]),
       ['critical certificate-authority cp1'],
     ],
     [
-      'without the address of its member',
+      "warns about a certificate that doesn't cover its member's address",
       inspected([ofRole('etcd-peer', { notCovered: ['10.0.0.11'] })]),
       ['warning certificate-names cp1'],
     ],
     [
-      'a peer certificate without client usage',
+      'warns about a peer certificate without client usage',
       inspected([ofRole('etcd-peer', { usages: ['server'] })]),
       ['warning certificate-usage cp1'],
     ],
-    ['a server certificate without client usage', inspected([ofRole('etcd-server', { usages: ['server'] })]), []],
     [
-      'a file that is missing',
+      'accepts a server certificate without client usage',
+      inspected([ofRole('etcd-server', { usages: ['server'] })]),
+      [],
+    ],
+    [
+      'reports a missing certificate file',
       inspected([
         { certificates: [{ role: 'etcd-server', file: '/x', problem: { reason: 'host-file-missing', what: 'no' } }] },
       ]),
       ['critical certificate-missing cp1'],
     ],
     [
-      'nodes of two authorities',
+      'reports a node that has a different CA',
       inspected([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other'] })]),
       ['critical authorities-differ cp3'],
     ],
     [
-      'a CA in rotation counts as one CA',
+      'accepts a node that has a second CA during a rotation',
       inspected([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other', 'etcd-ca'] })]),
       [],
     ],
     [
-      'a copy in the manifest directory',
+      "warns about a copy of etcd's manifest in the manifest directory",
       inspected([withPods(['etcd.yaml', 'etcd'], ['etcd.yaml.bak', 'etcd'])]),
       ['warning manifest-copy cp1'],
     ],
     [
-      'a copy of the API server’s manifest',
+      "warns about a copy of the API server's manifest",
       inspected([withPods(['kube-apiserver.yaml', 'kube-apiserver'], ['old', 'kube-apiserver'])]),
       ['warning manifest-copy cp1'],
     ],
     [
-      'a separate etcd is not a copy',
+      "does not mistake a separate etcd's manifest for a copy",
       inspected([
         {
           ...withPods(['etcd.yaml', 'etcd'], ['etcd-events.yaml', 'etcd-events']),
@@ -209,7 +245,7 @@ describe('each rule', () => {
       [],
     ],
     [
-      'two ambiguous etcd manifests: neither is called a copy',
+      'calls neither of two ambiguous etcd manifests a copy',
       inspected([
         {
           ...withPods(['a.yaml', 'a-etcd'], ['b.yaml', 'b-etcd']),
@@ -218,40 +254,48 @@ describe('each rule', () => {
       ]),
       [],
     ],
-    ['another pod is not a copy', inspected([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]), []],
     [
-      'kubeadm’s own manifest, while all is well',
+      "does not mistake another pod's manifest for a copy",
+      inspected([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]),
+      [],
+    ],
+    [
+      'notes an --initial-cluster that lists only the node itself, as kubeadm writes it',
       inspected([initial('cp1=https://10.0.0.11:2380')]),
       ['info initial-cluster-alone cp1'],
     ],
-    ['initial-cluster-state=existing is safe', inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]), []],
     [
-      'kubeadm’s own manifest, and no data',
+      'accepts an --initial-cluster that lists only the node itself with --initial-cluster-state=existing',
+      inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]),
+      [],
+    ],
+    [
+      'reports an --initial-cluster that lists only the node itself as critical if the node has no data',
       inspected([{ ...initial('cp1=x'), ...exits('x', { disk: { ...disk(60 * gib).disk, hasMember: false } }) }]),
       ['critical member-down cp1', 'critical initial-cluster-alone cp1'],
     ],
     [
-      'members that are gone, in a manifest',
+      'notes an --initial-cluster that lists a former member',
       inspected([initial('cp1=x,cp2=y,cp9=z', 'existing')]),
       ['info initial-cluster-stale cp1'],
     ],
     [
-      '--force-new-cluster left',
+      'reports a leftover --force-new-cluster as critical',
       inspected([initial('a,b', 'existing', true)]),
       ['critical force-new-cluster-left cp1'],
     ],
     [
-      'an unstarted learner',
+      'warns about a learner that never started',
       inspected(withMembers([...listed(names), unstarted(true)])),
       ['warning member-never-started'],
     ],
     [
-      'an unstarted voter: four votes, three are there',
+      'reports a voter that never started as critical',
       inspected(withMembers([...listed(names), unstarted(false)])),
       ['critical member-never-started', 'info even-number'],
     ],
     [
-      'two members',
+      'warns about a two-member cluster and its fenced third node',
       inspected(
         [0, 1]
           .map((at) => ({ member: member(at, ['cp1', 'cp2']) }))
@@ -260,17 +304,17 @@ describe('each rule', () => {
       ['warning fenced cp3', 'warning even-number'],
     ],
     [
-      'lists that differ',
+      "warns if the members' member lists differ",
       inspected([{ member: member(0, names.slice(0, 2)) }]),
       ['warning member-lists-differ cp1,cp2,cp3'],
     ],
     [
-      'an old 3.5 gets the upgrade note',
+      'notes the upgrade risk of an old etcd 3.5',
       inspected([{ member: member(0, names, { version: '3.5.16' }) }]),
       ['info upgrade-trap cp1'],
     ],
     [
-      '3.6 beside an old 3.5',
+      'reports etcd 3.6 next to an old 3.5 as critical',
       inspected([
         { member: member(0, names, { version: '3.5.25' }) },
         { member: member(1, names, { version: '3.6.14' }) },
@@ -278,30 +322,30 @@ describe('each rule', () => {
       ['critical upgrade-trap cp1'],
     ],
     [
-      '3.6.3 may not start again when a member has left',
+      'warns that etcd 3.6.3 may fail to restart after a member leaves',
       inspected([{ member: member(0, names, { version: '3.6.3' }) }]),
       ['warning restart-trap cp1', 'info upgrade-to-3-7 cp1'],
     ],
-    ['3.4 knows no such trap', inspected([{ member: member(0, names, { version: '3.4.30' }) }]), []],
+    ['reports no version risk for etcd 3.4', inspected([{ member: member(0, names, { version: '3.4.30' }) }]), []],
     [
-      'peer URLs of another address',
+      'warns if the configured peer URLs differ from the member list',
       inspected([{ etcd: { ...details(0).etcd, peerUrls: ['https://10.9.9.9:2380'] } as never }]),
       ['warning peer-urls-differ cp1'],
     ],
     [
-      'an API server configured with a removed member',
+      'warns about an API server that is configured with a removed member',
       inspected([
         { apiServer: { url: 'x', state: 'ready', etcdServers: ['https://127.0.0.1:2379', 'https://10.0.0.99:2379'] } },
       ]),
       ['warning etcd-servers-gone cp1'],
     ],
     [
-      'an API server configured with a host name',
+      'accepts an API server that reaches etcd by host name',
       inspected([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://etcd.example:2379'] } }]),
       [],
     ],
     [
-      'etcd runs on other machines: quorum is not reported as lost',
+      'reports quorum as unknown, not lost, if etcd runs on other machines',
       inspected(
         [0, 1, 2].map(() => ({
           member: gone,
@@ -313,44 +357,52 @@ describe('each rule', () => {
       ['critical quorum-unknown'],
     ],
     [
-      'an API server configured with current members',
+      'accepts an API server that is configured with current members',
       inspected([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://10.0.0.12:2379'] } }]),
       [],
     ],
     [
-      'an API server that is not ready',
+      'warns about an API server that is not ready',
       inspected([{ apiServer: { url: 'x', state: 'silent', etcdServers: [] } }]),
       ['warning api-server-not-ready cp1'],
     ],
     [
-      'an operation is open',
+      'warns about an open operation',
       inspected([{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }]),
       ['warning operation-open cp1'],
     ],
-    ['no known snapshot', inspected([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
     [
-      'reads are not confirmed',
+      'notes that no snapshot is known',
+      inspected([0, 1, 2].map(() => ({ snapshots: [] }))),
+      ['info no-recent-snapshot'],
+    ],
+    [
+      'warns about a member that cannot serve linearizable reads',
       inspected([{ member: member(0, names, { readMs: gone }) }]),
       ['warning reads-unconfirmed cp1'],
     ],
     [
-      'an agent of another version',
+      'warns about an agent of another version',
       inspected([], { ofNodes: [{ agentVersion: '0.0.9' }] }),
       ['warning agent-version cp1'],
     ],
     [
-      'no agent, but etcd is healthy',
+      'only warns about a missing agent if its etcd is healthy',
       inspected([new Failure({ reason: 'no-agent', what: 'none' })], seenFromOthers()),
       ['warning agent-silent cp1'],
     ],
     [
-      'a node that is off and was left out of a recovery',
+      'only warns about a node that is off if a recovery left it out',
       inspected([...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), agentSilent]),
       ['warning even-number', 'warning agent-silent cp3'],
     ],
-    ['a member reachable only from its own node', inspected([], cutOff()), ['warning member-cut-off cp3']],
+    [
+      'warns about a member that is reachable only from its own node',
+      inspected([], cutOff()),
+      ['warning member-cut-off cp3'],
+    ],
   ];
-  test.each(cases)('reports the expected findings: %s', (_, inspection, rules) => {
+  test.each(cases)('%s', (_, inspection, rules) => {
     expect(rulesIn(inspection)).toEqual(rules);
   });
 

@@ -20,24 +20,21 @@ test.each([
 });
 
 test.each([
-  [0o755, 0o644, 1],
-  [0o700, 0o644, 0],
-  [0o755, 0o640, 0],
-])(
-  'reports a key only if other users can read it (folder mode %d, file mode %d, findings: %d)',
-  async (folderMode, fileMode, times) => {
-    const folder = mkdtempSync('/tmp/kex-');
-    const key = `${folder}/server.key`;
-    writeFileSync(key, '');
-    chmodSync(key, fileMode);
-    chmodSync(folder, folderMode);
-    const member = readMember(new Map(), (path) => path);
-    const found = { ...member, etcd: { ...member.etcd, host: 'process', source: '' } as const };
-    const { readable } = await exposureOf(found, [key], new HostRoot('/'));
-    rmSync(folder, { recursive: true });
-    expect(readable).toHaveLength(times);
-  },
-);
+  ['reports a world-readable key', 0o755, 0o644, 1],
+  ['accepts a world-readable key in a private folder', 0o700, 0o644, 0],
+  ['accepts a key that only its owner and group can read', 0o755, 0o640, 0],
+])('%s', async (_, folderMode, fileMode, times) => {
+  const folder = mkdtempSync('/tmp/kex-');
+  const key = `${folder}/server.key`;
+  writeFileSync(key, '');
+  chmodSync(key, fileMode);
+  chmodSync(folder, folderMode);
+  const member = readMember(new Map(), (path) => path);
+  const found = { ...member, etcd: { ...member.etcd, host: 'process', source: '' } as const };
+  const { readable } = await exposureOf(found, [key], new HostRoot('/'));
+  rmSync(folder, { recursive: true });
+  expect(readable).toHaveLength(times);
+});
 
 test('suggests looking for a lost encryption key before deleting objects', () => {
   const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'it is encrypted by aescbc' }];

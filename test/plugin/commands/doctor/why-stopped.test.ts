@@ -42,7 +42,7 @@ const lastWords: [string, string][] = [
   ['an unknown message', 'stopped'],
 ];
 
-test.each(lastWords)('finds the cause from the log line "%s"', (words, ailment) => {
+test.each(lastWords)('diagnoses the log line "%s" as %s', (words, ailment) => {
   const stopped = whyStopped(details(0, exits(words)));
   expect(stopped).toMatchObject({ ailment });
   expect(stopped?.text).toContain(words);
@@ -62,15 +62,19 @@ test('never treats an unknown error as data loss', () => {
 });
 
 test.each([
-  ['it answers', details(0), undefined],
-  ['it runs and logs nothing', details(0, { ...exits('x'), process: { state: 'running' } }), 'silent'],
+  ['finds no problem if etcd answers', details(0), undefined],
   [
-    'an empty directory, whatever the log says',
+    "reports an unresponsive etcd if the process runs but doesn't answer",
+    details(0, { ...exits('x'), process: { state: 'running' } }),
+    'silent',
+  ],
+  [
+    'blames missing data if the data directory is empty, whatever the log says',
     details(0, exits('x', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 5e9, hasMember: false } })),
     'data-missing',
   ],
   [
-    'a full disk, and a log that says something else',
+    'blames a full disk even if the log names another error',
     details(
       0,
       exits('context deadline exceeded', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 0, hasMember: true } }),
@@ -78,7 +82,7 @@ test.each([
     'disk-full',
   ],
   [
-    'etcd runs with an expired certificate, so every client is refused',
+    'blames the certificates if etcd runs with an expired certificate',
     details(0, {
       ...exits('x'),
       process: { state: 'running' },
@@ -87,7 +91,7 @@ test.each([
     'certificates',
   ],
   [
-    'damaged data, and an expired certificate besides',
+    'blames damaged data rather than an expired certificate if both are present',
     details(
       0,
       exits('walpb: crc mismatch', {
@@ -97,22 +101,22 @@ test.each([
     'data-damaged',
   ],
   [
-    'an operation keeps it stopped',
+    'blames an open operation that keeps etcd stopped',
     details(0, exits('stopped by a signal', { openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } })),
     'operation',
   ],
   [
-    'its data is gone, and the agent keeps it from starting',
+    'blames missing data if the agent keeps etcd stopped for that reason',
     details(0, exits('not a directory', { keptStopped: { reason: 'data-gone', what: 'there is no data' } })),
     'data-missing',
   ],
-  ['a fence keeps it stopped', details(0, exits('stopped by a signal', { fencedBy: 'r-1' })), 'fenced'],
+  ['blames a fence that keeps etcd stopped', details(0, exits('stopped by a signal', { fencedBy: 'r-1' })), 'fenced'],
   [
-    'no manifest',
+    'blames a missing manifest',
     details(0, { ...exits('x'), etcd: undefined, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
     'no-manifest',
   ],
-])('finds why etcd is down: %s', (_, seen, ailment) => {
+])('whyStopped %s', (_, seen, ailment) => {
   const plain = JSON.parse(JSON.stringify(seen)) as typeof seen;
   expect(whyStopped(plain)?.ailment).toBe(ailment);
 });

@@ -8,12 +8,24 @@ const [anna, controller] = [entry('anna', 1, 'spec'), entry('controller', 1, 'st
 const rival = entry('bot', 1, 'spec');
 
 test.each([
-  ['the latest entry', [entry('anna', 2, 'spec'), controller], [anna, controller], 'spec.replicas', 'anna'],
-  ['an entry that is new in the same second', [rival, anna], [anna], 'spec.paused', 'bot'],
-  ['the owner of what changed', [controller, anna], [controller, anna], 'status.replicas', 'controller'],
-  ['both managers if either could have made it', [anna, rival], [anna, rival], 'spec.replicas', 'anna or bot'],
-  ['nobody if there are no entries', [], [], 'spec.replicas', undefined],
-])('names the field manager that made a change: %s', (_, now, before, path, expected) => {
+  [
+    'the field manager with the latest entry',
+    [entry('anna', 2, 'spec'), controller],
+    [anna, controller],
+    'spec.replicas',
+    'anna',
+  ],
+  ['a field manager whose entry is new, even within the same second', [rival, anna], [anna], 'spec.paused', 'bot'],
+  [
+    'the field manager that owns the changed field',
+    [controller, anna],
+    [controller, anna],
+    'status.replicas',
+    'controller',
+  ],
+  ['both field managers if either could have made it', [anna, rival], [anna, rival], 'spec.replicas', 'anna or bot'],
+  ['nobody if the object has no managedFields', [], [], 'spec.replicas', undefined],
+])('attributes a change to %s', (_, now, before, path, expected) => {
   const [object, old] = [now, before].map((managedFields) => ({ metadata: { managedFields } }));
   expect(managerOf(object, old, [`${path}: 1 -> 2`])).toBe(expected);
 });

@@ -71,7 +71,7 @@ describe.each<[string, InspectedAccess, string[], (string | null)[]]>([
     ['cp1'],
   ],
 ])('when %s', (_name, inspected, controlPlane, named) => {
-  test(`status reports ${named.length === 0 ? 'no access problem' : named.map((each) => `an access problem${each === null ? '' : ` on ${each}`}`).join(' and ')}`, () => {
+  test(`status reports ${named.length === 0 ? 'no access problem' : 'the access problem'}`, () => {
     const view = accessView(inspected, controlPlane);
     expect(accessProblems(view, inspected, { nowMs, silent: ['down'] }).map((problem) => problem.node)).toEqual(named);
   });

@@ -20,20 +20,32 @@ const changed = (role: CertificateReport['role'], facts: Facts): CertificateRepo
 };
 
 test.each<[string, CertificateReport['role'], Facts, Facts, boolean]>([
-  ['91 days left', 'etcd-peer', valid(-274, 91), {}, false],
-  ['89 days left', 'etcd-peer', valid(-276, 89), {}, true],
-  ['a new certificate that lasts a month', 'etcd-peer', valid(-1, 29), {}, false],
-  ['the last week of a one-month certificate', 'etcd-peer', valid(-23, 7), {}, true],
-  ['a certificate that expires together with its CA', 'etcd-peer', valid(-276, 89), valid(-3000, 89), false],
-  ['a CA without its key', 'etcd-peer', valid(-276, 89), { key: 'missing' }, false],
-  ['a certificate of another CA', 'apiserver', { ...valid(-276, 89), issuer: 'CN=other' }, {}, false],
-  ['a kubelet that rotates its own certificate', 'kubelet-client', valid(-276, 89), {}, false],
-])('decides whether a renewal is due: %s', (_, role, own, ca, isDue) => {
+  ['is not due with 91 days left', 'etcd-peer', valid(-274, 91), {}, false],
+  ['is due with 89 days left', 'etcd-peer', valid(-276, 89), {}, true],
+  ['is not due for a new one-month certificate', 'etcd-peer', valid(-1, 29), {}, false],
+  ['is due in the last week of a one-month certificate', 'etcd-peer', valid(-23, 7), {}, true],
+  [
+    'is not due for a certificate that expires together with its CA',
+    'etcd-peer',
+    valid(-276, 89),
+    valid(-3000, 89),
+    false,
+  ],
+  ["is not due if the CA's key is missing", 'etcd-peer', valid(-276, 89), { key: 'missing' }, false],
+  ['is not due for a certificate from another CA', 'apiserver', { ...valid(-276, 89), issuer: 'CN=other' }, {}, false],
+  [
+    'is not due for a kubelet certificate, which the kubelet rotates itself',
+    'kubelet-client',
+    valid(-276, 89),
+    {},
+    false,
+  ],
+])('automatic renewal %s', (_, role, own, ca, isDue) => {
   const reports = [changed(role, own), changed('etcd-ca', { ...valid(-300, 3000), key: 'matches', ...ca })];
   expect(isRenewalDue(details(0, { certificates: reports }), now)).toBe(isDue);
 });
 
-test('is never due for certificates that a renewal skips because they share a key', () => {
+test('automatic renewal is never due for certificates that are skipped because they share a key', () => {
   const ca = changed('kubernetes-ca', { ...valid(-300, 3000), key: 'matches' });
   const server = { ...changed('apiserver', valid(-276, 89)), file: '/pki/server.crt', keyFile: '/pki/shared.key' };
   const client = { ...server, role: 'apiserver-kubelet-client' as const, file: '/pki/client.crt' };
@@ -42,7 +54,7 @@ test('is never due for certificates that a renewal skips because they share a ke
   expect(isDue({ ...ca, keyFile: '/pki/ca.key' }, server, client)).toBe(false);
 });
 
-test('accepts a healthy cluster', () => {
+test('automatic renewal proceeds on a healthy cluster', () => {
   expect(() => assertHealthy(inspected())).not.toThrow();
 });
 
@@ -55,6 +67,6 @@ test.each([
     inspected([{}, { certificates: certificates(changed('etcd-peer', valid(-366, -1))) }]),
     'is unusable',
   ],
-])('refuses a cluster with %s', (_, inspection, why) => {
+])('automatic renewal refuses a cluster with %s', (_, inspection, why) => {
   expect(() => assertHealthy(inspection)).toThrow(why);
 });

@@ -195,20 +195,20 @@ test('records missing files, so that a rollback leaves them missing', () => {
   ]);
 });
 
-describe('refusals', () => {
+describe('refuses to renew if', () => {
   const shared = () =>
     withKey().map((each) =>
       each.role === 'etcd-peer' ? { ...each, keyFile: '/etc/kubernetes/pki/etcd/server.key' } : each,
     );
   const cases: [string, (Change | undefined)[], string | undefined, string][] = [
-    ['an unknown node', [], 'cp9', 'unknown-node'],
+    ['the named node is unknown', [], 'cp9', 'unknown-node'],
     [
-      'an agent that does not answer, with a quorum',
+      'an agent does not answer while the cluster has quorum',
       [undefined, undefined, agentSilent],
       undefined,
       'node-not-reached',
     ],
-    ['the node that was named does not answer', [undefined, undefined, agentSilent], 'cp3', 'node-not-reached'],
+    ['the named node does not answer', [undefined, undefined, agentSilent], 'cp3', 'node-not-reached'],
     [
       'another member is already down',
       [undefined, undefined, exits('walpb: crc mismatch')],
@@ -222,17 +222,17 @@ describe('refusals', () => {
       'operation-open',
     ],
     [
-      'an operation is open elsewhere',
+      'an operation is open on another node',
       [{ openOperation: { id: 'c-1', title: 't', by: 'b', undoing: false } }],
       'cp3',
       'operation-open',
     ],
-    ['a fenced node', [{ fencedBy: 'r-1' }], undefined, 'node-fenced'],
+    ['a node is fenced', [{ fencedBy: 'r-1' }], undefined, 'node-fenced'],
     ["the CA's key is missing", [{ certificates: certificates() }], undefined, 'authority-unusable'],
-    ['etcd without TLS', [{ certificates: [] }], undefined, 'nothing-to-renew'],
+    ['etcd does not use TLS', [{ certificates: [] }], undefined, 'nothing-to-renew'],
     ['two certificates share a key', [{ certificates: shared() }], undefined, 'certificate-shares-key'],
     [
-      'no etcd',
+      'a node has no etcd',
       [{ etcd: gone, member: gone, noEtcd: { reason: 'etcd-external', what: 'elsewhere' } }],
       undefined,
       'etcd-external',

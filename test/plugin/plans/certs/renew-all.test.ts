@@ -79,7 +79,7 @@ const adviceFor = (inspection: Inspection) => [
 ];
 
 test.each(['leaves', 'all'] as const)(
-  'repairs a node with expired certificates (%s), and can undo the repair',
+  'repairs a node with expired certificates (expired: %s), and can undo the repair',
   async (expire) => {
     writeKubeadmPki(root, 'cp1', expire);
     const [before, sick] = [filesBelow(root), await inspect()];
@@ -125,16 +125,29 @@ test("issues the kubelet's certificate if it was deleted", async () => {
 });
 
 test.each([
-  ['all', 'ca.key', /none of the nodes that answer has its key.*openssl x509/],
-  ['leaves', 'ca.key', /the key of .*ca.crt is not on the node; renew it where its CA is/],
-  ['none', 'apiserver.crt', /kubeadm init phase certs apiserver/],
-] as const)('recommends no renewal that would be refused (expired: %s, missing: %s)', async (expire, gone, advice) => {
-  writeKubeadmPki(root, 'cp1', expire);
-  rmSync(join(root, pki, gone));
-  const inspection = await inspect();
-  expect(adviceFor(inspection)).toEqual([expect.stringMatching(advice)]);
-  expect(() => planOf(inspection)).toThrow(expect.objectContaining({ exit: 5 }));
-});
+  [
+    'the CA has expired and its key is missing',
+    'all',
+    'ca.key',
+    /none of the nodes that answer has its key.*openssl x509/,
+  ],
+  [
+    "certificates have expired and the CA's key is missing",
+    'leaves',
+    'ca.key',
+    /the key of .*ca.crt is not on the node; renew it where its CA is/,
+  ],
+  ["the API server's certificate is missing", 'none', 'apiserver.crt', /kubeadm init phase certs apiserver/],
+] as const)(
+  'doctor advises a manual fix, not a renewal that would be refused, if %s',
+  async (_, expire, gone, advice) => {
+    writeKubeadmPki(root, 'cp1', expire);
+    rmSync(join(root, pki, gone));
+    const inspection = await inspect();
+    expect(adviceFor(inspection)).toEqual([expect.stringMatching(advice)]);
+    expect(() => planOf(inspection)).toThrow(expect.objectContaining({ exit: 5 }));
+  },
+);
 
 test('skips an API server certificate from another CA, and says so', async () => {
   writeKubeadmPki(join(root, 'other'), 'cp1', 'none');

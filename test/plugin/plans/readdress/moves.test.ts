@@ -28,10 +28,10 @@ test.each([
 });
 
 test.each([
-  [['10.0.0.1'], ['10.1.0.1', 'fd00::1'], '10.1.0.1'],
-  [['10.0.0.1'], ['10.1.0.1', '10.2.0.1'], undefined],
-  [['10.0.0.1', '10.9.0.1'], ['10.1.0.1'], undefined],
-  [['10.0.0.1'], [], undefined],
-])('for a node that lost the addresses %j and now has %j, proposes %s', (missing, unused, to) => {
+  ["proposes a node's only new address of the same IP family", ['10.0.0.1'], ['10.1.0.1', 'fd00::1'], '10.1.0.1'],
+  ['proposes no address if the node has two new addresses', ['10.0.0.1'], ['10.1.0.1', '10.2.0.1'], undefined],
+  ['proposes no address if the node has lost two addresses', ['10.0.0.1', '10.9.0.1'], ['10.1.0.1'], undefined],
+  ['proposes no address if the node has no new address', ['10.0.0.1'], [], undefined],
+])('%s', (_, missing, unused, to) => {
   expect(proposedMove({ node: 'cp1', lostAddresses: { missing, unused } })?.to).toBe(to);
 });

@@ -12,13 +12,13 @@ const moves = (text: string) =>
   [...text.matchAll(/(\d+)>(\d+)/g)].map(([, from, to]) => ({ from: `10.0.0.${from}`, to: `10.0.0.${to}` }));
 
 test.each([
-  ['one move', ['1>2'], '1>2'],
-  ['two moves in a row', ['1>2', '2>3'], '1>3 2>3'],
-  ['a move back', ['1>2', '2>1'], '2>1'],
-  ['a swap', ['1>2 2>1'], ''],
-  ['an address that another node takes', ['1>2 2>3'], '1>2'],
-  ['an address that another node takes later', ['1>2', '3>1'], '3>1'],
-])('finds the addresses that earlier moves left unused: %s', (_, history, abandoned) => {
+  ['maps the old address to the new address after one move', ['1>2'], '1>2'],
+  ['maps both earlier addresses to the current address after two moves', ['1>2', '2>3'], '1>3 2>3'],
+  ['maps only the temporary address after a node moves back', ['1>2', '2>1'], '2>1'],
+  ['maps nothing after two nodes swap addresses', ['1>2 2>1'], ''],
+  ['skips an old address that another node takes in the same move', ['1>2 2>3'], '1>2'],
+  ['skips an old address that another node takes later', ['1>2', '3>1'], '3>1'],
+])('the list of abandoned addresses %s', (_, history, abandoned) => {
   const plans = history.map((text, at) => ({
     createdAt: `2026-0${at + 1}`,
     phases: [{ steps: [{ does: { kind: 'move-records', moves: moves(text) } }] }],
@@ -43,13 +43,37 @@ const workerWith = (nodeIp: string, ...addresses: string[]): InspectedWorker =>
   );
 
 test.each([
-  ['no --node-ip', workerWith('', '10.0.0.8'), undefined, '', []],
-  ['its old address', workerWith('--node-ip=10.0.0.7', '10.0.0.7', '10.0.0.8'), undefined, '', []],
-  ['one new address', workerWith('--node-ip 10.0.0.7', '10.0.0.8'), undefined, '7>8', []],
-  ['two new addresses', workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'), undefined, '', ['10.0.0.7']],
-  ['a named address', workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'), '10.0.0.9', '7>9', []],
-  ['a named address that it lacks', workerWith('--node-ip=10.0.0.7', '10.0.0.8'), '10.0.0.9', '', ['10.0.0.7']],
-])('plans the address changes for a worker with %s', (_, worker, given, own, unclear) => {
+  ['is unchanged if the kubelet has no such flag', workerWith('', '10.0.0.8'), undefined, '', []],
+  [
+    'is unchanged if the worker still has that address',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.7', '10.0.0.8'),
+    undefined,
+    '',
+    [],
+  ],
+  ["changes to the worker's only new address", workerWith('--node-ip 10.0.0.7', '10.0.0.8'), undefined, '7>8', []],
+  [
+    'is reported as unclear if the worker has two new addresses',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'),
+    undefined,
+    '',
+    ['10.0.0.7'],
+  ],
+  [
+    'changes to the address that the user gives',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'),
+    '10.0.0.9',
+    '7>9',
+    [],
+  ],
+  [
+    'is reported as unclear if the user gives an address that the worker lacks',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.8'),
+    '10.0.0.9',
+    '',
+    ['10.0.0.7'],
+  ],
+])("a worker's --node-ip %s", (_, worker, given, own, unclear) => {
   expect(movesOfWorker(worker, moves('5>6'), given)).toEqual({ ofServers: [], own: moves(own), unclear });
 });
 

@@ -19,7 +19,7 @@ const metadata = {
   finalizers: ['example.com/hold', 'foregroundDeletion'],
 };
 
-describe('formToApply', () => {
+describe('preparing an object to be put back', () => {
   test('drops server-assigned fields, and the finalizers that a deletion added', () => {
     const object = {
       apiVersion: 'apps/v1',
@@ -46,14 +46,14 @@ describe('formToApply', () => {
     expect(pod['spec']).toEqual({ containers: [] });
   });
 
-  test('keeps the node of a Pod whose author chose it', () => {
+  test("keeps a Pod's nodeName if the user set it rather than the scheduler", () => {
     const managedFields = [{ manager: 'kubectl', fieldsV1: { 'f:spec': { 'f:nodeName': {} } } }];
     const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { ...metadata, managedFields }, spec: { nodeName: 'w1' } };
     expect(formToApply(pod)['spec']).toEqual({ nodeName: 'w1' });
   });
 });
 
-describe('the objects of a namespace', () => {
+describe('putting back a namespace', () => {
   const ownedBy = (kind: string, name: string) => ({
     ownerReferences: [{ ...owner, apiVersion: 'v1', kind, name, uid: name }],
   });
@@ -92,9 +92,9 @@ describe('the objects of a namespace', () => {
     }),
   );
 
-  test.each(cases.map(([title, comesBack]) => [title, comesBack] as const))(
-    'decides whether to recreate %s: %s',
-    (title, comesBack) => {
+  test.each(cases.map(([title, comesBack]) => [comesBack ? 'recreates' : 'skips', title, comesBack] as const))(
+    '%s the object %s',
+    (_, title, comesBack) => {
       expect(judged.filter((each) => each.title === title).map((each) => !('leftOut' in each))).toEqual([comesBack]);
     },
   );
@@ -112,7 +112,7 @@ test('objects are put back before the objects that depend on them', () => {
   ]);
 });
 
-test('differences name each field', () => {
+test('the diff of two objects names each changed field', () => {
   const now = { spec: { replicas: 3, ports: [{ port: 80 }], extra: true }, data: { a: '1' } };
   expect(differences(now, now)).toEqual([]);
   expect(
@@ -121,16 +121,21 @@ test('differences name each field', () => {
 });
 
 test.each([
-  ['a default', { a: 1 }, { a: 1, b: 2 }, []],
-  ['a sidecar', { list: [{ name: 'app' }] }, { list: [{ name: 'proxy' }, { name: 'app' }] }, []],
-  ['empty fields', { a: null, b: {}, c: [] }, {}, []],
-  ['a pruned field', { spec: { a: false } }, { spec: {} }, ['spec.a: false -> nothing']],
-  ['a changed item', { list: [{ image: 'a' }] }, { list: [{ image: 'b' }] }, ['list[0].image: "a" -> "b"']],
-])('notAccepted lists only the fields that the server dropped or changed: %s', (_, sent, result, expected) => {
+  ['ignores a default that the server added', { a: 1 }, { a: 1, b: 2 }, []],
+  ['ignores an injected sidecar', { list: [{ name: 'app' }] }, { list: [{ name: 'proxy' }, { name: 'app' }] }, []],
+  ['ignores empty fields that the server dropped', { a: null, b: {}, c: [] }, {}, []],
+  ['lists a field that the server pruned', { spec: { a: false } }, { spec: {} }, ['spec.a: false -> nothing']],
+  [
+    'lists a list item that the server changed',
+    { list: [{ image: 'a' }] },
+    { list: [{ image: 'b' }] },
+    ['list[0].image: "a" -> "b"'],
+  ],
+])('comparing the sent and the stored object %s', (_, sent, result, expected) => {
   expect(notAccepted(sent, result)).toEqual(expected);
 });
 
-test('differences show the part of a long value that differs', () => {
+test('the diff of two objects shows the part of a long value that differs', () => {
   const [change] = differences({ a: `${'x'.repeat(80)}old` }, { a: `${'x'.repeat(80)}new` });
   expect(change).toMatch(/^a: …x+old" -> …x+new"$/);
 });
