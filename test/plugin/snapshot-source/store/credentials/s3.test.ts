@@ -137,7 +137,7 @@ test("takes a profile's endpoint and CA from the config file beside it", async (
   expect(options).toEqual({ ...minio, caBundle: ca });
 });
 
-test.each<[Input, string]>([
+test.each<[string, Input, string]>([
   ['the name of the profile that it uses', `[backup]\n${profile}`, 'the keys of backup'],
   ['an empty endpoint variable', `${variables}AWS_ENDPOINT_URL=`, 'AWS_ENDPOINT_URL in given is empty'],
   ['temporary credentials', `${variables}AWS_SESSION_TOKEN=${secret}`, 'temporary'],
