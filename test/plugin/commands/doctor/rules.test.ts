@@ -97,24 +97,16 @@ describe('doctor', () => {
       inspected([{ member: member(0, names, { dbSizeBytes: 1.7 * gib, dbInUseBytes: 1.65 * gib }) }]),
       ['warning quota-nearly-full cp1'],
     ],
+    ['notes a wiped member that has caught up', inspected([setBack('nothing')]), ['info member-set-back cp1']],
+    ['warns of a wiped member with unknown losses', inspected([setBack('unknown')]), ['warning member-set-back cp1']],
     [
-      'notes a member that restarted empty and has caught up',
-      inspected([setBack('nothing')]),
-      ['info member-set-back cp1'],
-    ],
-    [
-      'warns about a member that restarted empty with unknown losses',
-      inspected([setBack('unknown')]),
-      ['warning member-set-back cp1'],
-    ],
-    [
-      'reports a member that restarted empty and lost writes as critical',
+      'reports a wiped member that lost writes as critical',
       inspected([setBack('something')]),
       ['critical member-set-back cp1'],
     ],
     ['accepts equal data hashes', inspected([], hashed([1, 5], [1, 5], [1, 5])), []],
     [
-      'blames the member whose data hash differs',
+      'blames the member whose hash differs',
       inspected([], hashed([1, 5], [2, 5], [1, 5])),
       ['critical hashes-differ cp2'],
     ],
@@ -153,11 +145,7 @@ describe('doctor', () => {
     ['accepts clocks that agree within a second', inspected([], clocks(0, 900, -300)), []],
     ['accepts clock skew above a second if it is within the measurement error', inspected([], clocks(0, 1150, 0)), []],
     ['warns about a clock that is two seconds ahead', inspected([], clocks(0, 2000, 0)), ['warning clocks-differ cp2']],
-    [
-      "does not blame the nodes if only the local machine's clock is wrong",
-      inspected([], clocks(7000, 7000, 7000)),
-      [],
-    ],
+    ['ignores a clock that is wrong only on the local machine', inspected([], clocks(7000, 7000, 7000)), []],
     [
       'reports an expired certificate as critical',
       inspected([ofRole('etcd-server', { notAfter: inDays(-1) })]),
@@ -199,11 +187,7 @@ describe('doctor', () => {
       inspected([ofRole('etcd-peer', { usages: ['server'] })]),
       ['warning certificate-usage cp1'],
     ],
-    [
-      'accepts a server certificate without client usage',
-      inspected([ofRole('etcd-server', { usages: ['server'] })]),
-      [],
-    ],
+    ['needs no client usage in a server certificate', inspected([ofRole('etcd-server', { usages: ['server'] })]), []],
     [
       'reports a missing certificate file',
       inspected([
@@ -255,7 +239,7 @@ describe('doctor', () => {
       [],
     ],
     [
-      "does not mistake another pod's manifest for a copy",
+      "ignores another pod's manifest",
       inspected([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]),
       [],
     ],
@@ -264,11 +248,7 @@ describe('doctor', () => {
       inspected([initial('cp1=https://10.0.0.11:2380')]),
       ['info initial-cluster-alone cp1'],
     ],
-    [
-      'accepts an --initial-cluster that lists only the node itself with --initial-cluster-state=existing',
-      inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]),
-      [],
-    ],
+    ['accepts --initial-cluster-state=existing', inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]), []],
     [
       'reports an --initial-cluster that lists only the node itself as critical if the node has no data',
       inspected([{ ...initial('cp1=x'), ...exits('x', { disk: { ...disk(60 * gib).disk, hasMember: false } }) }]),
@@ -371,11 +351,7 @@ describe('doctor', () => {
       inspected([{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }]),
       ['warning operation-open cp1'],
     ],
-    [
-      'notes that no snapshot is known',
-      inspected([0, 1, 2].map(() => ({ snapshots: [] }))),
-      ['info no-recent-snapshot'],
-    ],
+    ['notes a lack of snapshots', inspected([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
     [
       'warns about a member that cannot serve linearizable reads',
       inspected([{ member: member(0, names, { readMs: gone }) }]),
@@ -396,11 +372,7 @@ describe('doctor', () => {
       inspected([...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), agentSilent]),
       ['warning even-number', 'warning agent-silent cp3'],
     ],
-    [
-      'warns about a member that is reachable only from its own node',
-      inspected([], cutOff()),
-      ['warning member-cut-off cp3'],
-    ],
+    ['warns about a member that only its own node can reach', inspected([], cutOff()), ['warning member-cut-off cp3']],
   ];
   test.each(cases)('%s', (_, inspection, rules) => {
     expect(rulesIn(inspection)).toEqual(rules);

@@ -95,11 +95,7 @@ const cases: readonly Case[] = [
     members: ['cp1 leader', 'cp2 follower CORRUPT', 'cp3 follower'],
     then: 'degraded 3: 2/3 needs 2, may lose 0',
   },
-  {
-    is: 'healthy, with no fault tolerance, for a single member',
-    members: ['cp1 leader'],
-    then: 'healthy 0: 1/1 needs 1, may lose 0',
-  },
+  { is: 'healthy for a single member', members: ['cp1 leader'], then: 'healthy 0: 1/1 needs 1, may lose 0' },
   {
     is: 'healthy, with no fault tolerance, for two members',
     members: ['cp1 leader', 'cp2 follower'],
@@ -163,11 +159,7 @@ test.each([
     then: 'unknown 1',
   },
   { is: 'unknown health if no agent is reachable', reports: [], off: ['cp1', 'cp2', 'cp3'], then: 'unknown 1' },
-  {
-    is: 'unknown health if one member is down and two have no report',
-    reports: [reportOf('cp1', 'x')],
-    then: 'unknown 1',
-  },
+  { is: 'unknown if one member is down and two have no report', reports: [reportOf('cp1', 'x')], then: 'unknown 1' },
   { is: 'unknown health if there are no reports', reports: [], then: 'unknown 1' },
 ])('without a member list, reports $is', ({ reports, off = [], then }) => {
   const silent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });

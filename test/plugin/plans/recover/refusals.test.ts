@@ -78,18 +78,8 @@ function inspection(
 
 describe('choosing the survivor', () => {
   test.each<[string, AskedRecovery, NodeState[], string]>([
-    [
-      'uses the last remaining member if it runs without a quorum',
-      dead('cp2', 'cp3'),
-      [live('cp1')],
-      'from cp1 out cp2+ cp3+',
-    ],
-    [
-      'uses the last remaining member if it is stopped',
-      dead('cp2', 'cp3'),
-      [leftOver('cp1', '5000/7.5000')],
-      'from cp1 out cp2+ cp3+',
-    ],
+    ['uses the last member if it runs without a quorum', dead('cp2', 'cp3'), [live('cp1')], 'from cp1 out cp2+ cp3+'],
+    ['uses a stopped last member', dead('cp2', 'cp3'), [leftOver('cp1', '5000/7.5000')], 'from cp1 out cp2+ cp3+'],
     ['rejoins two wiped nodes', nobody, [live('cp1'), wiped('cp2'), wiped('cp3')], 'from cp1 back cp2 cp3'],
     [
       'picks the most up-to-date of three stopped members',
@@ -244,13 +234,7 @@ describe('an unreadable member, which may be the best survivor', () => {
 describe('preventing two clusters', () => {
   test.each<[string, AskedRecovery, NodeState[], MemberAnswer[], string]>([
     ['refuses while a quorum exists', nobody, [wiped('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
-    [
-      'refuses if all members are healthy',
-      nobody,
-      [healthy('cp1'), healthy('cp2'), healthy('cp3')],
-      [],
-      'quorum-exists',
-    ],
+    ['refuses a healthy cluster', nobody, [healthy('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
     [
       'counts members with silent agents towards the quorum',
       dead('cp1'),
@@ -258,20 +242,8 @@ describe('preventing two clusters', () => {
       [answering('cp3')],
       'quorum-exists',
     ],
-    [
-      "refuses if two of three nodes don't answer and neither is declared dead",
-      nobody,
-      [live('cp1')],
-      [],
-      'left-out-quorum',
-    ],
-    [
-      'proceeds if one of two unreachable nodes is declared dead',
-      dead('cp2'),
-      [live('cp1')],
-      [],
-      'from cp1 out cp2+ cp3',
-    ],
+    ["refuses if two nodes don't answer and neither is declared dead", nobody, [live('cp1')], [], 'left-out-quorum'],
+    ['proceeds if one of two lost nodes is declared dead', dead('cp2'), [live('cp1')], [], 'from cp1 out cp2+ cp3'],
     [
       "leaves out one silent node that can't form a quorum",
       nobody,
@@ -279,13 +251,7 @@ describe('preventing two clusters', () => {
       [],
       'from cp1 back cp2 out cp3',
     ],
-    [
-      'refuses if the agent of a node declared dead answers',
-      dead('cp2', 'cp3'),
-      [live('cp1'), wiped('cp2')],
-      [],
-      'dead-node-answers',
-    ],
+    ['refuses if a --dead node answers', dead('cp2', 'cp3'), [live('cp1'), wiped('cp2')], [], 'dead-node-answers'],
     [
       'refuses if the etcd of a node declared dead answers',
       dead('cp2', 'cp3'),
@@ -387,12 +353,7 @@ describe('an existing snapshot', () => {
 
   test.each<[string, AskedRecovery, NodeState[], string]>([
     ['blocks the recovery if it is newer than the survivor', dead('cp3'), held({}, 1500, 2001), 'snapshot-newer'],
-    [
-      'does not block the recovery if it has the same revision as the survivor',
-      dead('cp3'),
-      held({}, 2000),
-      'from cp1 back cp2 out cp3+',
-    ],
+    ['does not block the recovery at an equal revision', dead('cp3'), held({}, 2000), 'from cp1 back cp2 out cp3+'],
     [
       "doesn't block the recovery if it is from another cluster",
       dead('cp3'),
