@@ -12,21 +12,21 @@ test.each<[EtcdTrait, yes: string, no: string]>([
   ['etcdctlRestores', '3.3.10 3.5.30', '3.6.0 3.7.0'],
   ['etcdutlRestores', '3.5.0 3.7.0', '3.4.30'],
   ['restoreBumpsRevision', '3.4.27 3.5.10 3.6.0', '3.4.26 3.5.0 3.5.9'],
-])('the trait %s applies to etcd %s but not to %s', (trait, yes, no) => {
+])('the version-specific behaviour %s applies to etcd %s, but not to %s', (trait, yes, no) => {
   const which = (versions: string) => versions.split(' ').filter((version) => etcdIs(version, trait));
   expect(which(`${yes} ${no}`)).toEqual(yes.split(' '));
 });
 
-test('gives an invalid version no traits', () => {
+test('no version-specific behaviour applies to an invalid version string', () => {
   expect(etcdIs('', 'learners') || etcdIs('unknown', 'failsAfterPromotion')).toBe(false);
 });
 
 test.each([
-  ['3.6', '3.5.30', true],
-  ['3.10.0', '3.9', true],
-  ['3.5.30', '3.5.0', false],
-  ['3.4', '3.6.14', false],
-  ['unknown', '3.5.0', false],
-])('whether %s has a newer minor version than %s: %s', (one, other, newer) => {
+  ['treats', '3.6', '3.5.30', true],
+  ['treats', '3.10.0', '3.9', true],
+  ["doesn't treat", '3.5.30', '3.5.0', false],
+  ["doesn't treat", '3.4', '3.6.14', false],
+  ["doesn't treat", 'unknown', '3.5.0', false],
+])('%s %j as a newer minor version than %j', (_what, one, other, newer) => {
   expect(isNewerMinor(one, other)).toBe(newer);
 });

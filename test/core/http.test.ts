@@ -19,9 +19,14 @@ test('sends the body, and returns the response regardless of its status', async 
 });
 
 test.each([
-  { fault: 'an answer above the limit', path: '/large', options: { limitBytes: 1024 }, says: 'larger than 1024 bytes' },
-  { fault: 'an answer that is cut short', path: '/cut', options: {}, says: 'aborted' },
-  { fault: 'a server that never answers', path: '/silent', options: { timeout: 20 }, says: 'no answer within 0.02 s' },
-])('rejects $fault', async ({ path, options, says }) => {
+  {
+    fault: 'the response exceeds the size limit',
+    path: '/large',
+    options: { limitBytes: 1024 },
+    says: 'larger than 1024 bytes',
+  },
+  { fault: 'the response is cut off', path: '/cut', options: {}, says: 'aborted' },
+  { fault: 'the server never responds', path: '/silent', options: { timeout: 20 }, says: 'no answer within 0.02 s' },
+])('a request fails if $fault', async ({ path, options, says }) => {
   await expect(requestText(`${base}${path}`, options)).rejects.toThrow(says);
 });

@@ -29,7 +29,7 @@ test.each<[string, (socket: Socket) => void, string]>([
   expect(await errorOf(session.request())).toBe(expected);
 });
 
-test('explains a request whose HTTP/2 session was closed while connecting', async () => {
+test('gives a readable error if the HTTP/2 session is closed while connecting', async () => {
   const session = connectHttp2(`http://127.0.0.1:${await listen((socket) => socket.end())}`);
   const failed = errorOf(session.request());
   session.destroy();
@@ -41,7 +41,7 @@ test.each([
   [42, /^the server rejected the client certificate$/],
   [45, /^the server rejected the client certificate as expired/],
   [48, /^the server does not trust the client certificate's CA$/],
-])('explains TLS alert %i', async (alert, expected) => {
+])('translates TLS alert %i into a readable error', async (alert, expected) => {
   const port = await listen((socket) => socket.end(Buffer.from([21, 3, 3, 0, 2, 2, alert])));
   expect(await errorOf(connectTls(port, '127.0.0.1'))).toMatch(expected);
 });
@@ -50,7 +50,7 @@ test.each([
   ['truncated gzip', () => gunzipSync(gzipSync('text').subarray(0, 12)), 'the compressed data is truncated'],
   ['invalid gzip', () => gunzipSync('plain text'), 'the compressed data is damaged'],
   ['invalid zstd', () => zstdDecompressSync('plain text'), 'the compressed data is damaged'],
-])('explains the error for %s', async (_, decompress, expected) => {
+])('gives a readable error for %s data', async (_, decompress, expected) => {
   expect(await Promise.resolve().then(decompress).catch(messageOf)).toBe(expected);
 });
 

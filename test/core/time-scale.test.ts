@@ -7,10 +7,10 @@ test.each([
   ['1', 3_000],
   ['0.25', 750],
   ['0.3333', 1_000],
-])('with the scale %j, three seconds become %d ms', (text, ms) => {
+])('with the test time scale set to %j, three seconds become %d ms', (text, ms) => {
   expect(scaled(3_000, parseTimeScale(text))).toBe(ms);
 });
 
-test.each(['0', '-1', '2', 'fast', ' ', 'Infinity'])('rejects the scale %j', (text) => {
+test.each(['0', '-1', '2', 'fast', ' ', 'Infinity'])('rejects the test time scale %j', (text) => {
   expect(() => parseTimeScale(text)).toThrow(/KUBECTL_ETCD_TEST_TIME_SCALE must be a number above 0 and at most 1/);
 });

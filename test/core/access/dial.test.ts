@@ -16,7 +16,7 @@ afterEach(() => {
 test.each([
   ['own', 'accepted'],
   ['foreign', 'rejected, regardless of NODE_TLS_REJECT_UNAUTHORIZED'],
-])('a server certificate (%s CA) is %s', async (whose) => {
+])("an agent's server certificate from the %s CA is %s", async (whose) => {
   const [own, foreign] = [makeAuthority({ clusterName: 'prod' }), makeAuthority({ clusterName: 'prod' })];
   const of = (authority: typeof own, role: 'agent' | 'plugin') => {
     const { key, publicKey } = newKeys();

@@ -84,7 +84,7 @@ const registers: fc.Arbitrary<Register> = fc
     mergeRegisters(emptyRegister, { ...rest, ...(cluster === undefined ? {} : { cluster }) }),
   );
 
-describe('merging', () => {
+describe('merging two access registers', () => {
   test('is commutative', () => {
     fc.assert(fc.property(registers, registers, (a, b) => expect(mergeRegisters(a, b)).toEqual(mergeRegisters(b, a))));
   });
@@ -117,7 +117,7 @@ describe('merging', () => {
   });
 });
 
-test("keeps a lifted fence lifted, without affecting another operation's fence", () => {
+test("merging doesn't reinstate a node's lifted fence, and keeps another operation's fence on that node", () => {
   const fence = { node: 'cp3', operation: 'r-2345', at: '2026-11-21T00:00:00.000Z', by: 'anna' };
   const fenced = { ...emptyRegister, fences: [fence] };
   const lifted = { ...emptyRegister, fences: [{ ...fence, lifted: { at: '2026-11-22T00:00:00.000Z', by: 'ben' } }] };
@@ -130,7 +130,7 @@ test("keeps a lifted fence lifted, without affecting another operation's fence",
   expect(pruneRegister(fenced, Date.parse('2036-01-01T00:00:00Z')).fences).toEqual([fence]);
 });
 
-describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
+describe.each(['stores', 'schedules'] as const)('the %s in the access register', (kind) => {
   const first = withDefinition(emptyRegister, kind, { name: 'offsite', url: 's3://one' });
   const second = withDefinition(first, kind, { name: 'offsite', url: 's3://other' });
 
@@ -161,7 +161,7 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
   });
 });
 
-test('omits stores from the register without secrets, and loses no store when that copy is merged back', () => {
+test('the redacted register omits the stores, and merging it back loses no store', () => {
   fc.assert(
     fc.property(registers, (whole) => {
       const shown = withoutSecrets(whole);
@@ -171,7 +171,7 @@ test('omits stores from the register without secrets, and loses no store when th
   );
 });
 
-test("propagates a node's new address regardless of clocks", () => {
+test("merging registers keeps a node's newer address, without relying on clocks", () => {
   const before = withNode(emptyRegister, { name: 'cp1', addresses: ['10.0.0.1'], port: 2378 });
   const after = withNode(before, { name: 'cp1', addresses: ['10.0.0.9'], port: 2378 });
   expect(mergeRegisters(after, before)).toEqual(after);
@@ -186,17 +186,17 @@ test("doesn't revive a removed node from a stale register, but lets it register 
   expect(presentNodes(mergeRegisters(left, withNode(left, node)))).toHaveLength(1);
 });
 
-test("propagates a cluster's new name", () => {
+test("merging registers keeps the cluster's newer name", () => {
   const named = withCluster(emptyRegister, { name: 'one', apiServers: [] });
   const renamed = withCluster(named, { name: 'two', apiServers: [] });
   expect(mergeRegisters(named, renamed).cluster?.name).toBe('two');
 });
 
 test.each([
-  ['before it expires', '2026-12-01T00:00:00Z', 1],
-  ['in the months after', '2027-02-01T00:00:00Z', 1],
-  ['a year later', '2028-01-01T00:00:00Z', 0],
-])('prunes a certificate and its revocation only long after expiry: %s', (_, now, kept) => {
+  ['keeps a certificate and its revocation until the certificate expires', '2026-12-01T00:00:00Z', 1],
+  ['keeps a certificate and its revocation in the weeks after the certificate expires', '2027-02-01T00:00:00Z', 1],
+  ['drops a certificate and its revocation a year after the certificate expires', '2028-01-01T00:00:00Z', 0],
+])('pruning the register %s', (_, now, kept) => {
   const each = { serial: '4000000000000001', expiresAt: '2026-12-24T00:00:00.000Z' };
   const pruned = pruneRegister(
     {

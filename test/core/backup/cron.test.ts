@@ -12,8 +12,8 @@ test.each([
   // If both day fields are set, either may match, as in crontab.
   ['0 12 13 * 5', 'UTC', '2026-11-08T00:00:00Z', '2026-11-13T12:00:00.000Z'],
   ['0 12 13 * 5', 'UTC', '2026-11-13T12:00:00Z', '2026-11-20T12:00:00.000Z'],
-  // Both must match if one starts with a star: odd days that are Mondays; the 13th if it is a Sunday, Tuesday, Thursday
-  // or Saturday.
+  // If either day field starts with a star, both must match. So these fire on Mondays with an odd date, and on the 13th
+  // if it is a Sunday, Tuesday, Thursday or Saturday.
   ['0 0 */2 * 1', 'UTC', '2026-11-01T12:00:00Z', '2026-11-09T00:00:00.000Z'],
   ['0 0 */2 * 1', 'UTC', '2026-11-09T00:00:00Z', '2026-11-23T00:00:00.000Z'],
   ['0 0 13 * */2', 'UTC', '2026-11-01T00:00:00Z', '2026-12-13T00:00:00.000Z'],
@@ -25,7 +25,7 @@ test.each([
   // Clocks go back: a fixed time fires once, and an hourly schedule keeps firing every hour.
   ['30 2 * * *', 'Europe/Berlin', '2026-10-25T00:30:00Z', '2026-10-26T01:30:00.000Z'],
   ['0 * * * *', 'Europe/Berlin', '2026-10-25T00:00:00Z', '2026-10-25T01:00:00.000Z'],
-])('%s in %s: the next tick after %s is %s', (cron, timeZone, after, next) => {
+])('the cron schedule "%s" in the time zone %s, asked at %s, next fires at %s', (cron, timeZone, after, next) => {
   expect(iso(new Ticks({ cron, timeZone }).around(at(after)).next)).toBe(next);
 });
 
@@ -33,7 +33,7 @@ test.each([
   ['2026-11-21T01:59:59.999Z', '2026-11-21T00:00:00.000Z'],
   ['2026-11-21T02:00:00.000Z', '2026-11-21T02:00:00.000Z'],
   ['2026-11-21T02:00:00.001Z', '2026-11-21T02:00:00.000Z'],
-])('at %s the last tick was %s', (now, last) => {
+])('at %s, a two-hourly schedule last fired at %s', (now, last) => {
   expect(iso(new Ticks({ cron: '0 */2 * * *' }).around(at(now)).last)).toBe(last);
 });
 
@@ -48,7 +48,7 @@ test.each([
     expect(new Ticks({ cron }).mostInAnHour(at(now))).toBe(expected);
 });
 
-test('returns the same ticks with a warm cache as with a cold one', () => {
+test('returns the same firing times with a warm cache as with a cold one', () => {
   const times = fc.array(fc.integer({ min: at('2026-03-27T00:00:00Z'), max: at('2026-03-31T00:00:00Z') }));
   fc.assert(
     fc.property(times, (all) => {
@@ -64,7 +64,7 @@ test('returns the same ticks with a warm cache as with a cold one', () => {
   );
 });
 
-describe('rejects an invalid schedule as a usage error', () => {
+describe('validating a cron schedule', () => {
   test.each([
     ['* * * *', 'UTC'],
     ['0 0 * * * *', 'UTC'],

@@ -17,30 +17,38 @@ interface Situation {
 }
 
 test.each<[string, Situation, Backup[]]>([
-  ['deletes the increments that a merge repeats, newest first', { stored: chain }, [two, one]],
-  ['keeps them for 15 minutes after the merge', { stored: chain, minute: 20 }, []],
-  ['keeps an increment that is being read, and those before it', { stored: chain, inUse: two }, []],
-  ['keeps them if the merge cannot be restored', { stored: [start, one, two, merge] }, []],
+  ['deletes the small increments that the merged increment covers, newest first', { stored: chain }, [two, one]],
+  ['keeps the small increments for 15 minutes after the merge', { stored: chain, minute: 20 }, []],
+  ['keeps an increment that is being read, and the increments before it', { stored: chain, inUse: two }, []],
   [
-    'keeps them if the merge continues the last one',
+    'keeps the small increments if the merged increment has no full backup to restore from',
+    { stored: [start, one, two, merge] },
+    [],
+  ],
+  [
+    'keeps the small increments if the merged increment builds on them',
     { stored: [full, start, one, two, backupAt(6, { after: two, merged: true })] },
     [],
   ],
   [
-    'keeps them if the merge starts a new chain',
+    'keeps the small increments if the merged increment starts a new chain',
     {
       stored: [full, start, one, two, backupAt(6, { anew: 'restored', merged: true }), backupAt(6.5, { revision: 60 })],
     },
     [],
   ],
-  ['keeps those that a later increment continues', { stored: [...chain, backupAt(6.5, { after: one })] }, [two]],
   [
-    'keeps one that has more writes than the merge',
+    'keeps a small increment that a later increment builds on',
+    { stored: [...chain, backupAt(6.5, { after: one })] },
+    [two],
+  ],
+  [
+    'keeps a small increment that reaches a later revision than the merged increment',
     { stored: [full, start, one, backupAt(4, { after: one, revision: 61 }), merge] },
     [],
   ],
   ['never deletes a full backup', { stored: [...chain, backupAt(5)] }, [two, one]],
-])('%s', (_, { stored, minute = 22, inUse }, expected) => {
+])('cleanup after merging increments %s', (_, { stored, minute = 22, inUse }, expected) => {
   const nowMs = backupAt(minute).modifiedAt.getTime();
   expect(mergedAway(stored, { nowMs, isInUse: (name) => name === inUse?.name })).toEqual(expected);
 });

@@ -25,7 +25,7 @@ test('keeps an existing README', async () => {
   expect((await readAll(store, 'README.txt')).toString()).toBe('do not touch');
 });
 
-test('ignores a store that rejects the write', async () => {
+test("doesn't fail if the store rejects the README", async () => {
   const refused = new Failure({ reason: 'store-forbidden', what: 'no' });
   await leaveReadme({ url: 'memory:refusing', write: () => Promise.reject(refused) }, signal);
   await leaveReadme({ url: 'memory:broken', write: () => Promise.reject(new Error('no')) }, signal);

@@ -56,18 +56,34 @@ function state(found: ChainCheck | undefined, ...runs: RunRecord[]): BackupState
 const local = { isShared: false };
 
 test.each<[what: string, states: BackupState[], newest: string]>([
-  ['the store outranks the record of a backup that is gone', [state(check(1, 30), run('backup', 5))], '30m'],
-  ['a full backup since the last check counts', [state(check(10, 30), run('backup', 5))], '5m'],
-  ['an increment counts only once its chain was checked', [state(check(10, 30), run('increment', 5))], '30m'],
-  ['older agents do not check, so their records count', [state(undefined, run('increment', 5))], '5m'],
-  ['the last check of a shared store wins', [state(check(4, 5)), state(check(1, 30, { node: 'cp2' }))], '30m'],
   [
-    'the newest backup wins among node-local stores',
+    'is not a recorded backup that a later check no longer found in the store',
+    [state(check(1, 30), run('backup', 5))],
+    '30m',
+  ],
+  ['can be a full backup taken after the store was last checked', [state(check(10, 30), run('backup', 5))], '5m'],
+  ["is not an increment whose chain hasn't been checked yet", [state(check(10, 30), run('increment', 5))], '30m'],
+  [
+    'comes from the run records if the agent is too old to check the store',
+    [state(undefined, run('increment', 5))],
+    '5m',
+  ],
+  [
+    'comes from the most recent check if several nodes checked a shared store',
+    [state(check(4, 5)), state(check(1, 30, { node: 'cp2' }))],
+    '30m',
+  ],
+  [
+    'is the newest backup on any node if each node has its own store',
     [state(check(4, 5, local)), state(check(1, 30, { ...local, node: 'cp2' }))],
     '5m',
   ],
-  ['a check of the former store is ignored', [state(check(1, 2, { store: 'old' }), run('backup', 5))], '5m'],
-])('%s', (_what, states, newest) => {
+  [
+    "doesn't come from a check of a store that the schedule no longer uses",
+    [state(check(1, 2, { store: 'old' }), run('backup', 5))],
+    '5m',
+  ],
+])('the newest restore point %s', (_what, states, newest) => {
   expect(restorableOf(schedule, states).newest?.name).toBe(newest);
 });
 

@@ -16,61 +16,85 @@ function inShort(view: ClusterView): string {
   ].join('; ');
 }
 
-describe('choosing the cluster', () => {
+describe('deciding which members form the cluster', () => {
   const cases: [is: string, nodes: string, then: string][] = [
-    ['all is well', 'abc:leader abc:follower abc:follower', 'found cp1,cp2,cp3 kept'],
-    ['one member is down', 'abc:leader abc:follower stopped', 'found cp1,cp2 kept'],
-    ['one member started an empty cluster', 'a:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
-    ['an empty cluster reuses the old IDs', 'a=:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
+    ['finds all three members of a healthy cluster', 'abc:leader abc:follower abc:follower', 'found cp1,cp2,cp3 kept'],
+    ['finds the two running members if the third is stopped', 'abc:leader abc:follower stopped', 'found cp1,cp2 kept'],
     [
-      'an empty cluster runs while the others have no quorum',
+      'excludes a member that started an empty cluster of its own',
+      'a:leader@3 abc:leader abc:follower',
+      'found cp2,cp3 kept; apart cp1',
+    ],
+    [
+      'excludes a member that started an empty cluster, even if it reuses the old IDs',
+      'a=:leader@3 abc:leader abc:follower',
+      'found cp2,cp3 kept; apart cp1',
+    ],
+    [
+      'prefers the original cluster without quorum to a new empty cluster',
       'a:leader@3 abc:no-leader stopped',
       'found cp2 lost; apart cp1',
     ],
     [
-      'a lone member has more data than the remaining members',
+      'reports a split if a standalone member has more data than the cluster that lost quorum',
       'a:leader@9999 abc:no-leader stopped',
       'divided; apart cp1 cp2',
     ],
     [
-      'a lone member responds and the other nodes are unknown',
+      "doesn't decide if only a standalone member responds and the other agents are unreachable",
       'a:leader silent-agent silent-agent',
       'unknown; apart cp1; unknown cp2,cp3',
     ],
-    ['a lone member responds and the others are stopped', 'a:leader stopped stopped', 'unknown; apart cp1'],
-    ['a single-node cluster', 'a:leader', 'found cp1 kept'],
-    ['one member, and nodes without etcd', 'a:leader not-found left-out', 'found cp1 kept'],
-    ['one member, and nodes without data', 'a:leader empty empty', 'found cp1 kept'],
-    ['three clusters of one member each', 'a:leader b:leader c:leader', 'divided; apart cp1 cp2 cp3'],
-    ['two halves', 'ab:leader ab:follower cd:leader cd:follower', 'divided; apart cp1,cp2 cp3,cp4'],
     [
-      'two of five founded clusters of their own',
+      "doesn't decide if only a standalone member responds and the other members are stopped",
+      'a:leader stopped stopped',
+      'unknown; apart cp1',
+    ],
+    ['finds a single-node cluster', 'a:leader', 'found cp1 kept'],
+    ['finds a single-member cluster if the other nodes have no etcd', 'a:leader not-found left-out', 'found cp1 kept'],
+    ['finds a single-member cluster if the other nodes have no etcd data', 'a:leader empty empty', 'found cp1 kept'],
+    [
+      'reports a split if each of three members runs its own cluster',
+      'a:leader b:leader c:leader',
+      'divided; apart cp1 cp2 cp3',
+    ],
+    [
+      'reports a split if four members form two clusters of two',
+      'ab:leader ab:follower cd:leader cd:follower',
+      'divided; apart cp1,cp2 cp3,cp4',
+    ],
+    [
+      'excludes two of five members that started clusters of their own',
       'a:leader b:leader abcde:leader abcde:follower abcde:follower',
       'found cp3,cp4,cp5 kept; apart cp1 cp2',
     ],
     [
-      'a removed member still has its old member list',
+      'excludes a removed member that still has its old member list',
       'ab:leader ab:follower abc:no-leader',
       'found cp1,cp2 kept; apart cp3',
     ],
     [
-      "a member hasn't yet learned of a new member",
+      'includes a member whose member list still lacks the newest member',
       'abcd:leader abc:follower abcd:follower abcd:follower',
       'found cp1,cp2,cp3,cp4 kept',
     ],
     [
-      'a learner has no member list, but the others list it',
+      'includes a learner that reports no member list, because the others list it',
       'abC:leader abC:follower abC:learner',
       'found cp1,cp2,cp3 kept',
     ],
-    ['only a learner responds', 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
-    ['nobody answers', 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
+    [
+      "doesn't decide if only a learner responds",
+      'silent-agent silent-agent abC:learner',
+      'unknown; apart cp3; unknown cp1,cp2',
+    ],
+    ["doesn't decide if no agent responds", 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
   ];
-  test.each(cases)('picks the right cluster: %s', (_, nodes, then) => {
+  test.each(cases)('%s', (_, nodes, then) => {
     expect(inShort(clusterView(accounts(nodes)))).toBe(then);
   });
 
-  test('classifies a node as inside, outside or unknown', () => {
+  test('classifies a node as inside the cluster, outside the cluster or unknown', () => {
     const view = clusterView(accounts('a:leader@3 abc:leader abc:follower silent-agent'));
     expect(['cp1', 'cp2', 'cp4'].map((node) => isOfCluster(view, node))).toEqual([false, true, undefined]);
   });
@@ -80,7 +104,7 @@ describe('quorum', () => {
   const cases: [is: string, nodes: string, then: string][] = [
     ['is lost if two of three members are stopped', 'abc:no-leader stopped stopped', 'lost'],
     [
-      'is uncertain if two agents are silent, since their members may have quorum',
+      "is uncertain if two agents don't respond, since their members may have quorum",
       'abc:no-leader silent-agent silent-agent',
       'unseen',
     ],
@@ -90,11 +114,19 @@ describe('quorum', () => {
       'abc:no-leader stopped silent-agent',
       'lost',
     ],
-    ['is lost if two members are silent and the third has no leader', 'abc:no-leader silent silent', 'lost'],
-    ['is leaderless during an election', 'abc:no-leader abc:no-leader abc:no-leader', 'leaderless'],
-    ['is kept if the only responding member confirms a read', 'abc:leader silent-agent silent-agent', 'kept'],
+    ["is lost if two members don't respond and the third has no leader", 'abc:no-leader silent silent', 'lost'],
+    [
+      'is reported as leaderless, not as lost, if all members respond but none has a leader',
+      'abc:no-leader abc:no-leader abc:no-leader',
+      'leaderless',
+    ],
+    [
+      'is intact if the only reachable member serves a linearizable read',
+      'abc:leader silent-agent silent-agent',
+      'kept',
+    ],
   ];
-  test.each(cases)("is judged from the members' reports: %s", (_, nodes, then) => {
+  test.each(cases)('%s', (_, nodes, then) => {
     expect(clusterView(accounts(nodes)).quorum?.state).toBe(then);
   });
 });

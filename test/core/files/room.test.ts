@@ -4,16 +4,31 @@ import { whyNoRoom, type Room, type RoomNeeded } from '../../../core/files/room.
 const mib = 1024 ** 2;
 
 test.each<[string, Room, RoomNeeded, string | undefined]>([
-  ['fits exactly', { freeBytes: 5 * mib }, { bytes: 5 * mib }, undefined],
-  ['too large', { freeBytes: 5 * mib }, { bytes: 11 * mib }, 'it needs 11.0 MiB, but only 5.0 MiB is free'],
+  ['accepts data that exactly fills the free space', { freeBytes: 5 * mib }, { bytes: 5 * mib }, undefined],
   [
-    'would use the reserved space',
+    'refuses data that is larger than the free space',
+    { freeBytes: 5 * mib },
+    { bytes: 11 * mib },
+    'it needs 11.0 MiB, but only 5.0 MiB is free',
+  ],
+  [
+    'refuses data that would use the space reserved for the node',
     { freeBytes: 5 * mib },
     { bytes: mib, leaveFreeBytes: 8 * mib },
     'it needs 1.0 MiB, and 8.0 MiB must stay free for the node, but only 5.0 MiB is free',
   ],
-  ['no inodes', { freeBytes: mib, freeInodes: 3 }, { bytes: 1, inodes: 20 }, 'it is out of inodes: 3 free, 20 needed'],
-  ['unknown sizes are not refused', { freeBytes: undefined }, { bytes: 2 ** 60, inodes: 20 }, undefined],
-])('checks for free disk space: %s', (_, room, needed, why) => {
+  [
+    'refuses if too few inodes are free',
+    { freeBytes: mib, freeInodes: 3 },
+    { bytes: 1, inodes: 20 },
+    'it is out of inodes: 3 free, 20 needed',
+  ],
+  [
+    'accepts any size if the free space is unknown',
+    { freeBytes: undefined },
+    { bytes: 2 ** 60, inodes: 20 },
+    undefined,
+  ],
+])('the disk space check %s', (_, room, needed, why) => {
   expect(whyNoRoom(room, needed)).toBe(why);
 });

@@ -19,11 +19,11 @@ const text = 'schlüssel = 1\nzwei = 2\n';
 test.each([
   ['UTF-8', Buffer.from(text)],
   ['UTF-8 with a BOM', Buffer.from(`\uFEFF${text}`)],
-  ['Windows line endings', Buffer.from(text.replaceAll('\n', '\r\n'))],
+  ['UTF-8 with Windows line endings', Buffer.from(text.replaceAll('\n', '\r\n'))],
   ["PowerShell's UTF-16", Buffer.from(`\uFEFF${text}`, 'utf16le')],
   ['UTF-16 without a BOM', Buffer.from(text, 'utf16le')],
   ['big-endian UTF-16', Buffer.from(`\uFEFF${text}`, 'utf16le').swap16()],
-])('reads %s', async (_how, bytes) => {
+])('reads a text file in %s', async (_how, bytes) => {
   expect(await readTextFile(written(bytes), 1024)).toBe(text);
 });
 

@@ -7,17 +7,25 @@ const own = '"creationTimestamp":"1970-01-01T00:01:40Z"';
 const other = '"creationTimestamp":"1970-01-01T00:00:07Z"';
 
 test.each([
-  ['its own time', `{"kind":"A","metadata":{${own}}}\n`, 100],
-  ['no time of a template', `{"data":{"metadata":{${other}}},"metadata":{${own}}}`, 100],
-  ['no time of a listed object', `{"items":[{"metadata":{${other}}}],"metadata":{${own}}}`, 100],
-  ['no time of an annotation', `{"metadata":{"annotations":{${other}},${own}}}`, 100],
-  ['no time inside a string', `{"a":${JSON.stringify(`}\\"metadata":{${other}\\`)},"metadata":{${own}}}`, 100],
-  ['nothing after the metadata', `{"metadata":{},"spec":{${other}}}`, undefined],
-  ['nothing in a null', '{"metadata":{"creationTimestamp":null}}', undefined],
-  ['nothing in another format', '{"metadata":{"creationTimestamp":"1970-01-01T02:00:00+01:00"}}', undefined],
-  ['nothing in a torn object', `{"metadata":{${own},"na`, undefined],
-  ['what onlyCreated wrote', onlyCreated(1_700_000_000), 1_700_000_000],
-])('finds the creation time in JSON: %s', (_, text, seconds) => {
+  ["finds the timestamp in the object's metadata", `{"kind":"A","metadata":{${own}}}\n`, 100],
+  ['skips the metadata of a nested template', `{"data":{"metadata":{${other}}},"metadata":{${own}}}`, 100],
+  ["skips the metadata of a list's items", `{"items":[{"metadata":{${other}}}],"metadata":{${own}}}`, 100],
+  ['skips an annotation with the same name', `{"metadata":{"annotations":{${other}},${own}}}`, 100],
+  [
+    'skips JSON that is quoted inside a string',
+    `{"a":${JSON.stringify(`}\\"metadata":{${other}\\`)},"metadata":{${own}}}`,
+    100,
+  ],
+  ['ignores a timestamp outside the metadata', `{"metadata":{},"spec":{${other}}}`, undefined],
+  ['returns undefined if the timestamp is null', '{"metadata":{"creationTimestamp":null}}', undefined],
+  [
+    'returns undefined if the timestamp has a time zone offset',
+    '{"metadata":{"creationTimestamp":"1970-01-01T02:00:00+01:00"}}',
+    undefined,
+  ],
+  ['returns undefined if the JSON is truncated', `{"metadata":{${own},"na`, undefined],
+  ['finds the timestamp in the output of onlyCreated()', onlyCreated(1_700_000_000), 1_700_000_000],
+])('reading creationTimestamp from JSON %s', (_, text, seconds) => {
   expect(createdSecondsOf(Buffer.from(`ab${text}}`), 2, 2 + text.length)).toBe(seconds);
 });
 

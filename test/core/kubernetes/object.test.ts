@@ -76,7 +76,7 @@ describe('objects from a real API server', () => {
   });
 });
 
-describe('unknown content', () => {
+describe('decoding a value with unknown content', () => {
   const envelope = (kind: string, raw: Buffer) => {
     const typeMeta = Buffer.concat([
       Buffer.from([0x0a, 2]),
@@ -114,7 +114,7 @@ describe('unknown content', () => {
     ['text', 'hello', 'it is neither protobuf nor JSON of Kubernetes'],
     ['damaged protobuf', 'k8s\0\x0a\xff', 'its protobuf is damaged: at byte 1: ends inside a varint'],
     ['damaged JSON', '{"a":', 'its JSON is damaged'],
-  ])('classifies %s as "other", because %s', (_what, text, why) =>
+  ])('classifies %s as "other", and says why', (_what, text, why) =>
     expect(decodeObject(Buffer.from(text, 'latin1'))).toEqual({ form: 'other', why }),
   );
 });
@@ -153,7 +153,9 @@ test.each([
   ['/registry/clusterroles/shop:reader', { resource: 'clusterroles', namespace: undefined, name: 'shop:reader' }],
   ['/other/pods/a/b', undefined],
   ['compact_rev_key', undefined],
-])('parses the key %s', (key, name) => expect(parseKeyName(key)).toEqual(name));
+])('parses the etcd key %s into resource, namespace and name, if it is a Kubernetes object', (key, name) =>
+  expect(parseKeyName(key)).toEqual(name),
+);
 
 test.each([
   ['po', 'pods'],
@@ -181,7 +183,7 @@ test.each([
   expect(encryptionOf(Buffer.from(value))).toEqual(encryption),
 );
 
-test('merges a message that is split over several fields', () => {
+test('merges a protobuf message that is split over several occurrences of its field', () => {
   const metadata = (number: number, text: string) => (piece: ProtobufWriter) => piece.text(number, text);
   const pod = new ProtobufWriter().message(1, metadata(3, 'shop')).message(1, metadata(1, 'cart')).take();
   const kind = new ProtobufWriter().text(1, 'v1').text(2, 'Pod').take();

@@ -9,24 +9,31 @@ test.each([
   // Not converted, because its fields differ in v1.
   ['resource.k8s.io/v1beta1', 'ResourceClaim', ['resource.k8s.io/v1'], 'resource.k8s.io/v1beta1'],
   ['example.com/v1beta1', 'CronJob', [], 'example.com/v1beta1'],
-])('given a stored %s %s that clients wrote as %j, shows it as %s', (apiVersion, kind, used, shown) => {
+])('a stored %s %s whose managedFields name the versions %j is shown as %s', (apiVersion, kind, used, shown) => {
   const metadata = { managedFields: used.map((each) => ({ apiVersion: each })) };
   expect(inLikelyVersion({ apiVersion, kind, metadata })).toEqual({ apiVersion: shown, kind, metadata });
 });
 
 test.each([
-  ['v2', 'Webhook', 'example.com/v2'],
-  ['v1', 'None', 'example.com/v3'],
-  ['v1', 'Webhook', undefined],
-])(
-  'picks the version to send for a custom resource stored as %s with conversion strategy %s: %s',
-  (stored, strategy, sent) => {
-    const versions = [
-      { name: 'v1', served: false },
-      { name: 'v2', served: true },
-      { name: 'v3', served: true, storage: true },
-    ];
-    const definition = { spec: { group: 'example.com', versions, conversion: { strategy } } };
-    expect(inVersionServedBy(definition, { apiVersion: `example.com/${stored}` })?.['apiVersion']).toBe(sent);
-  },
-);
+  ['is sent in its stored version if that version is still served', 'v2', 'Webhook', 'example.com/v2'],
+  [
+    'in a version that is no longer served is sent in the storage version if the CRD needs no conversion',
+    'v1',
+    'None',
+    'example.com/v3',
+  ],
+  [
+    "in a version that is no longer served can't be sent if the CRD needs a conversion webhook",
+    'v1',
+    'Webhook',
+    undefined,
+  ],
+])('a custom resource %s', (_what, stored, strategy, sent) => {
+  const versions = [
+    { name: 'v1', served: false },
+    { name: 'v2', served: true },
+    { name: 'v3', served: true, storage: true },
+  ];
+  const definition = { spec: { group: 'example.com', versions, conversion: { strategy } } };
+  expect(inVersionServedBy(definition, { apiVersion: `example.com/${stored}` })?.['apiVersion']).toBe(sent);
+});

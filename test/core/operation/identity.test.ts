@@ -89,7 +89,7 @@ function readFieldsOf(text: string): string[] {
 }
 
 describe.each(etcdVersions)('etcd %s', (version) => {
-  test('predicts the IDs of three members, one with several peer URLs', async () => {
+  test('predicts the cluster and member IDs that a restore gives three members, one with several peer URLs', async () => {
     const ports = await freePorts(8);
     const url = (at: number) => `http://127.0.0.1:${ports[at] ?? 0}`;
     const members = [
@@ -117,7 +117,7 @@ const members = fc.uniqueArray(
   { minLength: 1, maxLength: 5, selector: ({ name }) => name },
 );
 
-test('the predicted IDs depend on the token, but not on the order of members or URLs', () => {
+test('the predicted IDs depend on the cluster token, but not on the order of members or URLs', () => {
   fc.assert(
     fc.property(members, fc.string(), (some, token) => {
       const said = identityOf(some, token);
@@ -135,7 +135,7 @@ test('the predicted IDs depend on the token, but not on the order of members or 
   );
 });
 
-test('lists a member once per URL in the initial cluster', () => {
+test('lists a member once per peer URL in --initial-cluster', () => {
   const identity = identityOf(
     [
       { name: 'a', peerUrls: ['https://1:1', 'https://2:1'] },

@@ -52,6 +52,6 @@ test.each([
   ['an unknown event', '{"event":"lost","step":"a","at":"t"}\n'],
   ['a step without a name', '{"event":"begun","at":"t"}\n'],
   ['an unknown outcome', '{"event":"closed","at":"t","outcome":"fine","by":"anna"}\n'],
-])('rejects %s', (_what, text) => {
+])('rejects a journal with %s', (_what, text) => {
   expect(() => parseJournal(text)).toThrow();
 });

@@ -14,26 +14,31 @@ const secondsOf = (n1: string, n2: string) => {
 };
 
 test.each<[what: string, n1: string, n2: string, times: string[]]>([
-  ['nothing has begun', '', '', []],
-  ['a running phase has no end', 'stage begun', '', ['stage 0-']],
+  ['reports no phase times before any step has begun', '', '', []],
+  ['a running phase has no end time', 'stage begun', '', ['stage 0-']],
   [
     "a phase lasts from the first node's start to the last node's end",
     'stage begun, stage done, stop begun, stop done',
     'stop begun, stop done',
     ['stage 0-1', 'stop 0-3'],
   ],
-  ['done on one node only', 'stage begun, stage done, stop begun, stop done', 'stop begun', ['stage 0-1', 'stop 0-']],
   [
-    'a retried step counts from its first start',
+    'a phase has no end time while one node is still working on it',
+    'stage begun, stage done, stop begun, stop done',
+    'stop begun',
+    ['stage 0-1', 'stop 0-'],
+  ],
+  [
+    'a phase with a retried step is timed from the first attempt',
     'stage begun, stage failed, stage begun, stage done',
     '',
     ['stage 0-3'],
   ],
-])('computes phase start and end times: %s', (_what, n1, n2, times) => {
+])('%s', (_what, n1, n2, times) => {
   expect(secondsOf(n1, n2)).toEqual(times);
 });
 
-test('measures from the start of one phase to the end of another, if both are known', () => {
+test('measures the time from the start of one phase to the end of another, if both are known', () => {
   const times = phaseTimes(
     plan,
     journalsOf({

@@ -2,16 +2,24 @@ import { expect, test } from '@jest/globals';
 import { alarmIn, alarmsIn } from '../../../core/protocol/alarm-text.ts';
 
 test.each([
-  ['etcd 3.4 and 3.5', 'memberID:10 alarm:NOSPACE ', { memberId: 'a', alarm: 'NOSPACE' }],
-  ['with two spaces', 'memberID:10  alarm:NOSPACE', { memberId: 'a', alarm: 'NOSPACE' }],
-  ['without a member ID', 'alarm:CORRUPT ', { memberId: '0', alarm: 'CORRUPT' }],
   [
-    'a member ID above 2^53',
+    'finds an alarm in the format of etcd 3.4 and 3.5',
+    'memberID:10 alarm:NOSPACE ',
+    { memberId: 'a', alarm: 'NOSPACE' },
+  ],
+  [
+    'finds an alarm whose fields are separated by two spaces',
+    'memberID:10  alarm:NOSPACE',
+    { memberId: 'a', alarm: 'NOSPACE' },
+  ],
+  ['finds an alarm without a member ID', 'alarm:CORRUPT ', { memberId: '0', alarm: 'CORRUPT' }],
+  [
+    'keeps the precision of a member ID above 2^53',
     'memberID:16556637586104675093 alarm:CORRUPT ',
     { memberId: 'e5c4fe29eaa66b15', alarm: 'CORRUPT' },
   ],
-  ['another error', 'etcdserver: no leader', undefined],
-])('parses a status error: %s', (_, text, alarm) => {
+  ['finds no alarm in an unrelated error', 'etcdserver: no leader', undefined],
+])("parsing an error in etcd's status %s", (_, text, alarm) => {
   expect(alarmIn(text)).toEqual(alarm);
 });
 

@@ -27,7 +27,7 @@ async function bytesOf(arriving: Arriving, pause: () => Promise<void> = turn): P
   return Buffer.concat(pieces);
 }
 
-describe('Arriving', () => {
+describe('the Arriving stream iterator', () => {
   test('delivers all chunks in order, however writes and reads interleave', async () => {
     await fc.assert(
       fc.asyncProperty(

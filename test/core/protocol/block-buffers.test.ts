@@ -10,7 +10,7 @@ test("frees a buffer the size of Node's shared pool, but not the pool itself", (
   expect([own.length, slice.length, few.toString()]).toEqual([0, 0, 'few']);
 });
 
-describe('givingBack', () => {
+describe('givingBack()', () => {
   test('yields intact chunks, and frees each read buffer once the next one arrives', async () => {
     const reads = ['first', 'second', 'third'].map((word) => Buffer.from(word.repeat(40_960)));
     const chunks = reads.flatMap((read) => [read.subarray(0, 5), read.subarray(5)]);
@@ -38,7 +38,7 @@ describe('givingBack', () => {
   });
 });
 
-describe('piecesOf', () => {
+describe('piecesOf()', () => {
   let directory: string;
   beforeAll(async () => (directory = await mkdtemp(join(tmpdir(), 'pieces-'))));
   afterAll(() => rm(directory, { recursive: true }));

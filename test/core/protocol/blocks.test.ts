@@ -56,7 +56,7 @@ function recut(bytes: Buffer, sizes: readonly number[]): Buffer[] {
   return chunks;
 }
 
-describe('blocks', () => {
+describe('the block stream format', () => {
   test('round-trips data, however it is chunked on either side', async () => {
     await fc.assert(
       fc.asyncProperty(
@@ -134,7 +134,7 @@ describe('blocks', () => {
     }
   });
 
-  test('rejects an end block with the wrong length', async () => {
+  test('rejects a stream whose final block states the wrong total length', async () => {
     const piece = Buffer.alloc(50);
     await expect(read(await written(feed([piece]), 'none', [piece, piece]))).rejects.toMatchObject({
       reason: 'stream-damaged',

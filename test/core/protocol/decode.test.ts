@@ -55,7 +55,7 @@ describe("decoding an agent's response", () => {
   });
 
   test.each(Object.keys(schemas) as (keyof typeof schemas)[])(
-    '%s: any input either decodes or throws a Failure',
+    'decoding arbitrary input as a %s message either succeeds or throws a Failure',
     (name) => {
       fc.assert(
         fc.property(fc.oneof(fc.json(), fc.string()), (text) => {
@@ -89,7 +89,7 @@ describe("decoding an agent's response", () => {
     expect(failureFrom({ reason: 'r', what: 'w', exit: 77 }, 'cp3')).toMatchObject({ exit: 1, node: 'cp3' });
   });
 
-  test('round-trips the logs query', () => {
+  test('encodes and decodes the query parameters of a logs request', () => {
     for (const query of [
       { previous: true, follow: false, tailLines: 50 },
       { previous: false, follow: true, tailLines: undefined },

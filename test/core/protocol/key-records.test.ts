@@ -55,7 +55,7 @@ const liveKeys = fc
       })),
   );
 
-describe('key records', () => {
+describe('the wire format of key records', () => {
   test('round-trips keys, however they are chunked', () => {
     fc.assert(
       fc.property(
@@ -82,7 +82,7 @@ describe('key records', () => {
     ['an oversized key', '81 80 80 08 61', 'a key of 16777217 bytes'],
     ['a number past 2^53', '01 61 ff ff ff ff ff ff ff ff 7f 01', 'a number in it is too large'],
     ['an unterminated number', '80 80 80 80 80 80 80 80 80 80', 'a number in it is too large'],
-    ['a key that was never created', '01 61 00 01', 'a key created at revision 0 and changed at 1'],
+    ['a key whose create revision is 0', '01 61 00 01', 'a key created at revision 0 and changed at 1'],
     ['a key changed before it was created', '01 61 05 04', 'a key created at revision 5 and changed at 4'],
     ['the same key twice', '01 61 01 01 01 61 01 01', 'its keys are not in order'],
     ['keys out of order', '01 62 01 01 01 61 01 01', 'its keys are not in order'],
@@ -138,7 +138,7 @@ describe('a stream of keys', () => {
     for (const piece of pieces) yield await Promise.resolve(piece);
   }
 
-  test('arrives complete', async () => {
+  test('delivers every key', async () => {
     expect(await received(await sent())).toEqual(keys);
   });
 
@@ -148,7 +148,7 @@ describe('a stream of keys', () => {
       await expect(received([bytes.subarray(0, length)])).rejects.toMatchObject({ reason: 'stream-cut' });
   });
 
-  test('is rejected at its end if a revision was altered', async () => {
+  test('fails the final checksum if a revision was altered in transit', async () => {
     // Changing the last byte of the last number keeps the record valid and in order.
     const bytes = await sent((sound) => {
       const copy = Buffer.from(sound);

@@ -11,7 +11,7 @@ const harmful = ['../../etc/cron.d/x', '/etc/x', '..', '.ssh', '', 'a/b', 'a\nb'
 
 describe.each([
   ['a cluster', clusterName, ['prod-eu1', 'kubernetes-0c7d5a1e', 'Prod_1.example']],
-  ['a UID', clusterUid, ['0c7d5a1e-0000-4000-8000-000000000001']],
+  ['a cluster UID', clusterUid, ['0c7d5a1e-0000-4000-8000-000000000001']],
   ['a node', nodeName, ['cp1', 'ip-10-0-0-1.eu-west-1.compute.internal']],
   ['a file', fileName, ['prod-eu1-20261121T101502Z.db.zst.age', 'backup of Monday.db', 'резерв.db']],
 ])('the name of %s', (_what, schema, good) => {

@@ -36,16 +36,16 @@ describe('an identity file', () => {
   });
 
   test.each([
-    ['', 'it contains none'],
-    ['# only a comment\n', 'it contains none'],
-    ['age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p', 'public key'],
-    ['-----BEGIN OPENSSH PRIVATE KEY-----', 'SSH'],
-    ['-----BEGIN AGE ENCRYPTED FILE-----', 'it is encrypted'],
-    ['AGE-PLUGIN-YUBIKEY-1QQ', 'plugins'],
-    ['AGE-SECRET-KEY-1QQQQQQQQ', 'it is incomplete'],
-    ['hunter2hunter2', 'does not start'],
-    [`#${'x'.repeat(70_000)}`, 'larger'],
-  ])('is refused if it contains: %.40s', async (text, why) => {
+    ['is empty', '', 'it contains none'],
+    ['has only a comment', '# only a comment\n', 'it contains none'],
+    ['holds a public key', 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p', 'public key'],
+    ['holds an SSH key', '-----BEGIN OPENSSH PRIVATE KEY-----', 'SSH'],
+    ['is an encrypted age file', '-----BEGIN AGE ENCRYPTED FILE-----', 'it is encrypted'],
+    ['needs an age plugin', 'AGE-PLUGIN-YUBIKEY-1QQ', 'plugins'],
+    ['holds a truncated key', 'AGE-SECRET-KEY-1QQQQQQQQ', 'it is incomplete'],
+    ['holds arbitrary text', 'hunter2hunter2', 'does not start'],
+    ['is too large', `#${'x'.repeat(70_000)}`, 'larger'],
+  ])('is refused, with the reason, if it %s', async (_what, text, why) => {
     await write(text);
     const failure: unknown = await readIdentityFile(path).catch((thrown: unknown) => thrown);
     expect(failure).toMatchObject({ reason: 'bad-identity', why: expect.stringContaining(why) as unknown });
@@ -58,21 +58,24 @@ describe('an identity file', () => {
     expect(inspect(failure, { depth: 9 })).not.toContain(key.slice(18, 40));
   });
 
-  test.each(['binary', 'armored'])('is decrypted with its age -p passphrase: %s', async (form) => {
-    const key = await generateX25519Identity();
-    const encrypter = new Encrypter();
-    encrypter.setPassphrase('open sesame');
-    encrypter.setScryptWorkFactor(10);
-    const locked = await encrypter.encrypt(`# created: today\n${key}\n`);
-    await writeFile(path, form === 'binary' ? locked : armor.encode(locked), { mode: 0o600 });
-    const read = (passphrase: string | undefined) => readIdentityFile(path, () => Promise.resolve(passphrase));
-    expect(await read('open sesame')).toEqual([key]);
-    await expect(read('hunter2')).rejects.toMatchObject({
-      reason: 'bad-identity',
-      why: 'the passphrase does not match',
-    });
-    await expect(read(undefined)).rejects.toMatchObject({ why: expect.stringContaining('no terminal') as unknown });
-  });
+  test.each(['binary', 'armored'])(
+    'is decrypted with its passphrase if age -p encrypted it in %s format',
+    async (form) => {
+      const key = await generateX25519Identity();
+      const encrypter = new Encrypter();
+      encrypter.setPassphrase('open sesame');
+      encrypter.setScryptWorkFactor(10);
+      const locked = await encrypter.encrypt(`# created: today\n${key}\n`);
+      await writeFile(path, form === 'binary' ? locked : armor.encode(locked), { mode: 0o600 });
+      const read = (passphrase: string | undefined) => readIdentityFile(path, () => Promise.resolve(passphrase));
+      expect(await read('open sesame')).toEqual([key]);
+      await expect(read('hunter2')).rejects.toMatchObject({
+        reason: 'bad-identity',
+        why: 'the passphrase does not match',
+      });
+      await expect(read(undefined)).rejects.toMatchObject({ why: expect.stringContaining('no terminal') as unknown });
+    },
+  );
 
   test('is refused without a passphrase prompt if it is encrypted to a recipient', async () => {
     const encrypter = new Encrypter();

@@ -48,13 +48,13 @@ const compressions = ['zstd', 'gzip', 'none'] as const;
 /** Compressible, but still several age chunks long after compression. */
 const half = Buffer.concat([Buffer.alloc(200_000, 'etcd '), randomBytes(200_000), Buffer.alloc(16)]);
 
-describe('sealing', () => {
+describe('sealing (compressing and encrypting)', () => {
   test.each(
     compressions.flatMap((compress) => [
       { compress, encrypt: false },
       { compress, encrypt: true },
     ]),
-  )('round-trips with correct hashes: $compress, encrypted $encrypt', async (each) => {
+  )('round-trips data and reports the right hashes (compression: $compress, encryption: $encrypt)', async (each) => {
     const options = { compress: each.compress, encryptTo: each.encrypt ? [recipient] : [] };
     for (const sizeBytes of [1, 31, 65_535, 65_536, 65_537, 131_072, half.length]) {
       const plain = half.subarray(half.length - sizeBytes);
@@ -105,7 +105,7 @@ describe('sealing', () => {
     );
   });
 
-  test('lets the source reuse a buffer after two more chunks', async () => {
+  test("doesn't corrupt data if the source reuses a buffer two chunks later", async () => {
     async function* reusing(): AsyncGenerator<Buffer, void, undefined> {
       const buffers = [Buffer.alloc(10_000), Buffer.alloc(10_000)] as const;
       for (let at = 0, turn = 0; at < half.length; at += 10_000, turn ^= 1) {
@@ -267,7 +267,7 @@ describe('unsealing bad input', () => {
     expect((await unsealed(Buffer.concat([head, chunk(0), chunk(1), rest]))).equals(half)).toBe(true);
   });
 
-  test('rejects armored files, endless headers and too many layers', async () => {
+  test('rejects ASCII-armored files, endless age headers and too many layers of compression', async () => {
     expect(await reasonOf(unsealed(Buffer.from('-----BEGIN AGE ENCRYPTED FILE-----\nYWdl')))).toBe('seal-armored');
     const endless = Buffer.concat([Buffer.from('age-encryption.org/v1\n'), Buffer.alloc(3_000_000, 'a')]);
     expect(await reasonOf(unsealed(endless))).toBe('seal-damaged');

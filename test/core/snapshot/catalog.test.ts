@@ -113,7 +113,7 @@ describe('the catalog of a store', () => {
       'manifest',
     ],
     [
-      'a manifest of another file',
+      'a file whose manifest describes another file',
       { [a]: 'file', ...json(a, manifestOf(b)) },
       `incomplete: its manifest belongs to ${b}`,
       'both',
@@ -130,7 +130,7 @@ describe('the catalog of a store', () => {
       `incomplete: cannot understand the manifest ${a}.json: it is not JSON`,
       'both',
     ],
-  ])('flags %s', async (_, files, expected, there) => {
+  ])('marks %s as incomplete', async (_, files, expected, there) => {
     expect(await kinds(storeOf(files))).toEqual([[a, expected]]);
     expect(await listSnapshots(storeOf(files), { signal })).toMatchObject([{ there }]);
   });
@@ -142,7 +142,7 @@ describe('the catalog of a store', () => {
     ]);
   });
 
-  test('a recovery bundle belongs to the snapshot that names it', async () => {
+  test('treats a recovery bundle as part of the snapshot whose manifest names it, and otherwise as incomplete', async () => {
     const bundle = 'prod-20261127T115900Z.pki.tar.zst.age';
     const named = manifestOf(a, { bundle: { name: bundle, sizeBytes: 1, sha256: 'c'.repeat(64) } });
     expect(await kinds(storeOf({ [a]: 'file', [bundle]: 'x', ...json(a, named) }))).toEqual([[a, 'snapshot']]);

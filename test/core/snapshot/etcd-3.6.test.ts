@@ -59,7 +59,7 @@ test('verifies a snapshot of etcd 3.6', async () => {
   expect(verdict).toMatchObject({ sound: true, problems: [], trailer: 'matches' });
 });
 
-test('reports the storage version, and the key counts of both 3.5 and 3.6', async () => {
+test('reports the storage version, and counts keys both as etcd 3.5 does and as 3.6 does', async () => {
   const status = await readStatus(inMemory(writeSnapshot(layout)));
   expect(status).toMatchObject({ liveKeys: 2, revisions: 5, totalEntries: 17, leases: 1 });
   expect(status.summary).toMatchObject({
@@ -77,10 +77,10 @@ test('reports the storage version, and the key counts of both 3.5 and 3.6', asyn
 });
 
 test.each([
-  ['a key that is not a revision', { key: { short: 'x' } }, /is not a revision/],
+  ['an entry in the "key" bucket whose name is not a revision', { key: { short: 'x' } }, /is not a revision/],
   ['an invalid storage version', { meta: { ...layout.meta, storageVersion: Buffer.from([0, 1]) } }, /storageVersion/],
-  ['a member that is not JSON', { members: { '1': '{' } }, /"members"|is invalid/],
-])('reports %s', async (_what, change, text) => {
+  ['a member record that is not JSON', { members: { '1': '{' } }, /"members"|is invalid/],
+])('verification reports %s', async (_what, change, text) => {
   const { sound, problems } = await verifySnapshot({ source: inMemory(writeSnapshot({ ...layout, ...change })) });
   expect(sound).toBe(false);
   expect(problems.map((problem) => problem.text).join('\n')).toMatch(text);

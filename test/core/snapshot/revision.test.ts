@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { mainRevision, parseRevision, revisionKey } from '../../../core/snapshot/revision.ts';
 
-test('mainRevision agrees with parseRevision', () => {
+test('mainRevision() reads the same main revision from any bbolt key as parseRevision()', () => {
   const sound = fc
     .tuple(fc.maxSafeNat(), fc.maxSafeNat(), fc.boolean())
     .map(([main, sub, dead]) => Buffer.concat([revisionKey(main, sub), Buffer.from(dead ? 't' : '')]));

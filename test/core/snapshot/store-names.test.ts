@@ -4,7 +4,7 @@ import { clusterInName, parseStoredName, storedName } from '../../../core/snapsh
 
 const time = new Date('2026-11-21T10:15:02.345Z');
 
-describe('names in a store', () => {
+describe('snapshot file names in a store:', () => {
   test.each([
     ['prod-eu1', '.zst.age', 'prod-eu1-20261121T101502Z.db.zst.age'],
     ['prod', '', 'prod-20261121T101502Z.db'],
@@ -12,7 +12,7 @@ describe('names in a store', () => {
     ['../../etc', '', 'etc-20261121T101502Z.db'],
     ['-rf', '', 'rf-20261121T101502Z.db'],
     ['日本', '', 'cluster-20261121T101502Z.db'],
-  ])('builds a file name from the cluster name %s and the suffix %s', (cluster, suffix, expected) => {
+  ])('the cluster name %j and the suffix %j give the file name %s', (cluster, suffix, expected) => {
     expect(storedName({ cluster, time, suffix })).toBe(expected);
   });
 

@@ -39,7 +39,7 @@ async function expectSame(written: Buffer, original: Buffer): Promise<void> {
   expect(await contentOf(written)).toEqual(await contentOf(original));
 }
 
-test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('rewrites %s without loss', async (name) => {
+test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('rewrites the snapshot %s without losing data', async (name) => {
   const original = await readFixture(name);
   const written = await rewritten(original);
   await expectSame(written, original);
@@ -51,8 +51,8 @@ const keys = (count: number, valueBytes: number) =>
   );
 
 test.each([
-  ['four levels of branches', keys(12_000, 3), 512],
-  ['values of many pages, one of them alone', { ...keys(5, 200_000), a: 'small' }, 4096],
+  ['four levels of branch pages', keys(12_000, 3), 512],
+  ['values that each span many pages', { ...keys(5, 200_000), a: 'small' }, 4096],
   ['a single key', keys(1, 1), 4096],
 ])('writes a valid database with %s', async (_, key, pageBytes) => {
   const original = writeSnapshot({ auth: {}, key, meta: { term: '1' } });

@@ -52,7 +52,7 @@ const open = (definition: Omit<OpenableStore, 'url'>) =>
     { signal: new AbortController().signal, onNode: true },
   );
 
-test('sends the SAS with each request and picks up a renewed file', async () => {
+test('sends the SAS token with each request, and rereads the token file when it is renewed', async () => {
   const endpoint = `http://${await listening(createServer(emptyList))}`;
   const path = join(work, 'sas');
   writeFileSync(path, '?sv=2025-01-05&sr=c&sp=rwdlc&sig=first\n');

@@ -19,10 +19,13 @@ async function openWith(text: string, options: StoreOptions) {
 test.each<[StoreOptions, string]>([
   [{}, 'http://127.0.0.1:10/acct/etcd'],
   [{ endpoint: 'http://127.0.0.1:9' }, 'http://127.0.0.1:9/acct/etcd'],
-])("uses the BlobEndpoint in the node's file unless the store has an endpoint: %j", async (options, url) => {
-  const session = await openWith('AccountName=acct;AccountKey=a2V5;BlobEndpoint=http://127.0.0.1:10/acct\n', options);
-  expect((await session.container()).url).toBe(url);
-});
+])(
+  "uses the BlobEndpoint in the node's credentials file unless the store's options set an endpoint (options: %j)",
+  async (options, url) => {
+    const session = await openWith('AccountName=acct;AccountKey=a2V5;BlobEndpoint=http://127.0.0.1:10/acct\n', options);
+    expect((await session.container()).url).toBe(url);
+  },
+);
 
 test("names the node's credentials file if it contains no credentials", async () => {
   await expect(openWith('AZURE_CLIENT_SECRET=x\n', {})).rejects.toMatchObject({

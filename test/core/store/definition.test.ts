@@ -13,27 +13,32 @@ const offsite = {
 describe('redactedDefinition', () => {
   test.each([
     [
+      'shows an S3 access key ID, but not the secret key or session token',
       { kind: 's3', accessKeyId: 'AKIA1', secretAccessKey: 'S3CRET', sessionToken: 'S3CRET' },
       { kind: 's3', accessKeyId: 'AKIA1', temporary: true },
     ],
     [
+      'shows the SFTP login methods, but not the key or passwords',
       { kind: 'sftp', privateKey: 'S3CRET', passphrase: 'S3CRET', password: 'S3CRET' },
       { kind: 'sftp', by: ['private key', 'password'] },
     ],
     [
+      'shows that Azure uses an account key, but not the key',
       { kind: 'azure', accountKey: 'S3CRET==' },
       { kind: 'azure', by: 'account key' },
     ],
     [
+      "shows a Google service account's email, but not its private key",
       { kind: 'google', key: '{"type":"service_account","client_email":"a@b","private_key":"S3CRET"}' },
       { kind: 'google', account: 'a@b' },
     ],
     [
+      'shows the path of a credentials file on the nodes',
       { kind: 'node-file', path: '/etc/kubectl-etcd/s3' },
       { kind: 'node-file', path: '/etc/kubectl-etcd/s3' },
     ],
-    [undefined, undefined],
-  ])("shows the credentials' owner but no secrets: %j", (credentials, shown) => {
+    ['shows no credentials for a store that has none', undefined, undefined],
+  ])('%s', (_what, credentials, shown) => {
     const definition = v.parse(storeDefinition, { ...offsite, ...(credentials && { credentials }) });
     const redacted = redactedDefinition(definition);
     expect(redacted).toEqual({ ...offsite, options: {}, ...(shown && { credentials: shown }) });
@@ -41,7 +46,7 @@ describe('redactedDefinition', () => {
   });
 });
 
-describe('the schema rejects', () => {
+describe('the schema rejects a store definition with', () => {
   test.each([
     ['a name with a slash', { name: 'a/b' }],
     ['version 0', { version: 0 }],
@@ -54,7 +59,7 @@ describe('the schema rejects', () => {
         credentials: { kind: 'google', key: '{"type":"external_account","credential_source":{"file":"/etc/shadow"}}' },
       },
     ],
-    ['a relative file on the nodes', { credentials: { kind: 'node-file', path: 'x' } }],
+    ["a relative path to the nodes' credentials file", { credentials: { kind: 'node-file', path: 'x' } }],
   ])('%s', (_what, wrong) => {
     expect(v.safeParse(storeDefinition, { ...offsite, ...wrong }).success).toBe(false);
   });

@@ -120,7 +120,7 @@ describe('a directory store', () => {
   });
 });
 
-describe('a full or read-only disk', () => {
+describe('a store on a full or read-only disk', () => {
   const diskBytes = 4 * 1024 ** 2;
   let disk: string;
   beforeEach(async () => {
@@ -164,7 +164,7 @@ describe('a full or read-only disk', () => {
 });
 
 /** Simulates a dead NFS server with a FUSE mount whose requests nobody reads. */
-describe('a file system that hangs', () => {
+describe('a store on a file system that hangs', () => {
   let mounted: string;
   let server: ChildProcess;
   beforeEach(async () => {
@@ -183,7 +183,7 @@ describe('a file system that hangs', () => {
   };
   afterEach(end);
 
-  test('honours the abort, blocks only one thread, and works again after recovery', async () => {
+  test('can be aborted, blocks only one thread, and works again once the file system recovers', async () => {
     const [store, again] = [await open(mounted), await open(mounted)];
     const late = new Error('that is long enough');
     await expect(listed(store, abortedSoon(late))).rejects.toBe(late);
@@ -211,7 +211,7 @@ describe('a file system that hangs', () => {
     ['a read', (store, signal) => readAll(store, 'one', undefined, signal)],
     ['a write', (store, signal) => store.write('one', inPieces(Buffer.from('x')), {}, signal)],
   ])(
-    '%s rejects with the abort reason',
+    'rejects %s with the abort reason when it is aborted',
     async (_what, ask) => {
       const late = new Error('that is long enough');
       await expect(ask(await open(mounted), abortedSoon(late))).rejects.toBe(late);

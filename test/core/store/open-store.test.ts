@@ -8,14 +8,14 @@ import { inPieces } from '../../suites/store.ts';
 const { signal } = new AbortController();
 
 test.each([
-  ['node:///backups', { onNode: false }],
-  ['file:///backups', { onNode: true }],
-  ['./backups', { onNode: true }],
-])('refuses %s on the wrong kind of machine', async (url, { onNode }) => {
+  ["a node:// store on the user's machine", 'node:///backups', { onNode: false }],
+  ['a file:// store on a node', 'file:///backups', { onNode: true }],
+  ['a relative directory on a node', './backups', { onNode: true }],
+])('refuses to open %s', async (_what, url, { onNode }) => {
   await expect(openStore({ url }, { signal, onNode })).rejects.toMatchObject({ reason: 'store-elsewhere', exit: 5 });
 });
 
-test("opens a node directory under the host's root", async () => {
+test("opens a node:// store relative to the host's root directory", async () => {
   const root = await mkdtemp(join(tmpdir(), 'host-'));
   try {
     const store = await openStore({ url: 'node:///backups' }, { signal, onNode: true, hostRoot: root });

@@ -23,7 +23,7 @@ function written(name: string, text: string): string {
   return path;
 }
 
-describe('the example shell script', () => {
+describe('a store that uses the example shell script', () => {
   let count = 0;
   storeSuite({
     make: () => {
@@ -36,7 +36,7 @@ describe('the example shell script', () => {
   });
 });
 
-describe('a program that fails', () => {
+describe('a faulty store program', () => {
   const storeOf = (name: string, text: string) =>
     new ProgramStore({ url: `exec://${name}`, argv: [written(name, `#!/bin/sh\n${text}\n`)], environment });
   const save = (store: ProgramStore) => store.write('one', inPieces(Buffer.alloc(1_000_000)), {}, signal);
@@ -49,7 +49,7 @@ describe('a program that fails', () => {
     });
   });
 
-  test('is caught if it stores less than it received', async () => {
+  test('fails the write if it stores fewer bytes than it received', async () => {
     const store = storeOf(
       'half',
       'case $1 in list) cat $0.list 2>&-;; put) cat >$0.kept; echo 5 0 one >$0.list;; esac; :',

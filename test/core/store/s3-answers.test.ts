@@ -103,7 +103,7 @@ test("retries after a gateway's transient error page", async () => {
   expect(await failureOf({ endpoint })).toEqual([]);
 });
 
-test('reports http:// used on a TLS port', async () => {
+test('suggests https:// if an http:// endpoint points to a TLS port', async () => {
   const inWords = await listening(
     createServer(answering(400, 'text/plain', 'Client sent an HTTP request to an HTTPS server.\n')),
   );
@@ -177,7 +177,7 @@ test('detects a provider that requires virtual-hosted buckets, and still refuses
 test.each([
   ['AES256', { how: 'AES256' }],
   ['aws:kms:arn:aws:kms:eu-central-1:1:key/1a-2b', { how: 'aws:kms', key: 'arn:aws:kms:eu-central-1:1:key/1a-2b' }],
-])('requests server-side encryption: %s', async (serverSideEncryption, expected) => {
+])('sends the server-side encryption headers for the setting %s', async (serverSideEncryption, expected) => {
   const asked: unknown[] = [];
   const server = createServer((request, answer) => {
     const { method, headers } = request;

@@ -71,7 +71,7 @@ test('rereads the AWS credentials file within minutes', async () => {
   await store.close();
 });
 
-test("assumes the role named in a node's file, rereading the token each time", async () => {
+test("assumes the IAM role named in a node's credentials file, rereading the web identity token each time", async () => {
   const secret = { accessKeyId: 'OfTheRole', secretAccessKey: 'x', sessionToken: 'y' };
   const roles = await startRoleServer(secret, 'the token');
   const token = join(work, 'token');
@@ -93,7 +93,7 @@ test("assumes the role named in a node's file, rereading the token each time", a
   }
 });
 
-test("uses the endpoint in the node's file if the store has none", async () => {
+test("uses the endpoint in the node's credentials file if the store has none", async () => {
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   // If the file's endpoint were ignored, the request would go here instead of to Amazon.
   process.env['AWS_ENDPOINT_URL'] = 'http://127.0.0.1:9';

@@ -3,7 +3,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { untilAborted } from '../../../core/store/until-aborted.ts';
 
-test('does not retain chunks that have passed through', async () => {
+test("an abortable stream doesn't keep chunks in memory after yielding them", async () => {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const passed: WeakRef<Buffer>[] = [];

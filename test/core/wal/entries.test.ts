@@ -26,7 +26,7 @@ async function read(bytes: Buffer) {
 const keysIn = (entries: readonly LogEntry[]) =>
   entries.flatMap(({ data }) => possibleWrites(decodeRequest(data))).map(({ key }) => key);
 
-describe('reading the entries of a log', () => {
+describe('reading the entries of a write-ahead log', () => {
   test('yields every request that etcd accepted, in order', async () => {
     const { entries, damage } = await read(sound);
     expect(damage).toEqual([]);

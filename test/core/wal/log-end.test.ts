@@ -29,7 +29,7 @@ async function write(name: Name, count: number): Promise<void> {
   for (let at = 0; at < count; at += 1) expect(await cluster.put(name, `key-${at}`)).toBe(true);
 }
 
-describe('a log', () => {
+describe("a member's write-ahead log", () => {
   let before: LogTail;
   test('is still recognised as the same log after more entries are written', async () => {
     await write('n1', 30);

@@ -14,7 +14,7 @@ import { segmentsOf, walFolder, walInMemory, writtenWal } from './real-wal.ts';
 import type { WrittenWal } from './real-wal.ts';
 import { freePort } from '../../local/free-ports.ts';
 
-describe.each(etcdVersions)('the log of etcd %s', (version) => {
+describe.each(etcdVersions)('the write-ahead log of etcd %s', (version) => {
   let written: WrittenWal;
   let facts: WalFacts;
   beforeAll(async () => {
@@ -99,7 +99,7 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
   }, 60_000);
 });
 
-describe('a log of several segments', () => {
+describe('a write-ahead log of several segments', () => {
   let written: WrittenWal;
   beforeAll(async () => {
     // A segment has 64 MB.
@@ -136,7 +136,7 @@ describe('a log of several segments', () => {
   });
 });
 
-describe('a corrupted log', () => {
+describe('reading a corrupted write-ahead log', () => {
   let segments: Map<string, Buffer>;
   let sound: WalFacts;
   let file: string;
@@ -151,7 +151,7 @@ describe('a corrupted log', () => {
   const bytesOf = () => segments.get(file) ?? Buffer.alloc(0);
   const read = async (bytes: Buffer) => readWal(walInMemory(new Map(segments).set(file, bytes)));
 
-  test('reports a flipped bit as damage, or never yields extra entries', async () => {
+  test('either reports a flipped bit as damage, or yields no entries beyond the original ones', async () => {
     await fc.assert(
       fc.asyncProperty(fc.nat(sound.end.offset - 1), fc.nat(7), async (at, bit) => {
         const bytes = Buffer.from(bytesOf());
@@ -191,12 +191,12 @@ describe('a corrupted log', () => {
 });
 
 test.each([
-  ['none', [], 0, []],
-  ['all', ['0-0', '1-10', '2-20'], 0, ['0-0', '1-10', '2-20']],
-  ['up to the one in which it begins', ['0-0', '1-10', '2-20'], 16, ['1-10', '2-20']],
-  ['in their order, whatever the folder says', ['2-20', '0-0', '1-10'], 40, ['2-20']],
-  ['where older ones are gone', ['7-70', '8-80'], 3, ['7-70', '8-80']],
-] as const)('selects the segments to read: %s', (_, names, since, wanted) => {
+  ['returns nothing if the directory has no segments', [], 0, []],
+  ['returns every segment when reading from index 0', ['0-0', '1-10', '2-20'], 0, ['0-0', '1-10', '2-20']],
+  ['skips the segments before the one that contains the start index', ['0-0', '1-10', '2-20'], 16, ['1-10', '2-20']],
+  ["doesn't depend on the order of the directory listing", ['2-20', '0-0', '1-10'], 40, ['2-20']],
+  ['returns all remaining segments if the start index was purged', ['7-70', '8-80'], 3, ['7-70', '8-80']],
+] as const)('selecting the WAL segments to read %s', (_, names, since, wanted) => {
   const full = (name: string) =>
     `${name
       .split('-')

@@ -93,7 +93,7 @@ describe('a recovery bundle', () => {
   });
 });
 
-describe('extracting', () => {
+describe('extracting a recovery bundle', () => {
   test('writes private files and directories, and only into an empty directory', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'kubectl-etcd-bundle-'));
     try {

@@ -13,7 +13,7 @@ test.each<[what: string, change: Readonly<Record<string, string | undefined>>, l
     [/pki\/ca\.key is missing: new machines could not/],
   ],
   [
-    "another CA's key",
+    "reports a CA key that doesn't match its certificate",
     { '/etc/kubernetes/pki/etcd/ca.key': bundleFiles().get('/etc/kubernetes/pki/etcd/ca.key')?.toString() },
     [/etcd\/ca\.key is not the key of/],
   ],
@@ -30,7 +30,7 @@ test.each<[what: string, change: Readonly<Record<string, string | undefined>>, l
   ],
   ['ignores missing files that kubeadm regenerates', { '/etc/kubernetes/pki/apiserver.key': undefined }, []],
   [
-    'reports a missing manifest',
+    'reports a missing etcd static pod manifest',
     { '/etc/kubernetes/manifests/etcd.yaml': undefined },
     ['there is no static manifest of etcd, and no unit'],
   ],
@@ -39,8 +39,12 @@ test.each<[what: string, change: Readonly<Record<string, string | undefined>>, l
     { '/etc/kubernetes/manifests/kube-apiserver.yaml': undefined },
     [/neither \S+ nor kube-apiserver\.service/],
   ],
-  ['reports a missing register', { [register]: undefined }, [/agents' own keys, stores and schedules/]],
-])('%s', (_what, change, lacks) => {
+  [
+    "reports that the agents' register of keys, stores and schedules is missing",
+    { [register]: undefined },
+    [/agents' own keys, stores and schedules/],
+  ],
+])('checking a recovery bundle %s', (_what, change, lacks) => {
   const files = new Map(bundleFiles());
   for (const [path, text] of Object.entries(change))
     if (text === undefined) files.delete(path);

@@ -13,7 +13,7 @@ test('collects the files that an AdmissionConfiguration refers to', async () => 
   expect(found).toEqual(['/etc/adm/images.yaml', '/etc/hook.conf', '/etc/hook.key']);
 });
 
-test('distinguishes configuration from data and system files', () => {
+test('treats a mounted haproxy.cfg as configuration, but not mounts of data or system files', () => {
   const mounts = ['/etc/haproxy/haproxy.cfg', '/etc', '/etc/ssl/certs', '/etc/localtime', '/var/lib/etcd'];
   expect(mounts.filter(isConfigurationMount)).toEqual(['/etc/haproxy/haproxy.cfg']);
 });

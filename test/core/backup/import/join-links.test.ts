@@ -66,7 +66,7 @@ async function joined(...links: Stored[]): Promise<string[]> {
   return found;
 }
 
-test('applies changed, added and deleted keys across a compaction', async () => {
+test('joining an increment to a full snapshot applies changed, added and deleted keys, even after a compaction', async () => {
   const first = await whole({ 2: 'a=1', 3: 'b=1', 4: 'c=1' });
   const live = databaseOf({ 3: 'b=1', 5: 'a=2', 6: 'c', 7: 'd=1' }, 4);
   expect(await joined(first, await since(4, live))).toEqual(['a@5', 'b@3', 'd@7']);
@@ -81,7 +81,7 @@ test('joins an increment that overlaps the full snapshot', async () => {
   ]);
 });
 
-test('names an increment that was altered', async () => {
+test('rejects an increment that was altered after it was saved, and names the file', async () => {
   const increment = await since(2, databaseOf({ 2: 'a=1', 3: 'b=1' }));
   const { manifest } = await since(2, databaseOf({ 2: 'a=1', 3: 'b=2' }));
   const first = await whole({ 2: 'a=1' });
@@ -93,7 +93,7 @@ test('names an increment that was altered', async () => {
   expect(await readdir(folder)).toEqual([]);
 });
 
-test('rejects an increment with different writes at the same revisions', async () => {
+test("rejects an increment whose writes differ from the full snapshot's at the same revisions", async () => {
   const live = databaseOf({ 2: 'a=1', 3: 'x=1', 4: 'y=1', 5: 'z=1' });
   await expect(joined(await whole({ 2: 'a=1', 3: 'b=1', 4: 'c=1' }), await since(2, live))).rejects.toMatchObject({
     reason: 'increment-of-another-history',

@@ -71,25 +71,25 @@ describe('snapshots from other tools', () => {
     ],
     ['.zip, as k3s writes it', () => Promise.resolve(zipOf({ 'on-demand-1': database })), ['zip'], 'on-demand-1'],
     [
-      '.zip with sizes in 64 bits',
+      '.zip with 64-bit sizes (ZIP64)',
       () => Promise.resolve(zipOf({ ...others, 'x.db': database }, { isLarge: true })),
       ['zip'],
       'x.db',
     ],
-    ['.tar of a .db.gz', () => tar({ 'x.db.gz': gzipSync(database) }), ['tar', 'gzip'], 'x.db.gz'],
+    ['.db.gz inside a .tar', () => tar({ 'x.db.gz': gzipSync(database) }), ['tar', 'gzip'], 'x.db.gz'],
     [
       '.tar.zst.age',
       async () => all(seal(inPieces(await tar({ 'x.db': database }), 999), { compress: 'zstd', encryptTo }).bytes),
       ['age', 'zstd', 'tar'],
       'x.db',
     ],
-  ])('reads %s', async (_, make, layers, entry) => {
+  ])('reads a snapshot stored as %s', async (_, make, layers, entry) => {
     const stored = await make();
     for (const pieceBytes of [511, 10_000, stored.length])
       expect(await reading(stored, { pieceBytes })).toEqual({ whole: true, bytes: database.length, layers, entry });
   });
 
-  test('lists multiple databases, and lets the caller choose one', async () => {
+  test('lists the databases if an archive contains several, and lets the caller choose one', async () => {
     const stored = gzipSync(await tar({ 'monday.db': database, 'tuesday.db': database }));
     await expect(reading(stored)).rejects.toMatchObject({ reason: 'import-ambiguous', why: 'monday.db, tuesday.db' });
     expect(await reading(stored, { entry: 'tuesday.db' })).toMatchObject({ whole: true, entry: 'tuesday.db' });

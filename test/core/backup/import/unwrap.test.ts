@@ -34,7 +34,7 @@ test.each([
   expect((await read(packed(program, plain, flag))).equals(plain)).toBe(true);
 });
 
-describe.each(['xz', 'bzip2'])('%s', (program) => {
+describe.each(['xz', 'bzip2'])('decompressing %s', (program) => {
   test.each([1, 10_000])('reads every stream of a concatenated file, in pieces of %d bytes', async (pieceBytes) => {
     const padding = Buffer.alloc(program === 'xz' ? 8 : 0);
     const streams = ['one', '', 'two'].flatMap((text) => [packed(program, Buffer.from(text)), padding]);
@@ -42,10 +42,10 @@ describe.each(['xz', 'bzip2'])('%s', (program) => {
   });
 
   test.each<[string, (stored: Buffer) => Buffer]>([
-    ['cut in half', (stored) => stored.subarray(0, stored.length / 2)],
+    ['that is truncated halfway', (stored) => stored.subarray(0, stored.length / 2)],
     ['without its last byte', (stored) => stored.subarray(0, -1)],
     ['with a flipped bit', (stored) => flipped(stored, 70_000)],
-    ['followed by something else', (stored) => Buffer.concat([stored, Buffer.from('something else entirely')])],
+    ['with trailing garbage', (stored) => Buffer.concat([stored, Buffer.from('something else entirely')])],
   ])('rejects a file %s', async (_what, damage) => {
     await expect(read(damage(packed(program, plain, '-1')))).rejects.toMatchObject({ reason: 'seal-damaged' });
   });

@@ -23,13 +23,13 @@ function chainFrom(minute: number): Backup[] {
 const [a, b, c] = [chainFrom(0), chainFrom(60), chainFrom(120)];
 
 test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Backup[]]>([
-  ['a count limit counts whole chains', { last: 2 }, [], [...b, ...c]],
-  ['a size limit includes the increments', { totalBytes: 599 }, [], c],
-  ['two chains fit exactly', { totalBytes: 600 }, [], [...b, ...c]],
-  ['the newest chain stays whole, even if it is too large', { totalBytes: 1 }, [], c],
-  ['a chain is as young as its last increment', { withinSeconds: 65 * 60 }, [], [...b, ...c]],
-  ['an increment that is being read keeps its chain', { last: 1 }, a.slice(2), [...a, ...c]],
-])('%s', async (_what, rules, reading, expected) => {
+  ['counts a full backup and its increments as one backup', { last: 2 }, [], [...b, ...c]],
+  ['counts increments towards the size limit', { totalBytes: 599 }, [], c],
+  ['keeps two backup chains that exactly fill the size limit', { totalBytes: 600 }, [], [...b, ...c]],
+  ['keeps the whole newest backup chain, even if it exceeds the size limit', { totalBytes: 1 }, [], c],
+  ["measures a backup chain's age from its last increment", { withinSeconds: 65 * 60 }, [], [...b, ...c]],
+  ['keeps a whole backup chain while one of its increments is being read', { last: 1 }, a.slice(2), [...a, ...c]],
+])('retention %s', async (_what, rules, reading, expected) => {
   expect(await kept([...a, ...b, ...c], rules, reading)).toEqual(names(expected));
 });
 

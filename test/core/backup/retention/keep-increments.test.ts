@@ -65,7 +65,7 @@ test("drops increments that don't build on a kept full snapshot", () => {
   expect([...kept.keys()].filter((name) => name.startsWith('inc'))).toHaveLength(10);
 });
 
-test('keeps increments that are waiting for a full snapshot', () => {
+test("keeps increments whose full snapshot hasn't been taken yet", () => {
   expect(
     keptOf(
       history(3, () => false),

@@ -37,27 +37,40 @@ const kept = (text: string, rules: RetentionRules, inUse: readonly string[] = []
 const hours = '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v; 16T01 v; 15T01 v; 09T01 v; 02T01 v';
 
 test.each<[string, RetentionRules, string]>([
-  ['nothing', {}, hours],
-  ['last 2', { last: 2 }, '21T11 v; 21T10:30 v'],
-  ['hourly 2', { hourly: 2 }, '21T11 v; 21T10:30 v'],
+  ['keeps every snapshot if there are no rules', {}, hours],
+  ['with "last 2" keeps the two newest snapshots', { last: 2 }, '21T11 v; 21T10:30 v'],
+  ['with "hourly 2" keeps the newest snapshot of each of the last two hours', { hourly: 2 }, '21T11 v; 21T10:30 v'],
   // Hours without a snapshot don't count.
-  ['hourly 4', { hourly: 4 }, '21T11 v; 21T10:30 v; 21T09 v; 20T23 v'],
-  ['daily 2', { daily: 2 }, '21T11 v; 20T23 v'],
+  ['with "hourly 4" doesn\'t count hours without a snapshot', { hourly: 4 }, '21T11 v; 21T10:30 v; 21T09 v; 20T23 v'],
+  ['with "daily 2" keeps the newest snapshot of each of the last two days', { daily: 2 }, '21T11 v; 20T23 v'],
   // The 16th is a Monday, the 15th a Sunday.
-  ['weekly 3', { weekly: 3 }, '21T11 v; 15T01 v; 02T01 v'],
-  ['monthly 5', { monthly: 5 }, '21T11 v'],
-  ['two days', { withinSeconds: 2 * 86_400 }, '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v'],
-  ['a snapshot exactly at the age limit', { withinSeconds: 3_600 }, '21T11 v'],
-  ['35 bytes', { totalBytes: 35 }, '21T11 v; 21T10:30 v; 21T10 v'],
-  ['a size limit smaller than one snapshot', { totalBytes: 5 }, '21T11 v'],
+  [
+    'with "weekly 3" keeps the newest snapshot of each of three weeks, which start on Monday',
+    { weekly: 3 },
+    '21T11 v; 15T01 v; 02T01 v',
+  ],
+  ['with "monthly 5" keeps only one snapshot if all are from the same month', { monthly: 5 }, '21T11 v'],
+  [
+    'with an age limit of two days keeps the snapshots younger than that',
+    { withinSeconds: 2 * 86_400 },
+    '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v',
+  ],
+  ['keeps a snapshot that is exactly at the age limit', { withinSeconds: 3_600 }, '21T11 v'],
+  ['with a size limit keeps the newest snapshots that fit', { totalBytes: 35 }, '21T11 v; 21T10:30 v; 21T10 v'],
+  ['keeps the newest snapshot even if it exceeds the size limit', { totalBytes: 5 }, '21T11 v'],
   ['keeps a snapshot that any rule keeps', { last: 1, daily: 2, weekly: 2 }, '21T11 v; 20T23 v; 15T01 v'],
-])('applies the rule: %s', (_, rules, expected) => {
+])('retention %s', (_, rules, expected) => {
   expect(kept(hours, rules)).toBe(expected);
 });
 
 test.each<[string, string, RetentionRules, string]>([
-  ['keeps the newest verified snapshot', '21T11; 21T10; 21T09 v; 21T08 v', { last: 1 }, '21T11; 21T09 v'],
-  ['keeps the newest if none is verified', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
+  [
+    'keeps the newest verified snapshot, even if no rule keeps it',
+    '21T11; 21T10; 21T09 v; 21T08 v',
+    { last: 1 },
+    '21T11; 21T09 v',
+  ],
+  ['keeps the newest snapshot if none is verified', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
   [
     "keeps another cluster's snapshots without counting them",
     '21T11 other; 21T10 v; 20 other; 19 v',
@@ -65,7 +78,7 @@ test.each<[string, string, RetentionRules, string]>([
     '21T11 other; 21T10 v; 20 other',
   ],
   [
-    'also keeps the newest confirmed snapshot',
+    'keeps the newest quorum-confirmed snapshot if the newer ones come from a partitioned member',
     '21T11 v cut; 21T10 v cut; 21T09 v; 21T08 v',
     { last: 1 },
     '21T11 v cut; 21T09 v',
@@ -83,15 +96,25 @@ test.each<[string, string, RetentionRules, string]>([
     { last: 1 },
     '21T11 v keys=3; 21T09 v',
   ],
-  ['drops the large snapshot once a newer one is as large', '21T11 v; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11 v'],
   [
-    'keeps the large snapshot if the newer large one is unverified',
+    'drops the last large snapshot before a loss of keys once a newer one is as large',
+    '21T11 v; 21T10 v keys=2; 21T09 v',
+    { last: 1 },
+    '21T11 v',
+  ],
+  [
+    'keeps the last large snapshot before a loss of keys while the newer large one is unverified',
     '21T11; 21T10 v keys=2; 21T09 v',
     { last: 1 },
     '21T11; 21T10 v keys=2; 21T09 v',
   ],
-  ["doesn't treat losing half the keys as a large drop", '21T11 v keys=50; 21T10 v', { last: 1 }, '21T11 v keys=50'],
-])('%s', (_, all, rules, expected) => {
+  [
+    "doesn't keep an older snapshot just because the newer one has half as many keys",
+    '21T11 v keys=50; 21T10 v',
+    { last: 1 },
+    '21T11 v keys=50',
+  ],
+])('retention %s', (_, all, rules, expected) => {
   expect(kept(all, rules)).toBe(expected);
 });
 
@@ -99,7 +122,7 @@ test('keeps a snapshot that is being read, regardless of the rules', () => {
   expect(kept(hours, { last: 1 }, ['09T01 v'])).toBe('21T11 v; 09T01 v');
 });
 
-test('gives a reason for each decision', () => {
+test('gives a reason for keeping or removing each snapshot', () => {
   const { keep: stay, remove } = keep(
     snapshots('21T11 v; 20T11; 19T11'),
     { last: 1, daily: 2 },

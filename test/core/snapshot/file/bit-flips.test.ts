@@ -18,7 +18,7 @@ const snapshots: [name: string, make: () => Promise<Buffer>][] = [
 ];
 
 describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
-  test('the unmodified snapshot verifies', async () => {
+  test('(control case) the unmodified snapshot passes verification', async () => {
     expect(await verifySnapshot({ source: inMemory(await make()) })).toMatchObject({ sound: true, trailer: 'matches' });
   });
 
@@ -80,7 +80,7 @@ describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
   );
 });
 
-test('reports a freelist whose count is one too low, and the leaked page', async () => {
+test('reports a bbolt freelist whose count is one too low, and the page that leaks as a result', async () => {
   const snapshot = await withFreelist(await readFixture('etcd35'));
   const { meta } = await Database.open(inMemory(snapshot));
   const page = meta.freelist ?? 0;

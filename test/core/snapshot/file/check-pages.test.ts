@@ -25,17 +25,17 @@ async function isDamaged(snapshot: Buffer): Promise<boolean> {
   return damaged;
 }
 
-describe('the page check finds the same damage as snapshot verify', () => {
-  test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('accepts the undamaged snapshot %s', async (name) => {
+describe('the page check agrees with snapshot verify', () => {
+  test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('on the undamaged snapshot %s', async (name) => {
     const source = inMemory(await readFixture(name));
     expect(await checkPages(source)).toMatchObject({ summary: await readSummary(source) });
   });
 
   test.each([
     ['zeroed', 0, pageBytes],
-    ['torn after its first sector', 512, pageBytes],
-    ['without its first sector', 0, 512],
-  ])('when each page in turn is %s', async (_what, from, to) => {
+    ['zeroed after its first sector', 512, pageBytes],
+    ['zeroed in its first sector', 0, 512],
+  ])('when any one page is %s', async (_what, from, to) => {
     const snapshot = await readFixture('etcd35');
     let found = 0;
     for (let at = 0; at + pageBytes < snapshot.length; at += pageBytes)
@@ -63,7 +63,7 @@ test('reading an increment fails on a bad record among the new revisions', async
   await expect(readIncrement(database, 1)).rejects.toThrow('revision 2 holds a value of revision 7');
 });
 
-describe('unleased keys', () => {
+describe('counting the keys without a lease', () => {
   type Write = readonly [key: string, value: string | undefined, lease?: number];
   function totalOf(writes: Iterable<Write>) {
     const [keys, parser, writer] = [new UnleasedKeys(), new KeyValueParser(), new ProtobufWriter()];
@@ -79,10 +79,10 @@ describe('unleased keys', () => {
   test.each<[what: string, then: Write, keys: number, bytes: number]>([
     ['counts a new key', ['b', '1'], 2, 7],
     ['counts only the newest value', ['a', '1'], 1, 2],
-    ['forgets a deleted key', ['a', undefined], 0, 0],
+    ['stops counting a deleted key', ['a', undefined], 0, 0],
     ['leaves out a leased key', ['b', '1', 9], 1, 5],
-    ['forgets a key that gets a lease', ['a', '1', 9], 0, 0],
-    ['leaves out the empty key of a revision bump', ['', ''], 1, 5],
+    ['stops counting a key that gets a lease', ['a', '1', 9], 0, 0],
+    ['leaves out the empty key that a restore with --bump-revision writes', ['', ''], 1, 5],
   ])('%s', (_what, then, keys, bytes) => {
     expect(totalOf([['a', '1234'], then])).toEqual({ keys, bytes });
   });

@@ -43,13 +43,13 @@ describe('SnapshotHash', () => {
   });
 
   test.each([
-    [0, false],
-    [32, false],
-    [512, false],
-    [544, true],
-    [4096, false],
-    [4096 + 32, true],
-  ])('whether a file of %i bytes can end in a checksum: %s', (sizeBytes, expected) =>
+    ['no etcd checksum', 0, false],
+    ['no etcd checksum', 32, false],
+    ['no etcd checksum', 512, false],
+    ["etcd's checksum", 544, true],
+    ['no etcd checksum', 4096, false],
+    ["etcd's checksum", 4096 + 32, true],
+  ])('expects %s at the end of a file of %i bytes', (_what, sizeBytes, expected) =>
     expect(hasTrailer(sizeBytes)).toBe(expected),
   );
 

@@ -13,7 +13,7 @@ beforeAll(async () => {
 });
 
 test.each(Object.entries(targets))(
-  'the %s decoder honours its contract on any input',
+  'the %s decoder survives fuzzing with mutated input',
   (name, target) => {
     const sound = corpus[name] ?? [];
     expect(sound.length).toBeGreaterThan(5);
@@ -34,9 +34,9 @@ test.each(Object.entries(targets))(
 );
 
 test.each([
-  [32_768, undefined],
-  [32_769, /a key of 32769 bytes/],
-] as const)('handles a key of %d bytes, a size that fuzzing never reaches', (keyBytes, refused) => {
+  ['accepts', 32_768, undefined],
+  ['rejects', 32_769, /a key of 32769 bytes/],
+] as const)("the page decoder %s a key of %d bytes (bbolt's limit is 32768)", (_what, keyBytes, refused) => {
   const bytes = Buffer.alloc(16 + 16 + keyBytes);
   bytes.writeUInt16LE(2, 8);
   bytes.writeUInt16LE(1, 10);

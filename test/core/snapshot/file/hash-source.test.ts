@@ -11,7 +11,7 @@ const never = new AbortController().signal;
 
 describe('hashing in a worker thread', () => {
   test.each([32, 33, 512 + 32, mebibyte, mebibyte + 31, mebibyte + 32, 9 * mebibyte + 32])(
-    'matches the main thread for %d bytes',
+    'gives the same hashes as the main thread for a file of %d bytes',
     async (sizeBytes) => {
       const bytes = new SeededRandom(String(sizeBytes)).bytes(sizeBytes);
       createHash('sha256')

@@ -8,14 +8,17 @@ import { inMemory, readFixture } from '../fixtures/fixtures.ts';
 test.each([
   ['etcd34', { hash: 2_642_810_810, revision: 67, totalKey: 65, totalSize: 69_632 }],
   ['etcd35', { hash: 3_301_270_241, revision: 67, totalKey: 67, totalSize: 65_536 }],
-] as const)('matches etcdutl exactly for %s', async (name, etcdutl) => {
-  const { hash, totalEntries, summary } = await readStatus(inMemory(await readFixture(name)));
-  expect({ hash, revision: summary.revision, totalKey: totalEntries, totalSize: summary.databaseBytes }).toEqual(
-    etcdutl,
-  );
-});
+] as const)(
+  'reports the same hash, revision, key count and size as etcdutl for the snapshot %s',
+  async (name, etcdutl) => {
+    const { hash, totalEntries, summary } = await readStatus(inMemory(await readFixture(name)));
+    expect({ hash, revision: summary.revision, totalKey: totalEntries, totalSize: summary.databaseBytes }).toEqual(
+      etcdutl,
+    );
+  },
+);
 
-test('CRC-32C of the well-known check string', () => {
+test('CRC-32C gives the standard check value for "123456789"', () => {
   expect(crc32c(Buffer.from('123456789'))).toBe(0xe306_9283);
 });
 

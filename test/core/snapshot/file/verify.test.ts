@@ -17,7 +17,7 @@ async function verify(bytes: Uint8Array, manifest?: SnapshotManifest) {
 }
 
 describe('an undamaged snapshot', () => {
-  test.each(['etcd34', 'etcd35'] as const)('passes verification: %s', async (name) => {
+  test.each(['etcd34', 'etcd35'] as const)('passes verification (fixture %s)', async (name) => {
     const verdict = await verify(await readFixture(name));
     expect(verdict).toMatchObject({
       sound: true,
@@ -46,46 +46,70 @@ describe('an undamaged snapshot', () => {
   });
 });
 
-describe('bad input', () => {
+describe('verifying bad input', () => {
   test.each<[what: string, change: (snapshot: Buffer) => Uint8Array, text: RegExp]>([
-    ['empty', () => Buffer.alloc(0), /^the file is empty$/],
-    ['text', () => Buffer.from('no backup today\n'), /looks like text/],
-    ['JSON', () => Buffer.from('{"error":"forbidden"}'), /looks like JSON/],
+    ['an empty file', () => Buffer.alloc(0), /^the file is empty$/],
+    ['a text file', () => Buffer.from('no backup today\n'), /looks like text/],
+    ['a JSON file', () => Buffer.from('{"error":"forbidden"}'), /looks like JSON/],
     ['a web page', () => Buffer.from('<!DOCTYPE html><html></html>'), /looks like a web page/],
-    ['zeros', () => Buffer.alloc(10_000), /looks like zeros/],
-    ['gzip', (snapshot) => gzipSync(snapshot), /looks like gzip: .*gunzip/],
-    ['zstd', (snapshot) => zstdCompressSync(snapshot), /looks like zstd: .*zstd -d/],
-    ['age', () => Buffer.from('age-encryption.org/v1\n-> X25519 abc\n'), /encrypted with age/],
+    ['a file of zeros', () => Buffer.alloc(10_000), /looks like zeros/],
+    ['a snapshot that is still gzip-compressed', (snapshot) => gzipSync(snapshot), /looks like gzip: .*gunzip/],
     [
-      'a shifted snapshot',
+      'a snapshot that is still zstd-compressed',
+      (snapshot) => zstdCompressSync(snapshot),
+      /looks like zstd: .*zstd -d/,
+    ],
+    [
+      'a file that is still encrypted with age',
+      () => Buffer.from('age-encryption.org/v1\n-> X25519 abc\n'),
+      /encrypted with age/,
+    ],
+    [
+      'a snapshot with an extra byte at the start',
       (snapshot) => Buffer.concat([Buffer.from([7]), snapshot]),
       /page 0, offset 0x10: the magic number/,
     ],
-    ['cut to a page', (snapshot) => snapshot.subarray(0, 4096), /truncated: 4096 bytes of 65568; 61472 are missing/],
     [
-      'cut inside the checksum',
+      'a snapshot truncated to its first page',
+      (snapshot) => snapshot.subarray(0, 4096),
+      /truncated: 4096 bytes of 65568; 61472 are missing/,
+    ],
+    [
+      'a snapshot truncated inside its checksum',
       (snapshot) => snapshot.subarray(0, -7),
       /truncated inside etcd's checksum: 65561 bytes of 65568/,
     ],
-    ['cut to look like a snapshot', (snapshot) => snapshot.subarray(0, 8192 + 32), /truncated: 8224 bytes of 65568/],
-    ['too long', (snapshot) => Buffer.concat([snapshot, Buffer.from('tail')]), /too long: 65572 bytes, 4 more/],
     [
-      'an altered value',
+      'a snapshot truncated to a size that looks valid (whole pages plus a checksum)',
+      (snapshot) => snapshot.subarray(0, 8192 + 32),
+      /truncated: 8224 bytes of 65568/,
+    ],
+    [
+      'a snapshot with trailing bytes',
+      (snapshot) => Buffer.concat([snapshot, Buffer.from('tail')]),
+      /too long: 65572 bytes, 4 more/,
+    ],
+    [
+      'a snapshot with an altered value',
       (snapshot) => flipped(snapshot, 40_000),
       /altered after etcd wrote it: its sha256 is [0-9a-f]{64}/,
     ],
-    ['an altered checksum', (snapshot) => flipped(snapshot, snapshot.length - 1), /altered after etcd wrote it/],
     [
-      'another version',
+      'a snapshot with an altered checksum',
+      (snapshot) => flipped(snapshot, snapshot.length - 1),
+      /altered after etcd wrote it/,
+    ],
+    [
+      'a snapshot with an unknown bbolt format version',
       (snapshot) => resealed(flipped(snapshot, 20)),
       /page 0, offset 0x14: the format's version is 3, not 2/,
     ],
     [
-      'a damaged meta 1',
+      'a snapshot whose second meta page is damaged',
       (snapshot) => resealed(flipped(snapshot, 4096 + 60)),
       /page 1, offset 0x1048: the meta's checksum/,
     ],
-  ])('is rejected with a clear reason: %s', async (_what, change, text) => {
+  ])('rejects %s, and says why', async (_what, change, text) => {
     const verdict = await verify(change(await readFixture('etcd35')));
     expect(verdict.sound).toBe(false);
     expect(verdict.problems.map((problem) => problem.text).join('\n')).toMatch(text);
@@ -103,7 +127,7 @@ describe('bad input', () => {
     expect(await reasonsAt(snapshot.length - 32)).toEqual([]);
   }, 60_000);
 
-  test('reports a cut inside any overflow page as truncation', async () => {
+  test('reports a file that ends inside an overflow page as truncated', async () => {
     const snapshot = Buffer.from(await readFixture('etcd35'));
     const pageBytes = 4096;
     for (let page = 2; (page + 2) * pageBytes < snapshot.length; page += 1) {
@@ -122,7 +146,7 @@ describe('bad input', () => {
     ],
     ['a missing file', (directory) => Promise.resolve(path.join(directory, 'none')), 'snapshot-not-found'],
     ['a device', () => Promise.resolve('/dev/zero'), 'not-a-file'],
-  ])('%s cannot be opened', async (_what, file, reason) => {
+  ])('refuses to open %s as a snapshot', async (_what, file, reason) => {
     await using made = await temporaryFile(Buffer.alloc(1));
     const target = await file(path.dirname(made.path));
     await expect(openFile(target)).rejects.toMatchObject({ name: 'Failure', reason } satisfies Partial<Failure>);
@@ -187,7 +211,7 @@ describe('the manifest', () => {
     });
   });
 
-  test('reports each mismatching field with both values', async () => {
+  test('is compared with the snapshot, and each mismatch is reported with both values', async () => {
     const verdict = await verify(await readFixture('etcd34'), await manifestOf('etcd35'));
     expect(verdict).toMatchObject({ sound: false, manifest: 'differs' });
     expect(verdict.problems.map(({ reason }) => reason)).toEqual(verdict.problems.map(() => 'differs-from-manifest'));
@@ -195,7 +219,7 @@ describe('the manifest', () => {
   });
 });
 
-describe('hashing in a thread during the page walk', () => {
+describe('verification with a separate hashing thread', () => {
   /** Verifies a file with and without the hashing thread. */
   async function bothWays(bytes: Uint8Array) {
     await using file = await temporaryFile(bytes);
@@ -204,24 +228,27 @@ describe('hashing in a thread during the page walk', () => {
   }
 
   test.each<[what: string, change: (snapshot: Buffer) => Uint8Array]>([
-    ['a sound snapshot', (snapshot) => snapshot],
-    ['an altered value', (snapshot) => flipped(snapshot, 40_000)],
-    ['an altered checksum', (snapshot) => flipped(snapshot, snapshot.length - 1)],
+    ['an undamaged snapshot', (snapshot) => snapshot],
+    ['a snapshot with an altered value', (snapshot) => flipped(snapshot, 40_000)],
+    ['a snapshot with an altered checksum', (snapshot) => flipped(snapshot, snapshot.length - 1)],
     ['a damaged page', (snapshot) => flipped(snapshot, 4096 * 2 + 8)],
-    ['a damaged page, resealed', (snapshot) => resealed(flipped(snapshot, 4096 * 2 + 8))],
+    ['a damaged page in a snapshot with a valid checksum', (snapshot) => resealed(flipped(snapshot, 4096 * 2 + 8))],
     [
       'random bytes after the meta pages',
       (snapshot) => Buffer.concat([snapshot.subarray(0, 8192), Buffer.alloc(57_376, 0xa5)]),
     ],
-    ['no checksum', (snapshot) => Buffer.concat([snapshot.subarray(0, -32), Buffer.alloc(65_536)])],
-    ['cut to a page', (snapshot) => snapshot.subarray(0, 4096)],
-    ['cut to look like a snapshot', (snapshot) => snapshot.subarray(0, 8192 + 32)],
-    ['cut inside the checksum', (snapshot) => snapshot.subarray(0, -7)],
-    ['too long', (snapshot) => Buffer.concat([snapshot, Buffer.from('tail')])],
-    ['no database', () => Buffer.alloc(5_000_000, 'no backup today\n')],
-    ['hardly anything', () => Buffer.alloc(33, 'x')],
+    ['a database without a checksum', (snapshot) => Buffer.concat([snapshot.subarray(0, -32), Buffer.alloc(65_536)])],
+    ['a snapshot truncated to its first page', (snapshot) => snapshot.subarray(0, 4096)],
+    [
+      'a snapshot truncated to a size that looks valid (whole pages plus a checksum)',
+      (snapshot) => snapshot.subarray(0, 8192 + 32),
+    ],
+    ['a snapshot truncated inside its checksum', (snapshot) => snapshot.subarray(0, -7)],
+    ['a snapshot with trailing bytes', (snapshot) => Buffer.concat([snapshot, Buffer.from('tail')])],
+    ['a large text file', () => Buffer.alloc(5_000_000, 'no backup today\n')],
+    ['a file one byte longer than a checksum', () => Buffer.alloc(33, 'x')],
     ['a file shorter than a checksum', () => Buffer.alloc(31, 'x')],
-    ['nothing', () => Buffer.alloc(0)],
+    ['an empty file', () => Buffer.alloc(0)],
   ])('gives the same verdict as without a thread for %s', async (_what, change) => {
     const [beside, alone] = await bothWays(change(await readFixture('etcd35')));
     expect(beside).toEqual(alone);

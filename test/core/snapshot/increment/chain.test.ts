@@ -49,42 +49,52 @@ const next = made({ name: 'next', revision: 350, minute: 35, from: 300, after: a
 const names = (links: readonly Link[] | string) => (typeof links === 'string' ? links : links.map(({ name }) => name));
 
 test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]>([
-  ['a full snapshot stands alone', [night, one], night, ['night']],
-  ['all increments since the full one', [three, two, one, night], three, ['night', 'one', 'two', 'three']],
-  ['starts from a full snapshot taken mid-chain', [three, two, one, night, noon], three, ['noon', 'two', 'three']],
-  ['the first full snapshot is missing', [three, two, noon], three, ['noon', 'two', 'three']],
-  ['a link is missing', [three, one, night], three, 'two, which it continues, is missing'],
+  ['returns only the snapshot itself for a full snapshot', [night, one], night, ['night']],
   [
-    'a link was replaced by another file',
+    'returns the full snapshot and every increment since',
+    [three, two, one, night],
+    three,
+    ['night', 'one', 'two', 'three'],
+  ],
+  ['starts from a full snapshot taken mid-chain', [three, two, one, night, noon], three, ['noon', 'two', 'three']],
+  [
+    'starts from a later full snapshot if the first one is missing',
+    [three, two, noon],
+    three,
+    ['noon', 'two', 'three'],
+  ],
+  ['fails if an increment in the chain is missing', [three, one, night], three, 'two, which it continues, is missing'],
+  [
+    'fails if an increment in the chain was replaced by another file',
     [two, { ...one, manifest: { ...one.manifest, sha256: 'other' } }, night],
     two,
     'one, which it continues, is another file',
   ],
   [
-    'a new chain without a full snapshot',
+    'fails if a new chain has no full snapshot yet',
     [night, one, anew, next],
     next,
     'there is no full snapshot to begin with: it is the first',
   ],
   [
-    'a new chain with a full snapshot',
+    'starts from a full snapshot taken after a new chain began',
     [night, anew, next, made({ name: 'full', revision: 320, minute: 31 })],
     next,
     ['full', 'next'],
   ],
   [
-    'a full snapshot with a matching revision, taken before etcd was restored',
+    'ignores a full snapshot taken before etcd was restored, even if its revision fits',
     [made({ name: 'old', revision: 320, minute: 20 }), anew, next],
     next,
     'there is no full snapshot to begin with: it is the first',
   ],
   [
-    'a full snapshot of another cluster',
+    'ignores a full snapshot of another cluster',
     [made({ name: 'other', revision: 320, minute: 31, etcdClusterId: 'b' }), anew, next],
     next,
     'there is no full snapshot to begin with: it is the first',
   ],
-])('finds the chain of backups to restore: %s', (_, all, wanted, expected) => {
+])('finding the backups needed for a restore %s', (_, all, wanted, expected) => {
   expect(names(new Chains(all).of(wanted))).toEqual(expected);
 });
 
@@ -95,13 +105,13 @@ test("doesn't use a base snapshot from just before a recovery, although its revi
   expect(new Chains([before, after, increment]).of(increment)).toEqual([after, increment]);
 });
 
-test('rejects a base with a different write at the same revision', () => {
+test("doesn't use a base snapshot that has a different write at the same revision", () => {
   const before = backupAt(0, { revision: 7, lastRecord: 'aaaa' });
   const first = backupAt(0.5, { anew: 'another history', revision: 7, lastRecord: 'bbbb' });
   expect(new Chains([before, first]).of(first)).toMatch(/no full snapshot/);
 });
 
-test('prefers a base encrypted to the same key, but accepts a chain with two keys', () => {
+test("prefers a base snapshot with the increment's encryption key, but accepts one with another key", () => {
   const old = backupAt(0.5, { revision: 7, encryptTo: ['old'] });
   const fresh = backupAt(0, { revision: 7, encryptTo: ['new'] });
   const increment = backupAt(1, { after: old, encryptTo: ['new'] });

@@ -63,8 +63,8 @@ function apply(to: Keyspace, list: readonly { readonly key: string; readonly wha
   return to;
 }
 
-describe('comparing keys', () => {
-  test('matches set difference and intersection for any two histories', async () => {
+describe("comparing a snapshot's keys with a live etcd's", () => {
+  test('finds the keys on only one side and on both sides, for any two write histories', async () => {
     await fc.assert(
       fc.asyncProperty(operations, operations, operations, async (common, then, since) => {
         const past = apply(new Keyspace(), common);
@@ -109,25 +109,53 @@ describe('comparing keys', () => {
   const snapshot = new Keyspace(past).put(a, b).put(c);
   const hundred = Array.from({ length: 100 }, () => a);
   test.each<[what: string, live: Keyspace, why: RegExp | undefined]>([
-    ['the snapshot as it is', new Keyspace(snapshot), undefined],
-    ['an etcd that continued from the snapshot', new Keyspace(snapshot).put(a).delete(b), undefined],
-    ['an etcd restored from an older state with a revision bump', new Keyspace(past, 1000).put(b), undefined],
-    ['an etcd restored with a bump, with every key rewritten', new Keyspace(past, 1000).put(a, b, c), undefined],
-    ['an etcd that is behind the snapshot', past, /etcd is at revision 4, but the snapshot is at 7/],
+    ['can tell which keys changed if etcd is identical to the snapshot', new Keyspace(snapshot), undefined],
     [
-      'an etcd restored from an older state without a revision bump',
+      'can tell which keys changed if etcd has continued from the snapshot',
+      new Keyspace(snapshot).put(a).delete(b),
+      undefined,
+    ],
+    [
+      'can tell which keys changed if etcd was restored to an older state with a revision bump',
+      new Keyspace(past, 1000).put(b),
+      undefined,
+    ],
+    [
+      'can tell which keys changed if every key was rewritten after a restore with a revision bump',
+      new Keyspace(past, 1000).put(a, b, c),
+      undefined,
+    ],
+    [
+      "can't tell which keys changed if etcd is at an older revision than the snapshot",
+      past,
+      /etcd is at revision 4, but the snapshot is at 7/,
+    ],
+    [
+      "can't tell which keys changed if etcd was restored to an older state without a revision bump",
       new Keyspace(past).put(b, c, a, b),
       /different writes/,
     ],
     [
-      'an etcd that reused a few revisions, undetectably and harmlessly',
+      'can tell which keys changed if etcd reused a few revisions without any conflicting write',
       new Keyspace(past).put(b, ...hundred),
       undefined,
     ],
-    ['another, much older cluster', new Keyspace().put(c, b, ...hundred), /different writes/],
-    ['another, much newer cluster', new Keyspace(undefined, 1000).put(a, b), /no key in both/],
-    ['an etcd with every key deleted', new Keyspace(snapshot).delete(a, b, c), undefined],
-  ])("decides whether the snapshot's revisions can be compared with those of %s", async (_what, live, why) => {
+    [
+      "can't tell which keys changed in another cluster with different writes at the same revisions",
+      new Keyspace().put(c, b, ...hundred),
+      /different writes/,
+    ],
+    [
+      "can't tell which keys changed in another cluster whose revisions are all higher",
+      new Keyspace(undefined, 1000).put(a, b),
+      /no key in both/,
+    ],
+    [
+      'can tell which keys changed if every key was deleted from etcd',
+      new Keyspace(snapshot).delete(a, b, c),
+      undefined,
+    ],
+  ])('%s', async (_what, live, why) => {
     const found = await compared(snapshot, live);
     expect(found.why).toEqual(why === undefined ? undefined : expect.stringMatching(why));
   });
@@ -160,7 +188,7 @@ describe('comparing keys', () => {
   });
 });
 
-describe('differences', () => {
+describe('keys that differ', () => {
   test('are grouped by resource and namespace with examples, and non-Kubernetes keys separately', () => {
     const counter = new DifferenceCounter();
     const keys = [
@@ -192,21 +220,21 @@ describe('differences', () => {
     });
   });
 
-  test('list roles and bindings', () => {
+  test('are listed separately if they are RBAC objects', () => {
     const counter = new DifferenceCounter();
     for (const key of ['clusterrolebindings/admins', 'rolebindings/shop/eve', 'secrets/shop/x', 'x.io/roles/shop/r'])
       counter.add(`/registry/${key}`);
     expect(counter.finish().permissions).toEqual(['clusterrolebindings/admins', 'rolebindings/shop/eve']);
   });
 
-  test('respect a custom etcd prefix', () => {
+  test('are grouped under a custom etcd prefix if one is given', () => {
     const counter = new DifferenceCounter({ etcdPrefix: '/other' });
     counter.add('/other/pods/shop/a');
     counter.add('/registry/pods/shop/a');
     expect(counter.finish()).toMatchObject({ groups: [{ resource: 'pods' }], others: { keys: 1 } });
   });
 
-  test('fall back to coarser groups at the group limit without losing keys', () => {
+  test('are all still counted, in coarser groups, when there are too many groups', () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.nat(9), fc.nat(9)), { maxLength: 200 }),

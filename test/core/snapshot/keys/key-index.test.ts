@@ -39,7 +39,7 @@ async function* runsOf(records: readonly KeyRecord[], each: number): AsyncGenera
 }
 const assertValid = () => Promise.resolve();
 
-test('finds the same keys as a sorted list', async () => {
+test('the on-disk key index finds the same keys as a sorted list', async () => {
   // Long enough for many blocks, and with keys that are prefixes of others.
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '/', '\u00ff', '"'), maxLength: 12 });
   await fc.assert(
@@ -72,10 +72,10 @@ test('finds the same keys as a sorted list', async () => {
   );
 });
 
-describe('indexed keys', () => {
+describe('reading keys through the index', () => {
   const leastBytes = 1;
 
-  test('match a scan, and reuse the index the second time', async () => {
+  test('returns the same keys as a full scan, and reuses the index the second time', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path, { settledMs: 0 });
     const database = await Database.open(source);
@@ -100,7 +100,7 @@ describe('indexed keys', () => {
     );
   });
 
-  test('are reindexed when the file is rewritten', async () => {
+  test('detects that the snapshot file was rewritten, even with the same size and mtime', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     const identityNow = async () => {
       await using source = await openFile(file.path, { settledMs: 0 });
@@ -114,7 +114,7 @@ describe('indexed keys', () => {
     expect(await identityNow()).not.toBe(before);
   });
 
-  test('fall back to a scan if the index cannot be written', async () => {
+  test('falls back to a full scan if the index cannot be written', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path, { settledMs: 0 });
     const database = await Database.open(source);
@@ -150,7 +150,7 @@ describe('indexed keys', () => {
     return { options, scanned, indexPath, whole, [Symbol.asyncDispose]: dispose };
   }
 
-  test('stay correct after any bit flip in the index, and the index is rebuilt', async () => {
+  test('returns the right keys after any bit flip in the index, and rebuilds the index', async () => {
     await using made = await indexed('flipped');
     const { options, scanned, indexPath, whole } = made;
     const key = scanned[scanned.length >> 1]?.key ?? '';
@@ -168,22 +168,25 @@ describe('indexed keys', () => {
   }, 60_000);
 
   test.each<[what: string, change: (whole: Buffer) => Buffer]>([
-    ['empty', () => Buffer.alloc(0)],
-    ['only its tail', (whole) => whole.subarray(-8)],
-    ['cut at the end', (whole) => whole.subarray(0, -1)],
-    ['cut in the middle', (whole) => whole.subarray(0, whole.length >> 1)],
-    ['without its beginning', (whole) => whole.subarray(1)],
-    ['with something before it', (whole) => Buffer.concat([Buffer.from('x'), whole])],
-    ['zeros, as after a loss of power', (whole) => Buffer.alloc(whole.length)],
-    ['with a hole of zeros', (whole) => Buffer.from(whole).fill(0, 1000, 1600)],
-    ['with its first blocks in the wrong order', (whole) => swapped(whole)],
-    ['of another format', (whole) => Buffer.from(whole.toString('latin1').replace('keys 3', 'keys 9'), 'latin1')],
+    ['is empty', () => Buffer.alloc(0)],
+    ['has only its last 8 bytes', (whole) => whole.subarray(-8)],
+    ['lacks its last byte', (whole) => whole.subarray(0, -1)],
+    ['is truncated halfway', (whole) => whole.subarray(0, whole.length >> 1)],
+    ['lacks its first byte', (whole) => whole.subarray(1)],
+    ['has an extra byte at the start', (whole) => Buffer.concat([Buffer.from('x'), whole])],
+    ['is all zeros, as after a power failure', (whole) => Buffer.alloc(whole.length)],
+    ['has a range of zeros in the middle', (whole) => Buffer.from(whole).fill(0, 1000, 1600)],
+    ['has its first blocks in the wrong order', (whole) => swapped(whole)],
     [
-      'of the previous format',
+      'has an unknown format version',
+      (whole) => Buffer.from(whole.toString('latin1').replace('keys 3', 'keys 9'), 'latin1'),
+    ],
+    [
+      'has the previous format',
       () => Buffer.from('{"format":"kubectl-etcd keys 1","identity":"1-2"}\n["/registry/a",1,1,0,1,1,null]\n'),
     ],
-    ['noise', (whole) => new SeededRandom('noise').bytes(whole.length)],
-  ])('stay correct with a bad index: %s', async (what, change) => {
+    ['is random bytes', (whole) => new SeededRandom('noise').bytes(whole.length)],
+  ])('returns the right keys if the index file %s', async (what, change) => {
     await using made = await indexed(what);
     const { options, scanned, indexPath, whole } = made;
     expect(change(whole).equals(whole)).toBe(false);
@@ -196,7 +199,7 @@ describe('indexed keys', () => {
     }
   });
 
-  test('ignore the index of another file', async () => {
+  test('ignores the index of another snapshot file', async () => {
     await using made = await indexed('another');
     const { options, scanned, indexPath } = made;
     const none = { runs: () => runsOf([], 1), assertValid };
@@ -207,7 +210,7 @@ describe('indexed keys', () => {
     expect(await gathered(indexedKeys(options))).toEqual(scanned);
   });
 
-  test('are not indexed if the file changes during the scan', async () => {
+  test('fails and saves no index if the snapshot changes during the scan', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path, { settledMs: 0 });
     const options = { database: await Database.open(source), prefixes: [''], leastBytes };
@@ -217,7 +220,7 @@ describe('indexed keys', () => {
     expect(await readdir(indexDirectory)).toEqual([]);
   });
 
-  test('are not indexed for a file that was just written, since its timestamp might not reveal the next change', async () => {
+  test("doesn't index a snapshot that was just written, since its timestamp might not reveal the next change", async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using young = await openFile(file.path);
     expect(young.identity).toBeUndefined();

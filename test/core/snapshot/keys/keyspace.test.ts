@@ -96,13 +96,13 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
     expect(await keysAt({ database, runBytes: 500 })).toEqual(await keysAt({ database }));
   });
 
-  test('status counts the same live keys', async () => {
+  test("lists as many live keys as the snapshot's status reports", async () => {
     const source = inMemory(await readFile(fixtures[name]));
     expect((await readStatus(source)).liveKeys).toBe((await keysAt({ database: await Database.open(source) })).length);
   });
 });
 
-test('merges spilled runs in key order, and takes a duplicate key from the earliest run', async () => {
+test('the external sort merges its temporary files in key order, and takes a duplicate key from the earliest file', async () => {
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '/', '\u00ff', '\0'), maxLength: 4 });
   const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
   const state = fc.record({

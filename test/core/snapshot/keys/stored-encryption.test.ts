@@ -34,7 +34,7 @@ test("finds the one encrypted Secret in a real API server's data", async () => {
   ).toBeGreaterThan(0);
 });
 
-test.each(['etcd34', 'etcd35'] as const)('counts every live key of %s', async (name) => {
+test.each(['etcd34', 'etcd35'] as const)('counts every live key of the snapshot %s as unencrypted', async (name) => {
   const source = inMemory(await readFixture(name));
   const { liveKeys } = await readStatus(source);
   expect(await readStoredEncryption(source, { etcdPrefix: '' })).toEqual([
