@@ -35,7 +35,7 @@ beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'installation-')))
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 test.each(['stores', 'schedules'] as const)(
-  'enforces the limit on %s, survives a restart, and reuses the slots of definitions removed long ago',
+  'limits the number of %s, also after a restart, and stops counting those removed long ago',
   async (kind) => {
     const { access, installation } = await agent();
     const removed = { version: 2, name: 'gone', removed: true };
@@ -58,7 +58,7 @@ test.each(['stores', 'schedules'] as const)(
   },
 );
 
-test('keeps the register readable when two agents fill the last slot concurrently', async () => {
+test('keeps the register readable when two agents add a store concurrently and exceed the limit', async () => {
   const { access } = await agent();
   await access.merge({ ...emptyRegister, stores: [...names, 'one-more'].map((name) => ({ version: 1, name })) });
   expect((await opened()).isEnrolled).toBe(true);

@@ -12,11 +12,11 @@ beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'renew-'))));
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 test.each<[what: string, clockDays: number, renewed: boolean]>([
-  ['runs normally', 1, false],
-  ['is set back by an hour', -1 / 24, false],
-  ['was ahead when the agent started, and was corrected', -3, true],
-  ['is close to the expiry date', 300, true],
-])('decides whether to renew the certificate when the clock %s', async (_what, clockDays, renewed) => {
+  ['keeps its certificate a day after it was issued', 1, false],
+  ['keeps its certificate if the clock is set back by an hour', -1 / 24, false],
+  ['renews its certificate if the clock was days ahead at startup and has been corrected', -3, true],
+  ['renews its certificate when it is close to expiry', 300, true],
+])('an agent %s', async (_what, clockDays, renewed) => {
   const access = new AgentAccess({ node: 'cp1', store: new AccessStore(directory) });
   await access.adopt({ ...makeAuthority({ clusterName: 'prod' }), register: emptyRegister });
   const { certificate } = access.credentials();

@@ -80,12 +80,12 @@ test("finds the kubelet's configuration through its flags", async () => {
   expect(found.map(({ path }) => path).filter((path) => path.startsWith('/opt/'))).toEqual(parts);
 });
 
-test('omits and lists oversized files', async () => {
+test('leaves oversized files out of the recovery bundle, and lists them as omitted', async () => {
   const found = await collect({ ...node, '/data/pki/dump.db': 'x'.repeat(2_000_000) });
   const contents = JSON.parse(found.at(-1)?.bytes.toString() ?? '') as { omitted: { path: string }[] };
   expect(contents.omitted.map(({ path }) => path)).toEqual(['/etc/kubernetes/pki/dump.db']);
 });
 
-test('refuses a node without a PKI', async () => {
+test('refuses to collect a recovery bundle on a node without PKI files', async () => {
   await expect(collect({ '/etc/kubernetes/admin.conf': 'x' })).rejects.toMatchObject({ reason: 'bundle-incomplete' });
 });

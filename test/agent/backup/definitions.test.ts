@@ -57,10 +57,10 @@ async function agent() {
 const store = { name: 'offsite', url: 's3://bucket/prod' };
 
 test.each<[what: string, before: string[] | undefined, wish: object, refused: boolean]>([
-  ['needs confirmation if the recipients are omitted', ['age1old'], {}, true],
-  ['needs confirmation if the recipient list is empty', ['age1old'], { encryptTo: [] }, true],
-  ['accepts a different recipient', ['age1old'], { encryptTo: ['age1new'] }, false],
-  ['needs no recipients if it had none', undefined, {}, false],
+  ['needs confirmation if the new definition omits the encryption recipients', ['age1old'], {}, true],
+  ['needs confirmation if the new list of encryption recipients is empty', ['age1old'], { encryptTo: [] }, true],
+  ['accepts a different encryption recipient', ['age1old'], { encryptTo: ['age1new'] }, false],
+  ['needs no confirmation if the store was already unencrypted', undefined, {}, false],
 ])('replacing a store %s', async (_what, before, wish, refused) => {
   const { put, recipients } = await agent();
   await put({ store: { ...store, encryptTo: before } });
@@ -74,12 +74,12 @@ test.each<[what: string, before: string[] | undefined, wish: object, refused: bo
 });
 
 test.each<[what: string, before: object, wish: object, then: 'unchanged' | 'goes on' | 'begins anew']>([
-  ['changes nothing if it is identical', {}, {}, 'unchanged'],
-  ['keeps due backups if only retention changes', {}, { keep: { last: 3 } }, 'goes on'],
-  ['starts over if the time changes', {}, { cron: '0 3 * * *' }, 'begins anew'],
-  ['starts over if the time zone changes', {}, { timeZone: 'Europe/Berlin' }, 'begins anew'],
-  ['keeps due backups when it is paused', {}, { paused: true }, 'goes on'],
-  ['starts over when it is resumed', { paused: true }, {}, 'begins anew'],
+  ['changes nothing if the definition is identical', {}, {}, 'unchanged'],
+  ['leaves missed backups due if only the retention rules change', {}, { keep: { last: 3 } }, 'goes on'],
+  ['forgets missed backups if the cron expression changes', {}, { cron: '0 3 * * *' }, 'begins anew'],
+  ['forgets missed backups if the time zone changes', {}, { timeZone: 'Europe/Berlin' }, 'begins anew'],
+  ['leaves missed backups due when the schedule is paused', {}, { paused: true }, 'goes on'],
+  ['forgets missed backups when the schedule is resumed', { paused: true }, {}, 'begins anew'],
 ])('setting a schedule again %s', async (_what, before, wish, then) => {
   const { put, schedule } = await agent();
   await put({ store });

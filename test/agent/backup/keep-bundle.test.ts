@@ -17,7 +17,7 @@ async function* pieces(path: string): AsyncGenerator<Buffer> {
   yield await readFile(path);
 }
 
-test('stores a bundle that needs only the key to open, and is deleted with its snapshot', async () => {
+test('stores a recovery bundle that the age key alone can open, and deletes it with its snapshot', async () => {
   await using scratch = await scratchRoot(node);
   const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
@@ -47,9 +47,9 @@ test('stores a bundle that needs only the key to open, and is deleted with its s
 });
 
 test.each([
-  ['no recipients', node, [], 'bundle-not-encrypted'],
-  ['no PKI on the node', { '/etc/passwd': 'root' }, undefined, 'bundle-incomplete'],
-] as const)('fails and stores nothing with %s', async (_what, files, recipients, reason) => {
+  ['there are no encryption recipients', node, [], 'bundle-not-encrypted'],
+  ['the node has no PKI files', { '/etc/passwd': 'root' }, undefined, 'bundle-incomplete'],
+] as const)('fails and stores no recovery bundle if %s', async (_what, files, recipients, reason) => {
   await using scratch = await scratchRoot(files);
   const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });

@@ -30,11 +30,14 @@ test.each<[most: number, expected: string]>([
   [9, 'weekly failed, weekly, weekly, hourly failed, hourly, hourly prune, hourly, hourly prune'],
   [2, 'weekly failed, weekly, hourly failed, hourly, hourly prune'],
   [0, 'weekly failed, weekly, hourly failed, hourly, hourly prune'],
-])('keeps the last %d runs, plus the newest of each schedule, kind and result', (most, expected) => {
-  const all = 'weekly failed, weekly, weekly, hourly failed, hourly, hourly prune, hourly, hourly prune';
-  const runs = all.split(', ').map(run);
-  expect(newestOf(runs, most).map(shown).join(', ')).toBe(expected);
-});
+])(
+  'with a limit of %d run records, also keeps the newest record of each schedule, kind and result',
+  (most, expected) => {
+    const all = 'weekly failed, weekly, weekly, hourly failed, hourly, hourly prune, hourly, hourly prune';
+    const runs = all.split(', ').map(run);
+    expect(newestOf(runs, most).map(shown).join(', ')).toBe(expected);
+  },
+);
 
 test("keeps a weekly schedule's run through thousands of hourly runs, in memory and on disk", async () => {
   const hourly = `${JSON.stringify(run('hourly'))}\n`;

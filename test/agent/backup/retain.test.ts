@@ -8,7 +8,7 @@ import { installation, manifestOf, storedBackups } from './stored-backups.ts';
 
 const signal = new AbortController().signal;
 
-describe('sweepLeavings', () => {
+describe('cleaning up after interrupted backups', () => {
   const name = 'prod-daily-20261124T101502Z.db';
   /** Sweeps the store as an agent would that had begun writing the files in `named` and was then killed. */
   const sweep = async (store: Store, limitMs = 60_000, named = [name]) => {
@@ -25,7 +25,7 @@ describe('sweepLeavings', () => {
     ['is from a newer version', JSON.stringify({ ...manifestOf(name), format: 'kubectl-etcd.snapshot/v2' })],
     ['is damaged', '{"format":'],
     ['describes another file', JSON.stringify(manifestOf('prod-daily-20261123T101502Z.db'))],
-    ['states another size', JSON.stringify({ ...manifestOf(name), stored: undefined })],
+    ['states a different size', JSON.stringify({ ...manifestOf(name), stored: undefined })],
   ])('keeps an old file whose manifest %s', async (_what, manifest) => {
     await using stored = await storedBackups();
     await stored.put(name, manifest);
@@ -74,7 +74,7 @@ describe('sweepLeavings', () => {
     expect(await stored.names()).toEqual(others.sort());
   });
 
-  test('keeps a file that a backup with a two-day limit may still be writing', async () => {
+  test('keeps a file that a backup with a two-day timeout may still be writing', async () => {
     await using stored = await storedBackups();
     await stored.put(name);
     await stored.age(name, 3);
@@ -105,7 +105,7 @@ function deleting(store: Store, act: Store['delete']): Store {
   });
 }
 
-describe('retain', () => {
+describe('applying retention rules to a store', () => {
   const prune = async (
     store: Parameters<typeof retain>[0]['store'],
     own: Own,
@@ -131,7 +131,10 @@ describe('retain', () => {
       'modified after signing',
       (manifest) => ({ ...ours.sign({ ...manifest, time: '2026-11-01T00:00:00.000Z' }), time: manifest.time }),
     ],
-    ['signed without naming their file', (manifest) => ours.sign({ ...manifest, stored: undefined, sizeBytes: 4 })],
+    [
+      "signed in a manifest that doesn't name the snapshot's file",
+      (manifest) => ours.sign({ ...manifest, stored: undefined, sizeBytes: 4 }),
+    ],
     [
       'from another cluster with the same name',
       (manifest) => ours.sign({ ...manifest, cluster: { ...manifest.cluster, uid: 'uid-2' } }),
@@ -240,22 +243,19 @@ describe('retain', () => {
   });
 });
 
-describe('findTick', () => {
+describe('looking for the backup of a scheduled time', () => {
   const [{ name, manifest }] = days as [(typeof days)[0]];
   const asked = async (store: Parameters<typeof findTick>[0]['store'], own: Own = ours.own) =>
     (await findTick({ store, own, schedule: 'daily', tickMs: Date.parse('2026-11-26T10:00:00.000Z'), signal }))?.name;
 
-  test.each(['T100000Z', 'T100001Z'])(
-    'finds the snapshot for a scheduled time when its name contains %s',
-    async (second) => {
-      await using stored = await storedBackups();
-      const named = name.replace('T100000Z', second);
-      await stored.put(named, ours.sign(manifestOf(named, { schedule: manifest.schedule })));
-      expect(await asked(stored.store)).toBe(named);
-    },
-  );
+  test.each(['T100000Z', 'T100001Z'])('finds the snapshot if the time in its file name is %s', async (second) => {
+    await using stored = await storedBackups();
+    const named = name.replace('T100000Z', second);
+    await stored.put(named, ours.sign(manifestOf(named, { schedule: manifest.schedule })));
+    expect(await asked(stored.store)).toBe(named);
+  });
 
-  test('prefers a confirmed snapshot to an earlier one from a cut-off member', async () => {
+  test('prefers a quorum-confirmed snapshot to an earlier one from a partitioned member', async () => {
     await using stored = await storedBackups();
     const { schedule } = manifest;
     const cutOff = { schedule, confirmed: { unconfirmed: 'deadline exceeded' } };
@@ -279,7 +279,10 @@ describe('findTick', () => {
       'names another schedule',
       ours.sign({ ...manifest, schedule: { name: 'eu-daily', tick: '2026-11-26T10:00:00.000Z' } }),
     ],
-    ['names another tick', ours.sign({ ...manifest, schedule: { name: 'daily', tick: '2026-11-26T10:00:01.000Z' } })],
+    [
+      'names another scheduled time',
+      ours.sign({ ...manifest, schedule: { name: 'daily', tick: '2026-11-26T10:00:01.000Z' } }),
+    ],
     ['names no schedule', ours.sign({ ...manifest, schedule: undefined })],
   ])('ignores a snapshot whose manifest %s', async (_what, text) => {
     await using stored = await storedBackups();

@@ -7,16 +7,16 @@ const minuteMs = 60_000;
 const nodes = ['cp1', 'cp2', 'cp3'];
 
 /** Simulates agents that die, mostly mid-backup, along with network partitions and store outages. */
-describe('over 200 days, misses no scheduled backup, leaves no duplicate and never empties the store', () => {
+describe('in a 200-day simulation with faults, no backup is missed or left duplicated, and the store is never emptied,', () => {
   test.each<[string, RetentionRules, string, readonly string[]]>([
-    ['a rule that keeps the last 3', { last: 3 }, '0 */4 * * *', nodes],
-    ['a rule that keeps only the last one', { last: 1 }, '0 */6 * * *', nodes],
+    ['a rule that keeps the last 3 backups', { last: 3 }, '0 */4 * * *', nodes],
+    ['a rule that keeps only the last backup', { last: 1 }, '0 */6 * * *', nodes],
     ['a rule that keeps 24 hourly backups', { hourly: 24 }, '30 */3 * * *', nodes],
     ['a rule that keeps 7 daily backups', { daily: 7 }, '0 */6 * * *', nodes],
     ['a rule that keeps 4 weekly backups', { weekly: 4 }, '15 3 * * *', nodes],
     ['a rule that keeps 12 monthly backups', { monthly: 12 }, '15 3 * * *', nodes],
     ['a rule that keeps the last 15 days', { withinSeconds: 15 * 86_400 }, '0 */4 * * *', nodes],
-    ['a rule that keeps the last minute', { withinSeconds: 60 }, '0 */4 * * *', nodes],
+    ['a rule that keeps only backups from the last minute', { withinSeconds: 60 }, '0 */4 * * *', nodes],
     ['a size limit of 1000 bytes', { totalBytes: 1000 }, '0 */4 * * *', nodes],
     ['a size limit smaller than one backup', { totalBytes: 1 }, '0 */4 * * *', nodes],
     ['several rules combined', { last: 3, hourly: 5, daily: 7, weekly: 4, monthly: 12 }, '0 */4 * * *', nodes],

@@ -130,7 +130,7 @@ async function looked(memory = startAgent()): Promise<MemberMemory> {
 }
 
 describe('a member that lost its disk', () => {
-  test('is reported once it rejoins the quorum, with its former log position and a note that no entry was lost', async () => {
+  test('is reported after it rejoins, with its former raft log position and a note that no entry was lost', async () => {
     await remember();
     await stop();
     rmSync(member(), { recursive: true });
@@ -146,7 +146,7 @@ describe('a member that lost its disk', () => {
     expect((await remember(next)).setBack).toBeUndefined();
   }, 60_000);
 
-  test('is reported when it restarts from an older copy', async () => {
+  test('is reported when it restarts from an older copy of its data', async () => {
     await remember();
     await stop();
     const copy = join(cluster.work, 'copy');
@@ -186,7 +186,7 @@ describe('a member that lost its disk', () => {
   }, 60_000);
 });
 
-describe('raises no alarm and lets etcd start', () => {
+describe('the data guard raises no alarm and lets etcd start', () => {
   const isWell = (memory: MemberMemory) => {
     expect([memory.setBack, memory.keptStopped()]).toEqual([undefined, undefined]);
   };
@@ -222,7 +222,7 @@ describe('raises no alarm and lets etcd start', () => {
     60_000,
   );
 
-  test('when the saved record is invalid', async () => {
+  test("when the agent's saved record of the member is invalid", async () => {
     await remember();
     const file = join(stateDirectory(), 'member.json');
     expect(statSync(file).mode & 0o777).toBe(0o600);
@@ -232,7 +232,7 @@ describe('raises no alarm and lets etcd start', () => {
     expect(existsSync(member())).toBe(false);
   }, 60_000);
 
-  test('when an administrator overrides the block', async () => {
+  test('when an administrator removes the file that blocks etcd from starting', async () => {
     await remember();
     await using _ = await emptied();
     const memory = await looked();

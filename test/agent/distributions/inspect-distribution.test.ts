@@ -68,7 +68,7 @@ test.each([
   ['short', 'short'],
   ['K10ab::server:long', 'long'],
   ['K10ab::long', 'long'],
-])('hashes only the password of token %s', (token, password) => {
+])('hashes only the password part of the k3s or RKE2 token %j', (token, password) => {
   expect(hashOfToken(token)).toBe(createHash('sha256').update(password).digest('hex').slice(0, 12));
 });
 

@@ -34,7 +34,7 @@ async function* sent(bytes: Buffer, broken = false): AsyncGenerator<Buffer, void
 const arrive = (path: string, bytes: AsyncIterable<Buffer>) =>
   receive({ path, hostPath: '/snapshots/prod.db', file, bytes, node: 'cp1', stateDirectory });
 
-test('stores the file with mode 0600, and accepts the same file again', async () => {
+test('stores an uploaded snapshot with mode 0600, and accepts the same upload again', async () => {
   const path = join(work, 'snapshots/prod.db');
   await arrive(path, sent(snapshot));
   await arrive(path, sent(snapshot));

@@ -79,7 +79,7 @@ test('detects a wiped member that founded its own cluster with the old IDs', asy
   expect(members.find(({ name }) => name === 'n1')).toMatchObject({ error: 'it answers, but has its own cluster' });
 }, 60_000);
 
-test('reports the status of an older etcd that requires authentication, and notes the refusal', async () => {
+test('reports the status of an older etcd with authentication enabled, and notes that it asks for a user', async () => {
   const folder = await directoryOfDebianEtcd('3.5');
   const peerUrl = `http://127.0.0.1:${await freePort()}`;
   const own = { argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl };

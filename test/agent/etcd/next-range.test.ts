@@ -46,7 +46,7 @@ const sorted = (names: readonly string[]) =>
 const part = fc.constantFrom('a', 'b', '/', '\u00ff', '\0');
 const names = fc.uniqueArray(fc.string({ unit: part, minLength: 1, maxLength: 8 }), { maxLength: 60 });
 
-test('successive ranges cover every key once, in order', () => {
+test("paging through etcd's keys returns every key once, in order", () => {
   const meetsAll = (all: readonly string[], limit: number) => {
     const keys = sorted(all);
     expect(listed(keys, limit).found).toEqual(keys);
@@ -71,10 +71,16 @@ test('successive ranges cover every key once, in order', () => {
 });
 
 test.each([
-  ['in directories', (at: number) => `/registry/${'abcde'[at % 5] ?? ''}s/n${Math.floor(at / 5) % 50}/x${at}`],
-  ['in one directory', (at: number) => `/registry/pods/default/${at * 7919}`],
-  ['with a common prefix', (at: number) => `/registry/pods/default/${'x'.repeat(60)}${String(at).padStart(6, '0')}`],
-])('makes etcd scan far fewer index entries than a single range request would, for keys %s', (_what, name) => {
+  [
+    'spread over many prefixes',
+    (at: number) => `/registry/${'abcde'[at % 5] ?? ''}s/n${Math.floor(at / 5) % 50}/x${at}`,
+  ],
+  ['under a single prefix', (at: number) => `/registry/pods/default/${at * 7919}`],
+  [
+    'with a long common prefix',
+    (at: number) => `/registry/pods/default/${'x'.repeat(60)}${String(at).padStart(6, '0')}`,
+  ],
+])('paging with narrowed ranges makes etcd scan far fewer index entries, for keys %s', (_what, name) => {
   const keys = sorted(Array.from({ length: 60_000 }, (_, at) => name(at)));
   const { found, wentOver, pages } = listed(keys, 1_000);
   expect(found).toHaveLength(60_000);

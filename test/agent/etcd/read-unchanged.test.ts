@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:
 import { join } from 'node:path';
 import { readUnchanged } from '../../../agent/etcd/read-unchanged.ts';
 
-describe('readUnchanged', () => {
+describe("reading a member's database from disk", () => {
   let snap = '';
   beforeEach(() => {
     snap = mkdtempSync('/tmp/unwritten-');
@@ -27,7 +27,7 @@ describe('readUnchanged', () => {
     ['the database is deleted', () => rmSync(join(snap, 'db'))],
     ['the directory is deleted', () => rmSync(snap, { recursive: true })],
     [
-      'a write causes an error',
+      'a concurrent write makes the reader throw',
       () => {
         write();
         throw new Error('damaged');

@@ -42,7 +42,7 @@ function blobsOf(stream: Buffer, sizes: readonly number[]): Buffer {
   return Buffer.concat(found);
 }
 
-describe("etcd's snapshot stream", () => {
+describe("the decoder of etcd's gRPC snapshot stream", () => {
   test('extracts the blobs of any messages, however the stream is chunked', () => {
     const message = fc.record(
       {
@@ -73,9 +73,9 @@ describe("etcd's snapshot stream", () => {
     ['a message of 2 GiB', '0080000000'],
     ['a field longer than its message', '0000000003' + '1a7f00'],
     ['a field of an unknown wire type', '0000000002' + '1d00'],
-    ['a tag and nothing after it', '0000000001' + '1a'],
+    ['a field tag without a value', '0000000001' + '1a'],
     ['an unterminated varint', '0000000002' + '10ff'],
-    ['a number of eleven bytes', '000000000d' + '10' + 'ff'.repeat(11) + '01'],
+    ['a varint longer than ten bytes', '000000000d' + '10' + 'ff'.repeat(11) + '01'],
     ['a truncated header', '000000'],
     ['a truncated blob', '0000000004' + '1a02aa'],
   ])('rejects %s', (_what, hex) => {

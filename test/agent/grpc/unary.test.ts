@@ -28,7 +28,7 @@ function answering(answer: (stream: ServerHttp2Stream) => void): Server {
   });
 }
 
-describe('a unary call', () => {
+describe('a unary gRPC call', () => {
   test('fails with the connection error if nothing listens', async () => {
     using gone = endpoint('http://127.0.0.1:1');
     await expect(status(gone)).rejects.toThrow('ECONNREFUSED');
@@ -64,7 +64,7 @@ describe('a unary call', () => {
     ],
     ['a malformed reply', (stream) => (stream.respond(), stream.end('garbage')), 'not a single gRPC message'],
     [
-      'a connection that closes half-way',
+      'a connection that closes in the middle of the reply',
       (stream) => (stream.respond(), stream.write(Buffer.alloc(3)), setTimeout(() => stream.session?.destroy(), 20)),
       /closed|message/,
     ],

@@ -107,31 +107,43 @@ const replace = (stem: string, by: string) => async (folder: string) => {
 };
 
 test.each([
-  ['all pairs', async () => Promise.resolve(), '/pki/etcd/healthcheck-client.crt'],
-  ['no health check pair', remove('etcd/healthcheck-client'), '/pki/apiserver-etcd-client.crt'],
-  ['no client pairs', remove('etcd/healthcheck-client', 'apiserver-etcd-client'), '/pki/etcd/peer.crt'],
+  ['prefers the health check client certificate', async () => Promise.resolve(), '/pki/etcd/healthcheck-client.crt'],
   [
-    'only the server pair',
+    "uses the API server's client certificate if the health check certificate is missing",
+    remove('etcd/healthcheck-client'),
+    '/pki/apiserver-etcd-client.crt',
+  ],
+  [
+    'uses the peer certificate if both client certificates are missing',
+    remove('etcd/healthcheck-client', 'apiserver-etcd-client'),
+    '/pki/etcd/peer.crt',
+  ],
+  [
+    'uses the server certificate if it is the only one',
     remove('etcd/healthcheck-client', 'apiserver-etcd-client', 'etcd/peer'),
     '/pki/etcd/server.crt',
   ],
   [
-    'a first pair that is valid only for servers',
+    'skips a certificate that is valid only for servers',
     replace('etcd/healthcheck-client', 'server-only'),
     '/pki/apiserver-etcd-client.crt',
   ],
-  ['a first pair from another CA', replace('etcd/healthcheck-client', 'stranger'), '/pki/apiserver-etcd-client.crt'],
   [
-    'a first pair with the wrong key',
+    'skips a certificate from another CA',
+    replace('etcd/healthcheck-client', 'stranger'),
+    '/pki/apiserver-etcd-client.crt',
+  ],
+  [
+    "skips a certificate whose key doesn't match",
     async (folder: string) => cp(join(folder, 'stranger.key'), join(folder, 'pki/etcd/healthcheck-client.key')),
     '/pki/apiserver-etcd-client.crt',
   ],
   [
-    'an unparsable first pair',
+    "skips a certificate that can't be parsed",
     async (folder: string) => writeFile(join(folder, 'pki/etcd/healthcheck-client.crt'), 'x'),
     '/pki/apiserver-etcd-client.crt',
   ],
-])('picks the first usable pair given %s', async (_, change, chosen) => {
+])('to connect to etcd, %s', async (_, change, chosen) => {
   const { certificateFile, certificate, key, ca } = await choose(change);
   expect(certificateFile).toBe(chosen);
   expect([certificate, key, ca].map((pem) => pem?.toString().includes('-----BEGIN'))).toEqual([true, true, true]);
@@ -158,7 +170,7 @@ test.each([
   await expect(choose(change)).rejects.toMatchObject({ reason, what: expect.stringContaining(file) });
 });
 
-test('fails if no pair is usable, unless etcd requires no client certificate', async () => {
+test('fails if no certificate is usable as a client certificate, unless etcd requires none', async () => {
   const change = async (folder: string) => {
     await remove('etcd/healthcheck-client', 'apiserver-etcd-client', 'etcd/peer')(folder);
     await replace('etcd/server', 'server-only')(folder);

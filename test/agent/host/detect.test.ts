@@ -15,22 +15,26 @@ const apiServer = (servers: string) =>
     spec: { containers: [{ name: 'kube-apiserver', command: ['kube-apiserver', `--etcd-servers=${servers}`] }] },
   });
 
-describe('static pod', () => {
+describe('detecting etcd as a static pod', () => {
   test.each([
-    ["kubeadm's", { [manifest]: kubeadm120 }, manifest],
+    ["at kubeadm's default path", { [manifest]: kubeadm120 }, manifest],
     [
-      'any name',
+      'under any file name, ignoring hidden files',
       { '/etc/kubernetes/manifests/x.backup': kubeadm120, '/etc/kubernetes/manifests/.etcd.yaml': 'kind: Pod' },
       '/etc/kubernetes/manifests/x.backup',
     ],
-    ['a link into another folder', { [manifest]: '-> /srv/etcd.yaml', '/srv/etcd.yaml': kubeadm120 }, manifest],
     [
-      "the directory of the kubelet's configuration",
+      'through a symlink to another directory',
+      { [manifest]: '-> /srv/etcd.yaml', '/srv/etcd.yaml': kubeadm120 },
+      manifest,
+    ],
+    [
+      "in the staticPodPath of the kubelet's configuration",
       { '/var/lib/kubelet/config.yaml': 'staticPodPath: /opt/pods', '/opt/pods/e': kubeadm120 },
       '/opt/pods/e',
     ],
     [
-      "the directory of the kubelet's flag",
+      "in the kubelet's --pod-manifest-path, which overrides staticPodPath",
       {
         '/var/lib/kubelet/config.yaml': 'staticPodPath: /opt/pods',
         '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS="--pod-manifest-path=/p"',
@@ -39,7 +43,7 @@ describe('static pod', () => {
       '/p/e',
     ],
     [
-      "the directory of a drop-in beside the kubelet's configuration",
+      'in the staticPodPath of a kubelet drop-in, which overrides the main configuration',
       {
         '/var/lib/kubelet/config.yaml': 'staticPodPath: /opt/pods',
         '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS=--config-dir=/etc/kubelet.d',
@@ -48,7 +52,7 @@ describe('static pod', () => {
       },
       '/p/e',
     ],
-  ])('finds the manifest: %s', async (_, files, source) => {
+  ])('finds the manifest %s', async (_, files, source) => {
     const { etcd, warnings } = await find(files);
     expect(etcd).toMatchObject({
       host: 'static-pod',
@@ -103,25 +107,25 @@ describe('static pod', () => {
 });
 
 test.each([
-  ['an empty machine', {}, 'etcd-not-found', 'there is no static manifest directory'],
-  ['a manifest that cannot be read', { [manifest]: 'kind: [' }, 'etcd-not-found', manifest],
+  ['the machine has no static pod directory', {}, 'etcd-not-found', 'there is no static manifest directory'],
+  ["the manifest can't be parsed", { [manifest]: 'kind: [' }, 'etcd-not-found', manifest],
   [
-    'an external etcd',
+    'the API server uses an external etcd',
     { '/etc/kubernetes/manifests/a.yaml': apiServer('https://10.1.1.1:2379,https://10.1.1.2:2379') },
     'etcd-external',
     'https://10.1.1.1:2379, https://10.1.1.2:2379',
   ],
   [
-    "etcd's manifest moved away",
+    "etcd's manifest was moved away",
     { '/etc/kubernetes/manifests/a.yaml': apiServer('https://127.0.0.1:2379') },
     'etcd-not-found',
     'expects one at https://127.0.0.1:2379',
   ],
-])('explains why there is no etcd: %s', async (_, files: Readonly<Record<string, string>>, reason, why) => {
+])('explains why no etcd was found if %s', async (_, files: Readonly<Record<string, string>>, reason, why) => {
   await expect(find(files)).rejects.toMatchObject({ reason, exit: 1, why: expect.stringContaining(why) });
 });
 
-describe('systemd unit', () => {
+describe('detecting etcd as a systemd unit', () => {
   const unit =
     '[Service]\nEnvironmentFile=-/etc/etcd/etcd.conf\nExecStart=/usr/bin/etcd --data-dir=${DATA} \\\n  $MORE\n';
   test('reads an environment file and a drop-in', async () => {
@@ -145,25 +149,30 @@ describe('systemd unit', () => {
 
   test.each<[string, string, Record<string, string>, string | undefined]>([
     [
-      'in the last file that has it',
+      'picks the last environment file with an initial-cluster setting as the file to edit',
       '',
       { 'a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\n', 'b.env': 'ETCD_INITIAL_CLUSTER_STATE=new\n' },
       '/etc/b.env',
     ],
-    ['in no file', '', { 'a.env': 'ETCD_NAME=a\n', 'b.env': '' }, undefined],
     [
-      'in both the command line and a file',
+      'picks no environment file to edit if none sets the initial cluster',
+      '',
+      { 'a.env': 'ETCD_NAME=a\n', 'b.env': '' },
+      undefined,
+    ],
+    [
+      'picks no environment file to edit if the command line also has an initial-cluster flag',
       ' --initial-cluster-state=new',
       { 'a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\n', 'b.env': '' },
       undefined,
     ],
     [
-      'in the command line, through a variable',
+      'picks no environment file to edit if a variable expands to an initial-cluster flag',
       ' $MORE',
       { 'a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\nMORE=--initial-cluster=a=http://a:2380\n', 'b.env': '' },
       undefined,
     ],
-  ])('finds the environment file to edit when the initial cluster is %s', async (_, flags, files, expected) => {
+  ])('%s', async (_, flags, files, expected) => {
     const { etcd } = await find({
       '/etc/systemd/system/etcd.service': `[Service]\nEnvironmentFile=/etc/a.env\nEnvironmentFile=-/etc/b.env\nExecStart=/usr/bin/etcd${flags}\n`,
       ...Object.fromEntries(Object.entries(files).map(([name, text]) => [`/etc/${name}`, text])),
@@ -197,7 +206,7 @@ describe('systemd unit', () => {
   });
 });
 
-describe('plain process', () => {
+describe('detecting etcd as a plain process', () => {
   test('resolves paths relative to the working directory', async () => {
     const description = {
       command: ['/opt/etcd', '--name=a', '--data-dir=data', '--listen-client-urls=http://127.0.0.1:1'],
@@ -220,7 +229,7 @@ describe('plain process', () => {
       { '/run/a/etcd.json': '{"command":["sleep"],"logFile":"x"}' },
       'process-description-unreadable',
     ],
-  ])('fails if the process description %s', async (_, files: Readonly<Record<string, string>>, reason) => {
+  ])('fails if the process description (etcd.json) %s', async (_, files: Readonly<Record<string, string>>, reason) => {
     await expect(find(files, '/run/a')).rejects.toMatchObject({ reason });
   });
 });

@@ -18,12 +18,12 @@ const find = async (files: Readonly<Record<string, string>>) => {
   return await (await detectEtcd({ root: scratch.root, node: 'n1' })).find();
 };
 
-test('reports no problems if the process matches the unit', async () => {
+test('reports no problems if the running etcd has the flags in its systemd unit', async () => {
   const files = { ...unit('/bin/etcd --name=a'), ...running(['/bin/etcd', '--name=a']) };
   expect(await find(files)).toMatchObject({ etcd: { name: 'a', program: '/bin/etcd' }, warnings: [], obstacles: [] });
 });
 
-test("reads the process if the unit can't be analysed, but blocks operations", async () => {
+test("reads the flags from the running process if the unit's script can't be analysed, but blocks operations", async () => {
   const files = { ...unit('/opt/start-etcd'), '/opt/start-etcd': '#!/bin/sh\nexec etcd $(cat /flags)\n' };
   await expect(find(files)).rejects.toMatchObject({ reason: 'etcd-command-unreadable' });
   const { etcd, obstacles } = await find({ ...files, ...running(['etcd', '--data-dir=d'], ['ETCD_NAME=b']) });
@@ -45,7 +45,7 @@ test("reports etcd's own PID if the unit runs a container", async () => {
   expect(await host.state()).toEqual({ state: 'running', pid: 44, startedAt: '2023-11-14T22:13:25.000Z' });
 });
 
-test('warns and blocks operations if the unit was edited after the start', async () => {
+test('warns and blocks operations if the unit was edited after etcd started', async () => {
   const files = {
     ...unit('/bin/etcd --name=a --data-dir=/new'),
     ...running(['/bin/etcd', '--name=a', '--data-dir=/old']),

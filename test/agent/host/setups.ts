@@ -43,7 +43,7 @@ interface SetUp {
 }
 
 export const setUps: Readonly<Record<string, SetUp>> = {
-  'an environment file': {
+  'in a systemd unit with an environment file': {
     files: {
       [unit]: service('EnvironmentFile=/etc/etcd.env', 'ExecStart=/opt/bin/etcd'),
       '/etc/etcd.env': variables(),
@@ -51,7 +51,7 @@ export const setUps: Readonly<Record<string, SetUp>> = {
     etcd: { ...member, host: 'systemd', source: unit, program: '/opt/bin/etcd', environmentFile: '/etc/etcd.env' },
     certFile: '/srv/pki/m7.pem',
   },
-  'openSUSE: a shell that counts the processors': {
+  "in openSUSE's unit, which starts it through a shell to set GOMAXPROCS": {
     files: {
       '/usr/lib/systemd/system/etcd.service': service(
         'EnvironmentFile=-/etc/sysconfig/%p',
@@ -61,7 +61,7 @@ export const setUps: Readonly<Record<string, SetUp>> = {
     },
     etcd: { ...member, walDir: '/srv/wal', environmentFile: '/etc/sysconfig/etcd' },
   },
-  'Arch: a drop-in of the package names the variables': {
+  "in Arch's unit, whose drop-in names the environment file": {
     files: {
       '/usr/lib/systemd/system/etcd.service': service('Environment=ETCD_NAME=%m', 'ExecStart=/usr/bin/etcd'),
       '/usr/lib/systemd/system/etcd.service.d/10-EnvironmentFile.conf': '[Service]\nEnvironmentFile=-/etc/conf.d/etcd',
@@ -70,7 +70,7 @@ export const setUps: Readonly<Record<string, SetUp>> = {
     },
     etcd: { ...member, name: '0123456789abcdef0123456789abcdef', environmentFile: '/etc/conf.d/etcd' },
   },
-  'Flatcar: a wrapper of the system runs a container': {
+  "in the container that Flatcar's etcd-wrapper starts": {
     files: {
       '/usr/lib/systemd/system/etcd-member.service': service(
         'Environment="ETCD_IMAGE_TAG=v3.5.16" "ETCD_DATA_DIR=/srv/etcd"',
@@ -95,7 +95,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     },
     etcd: { ...member, host: 'container', image: 'quay.io/coreos/etcd:v3.5.16' },
   },
-  'Fedora CoreOS: podman in the unit itself': {
+  'in a container that a Fedora CoreOS unit starts with podman': {
     files: {
       '/etc/systemd/system/etcd-member.service': service(
         'Environment=IMAGE=quay.io/coreos/etcd:v3.5.9',
@@ -109,7 +109,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { ...member, host: 'container', dataDir: '/disks/a', environmentFile: '/etc/etcd/etcd.env' },
     certFile: '/disks/pki/m7.pem',
   },
-  'a container that ExecStartPre starts': {
+  'in a container that ExecStartPre starts': {
     files: {
       [unit]: service(
         'ExecStartPre=/usr/bin/docker run -d --name etcd --env-file=/e -v /srv:/srv quay.io/coreos/etcd:v3.5.9',
@@ -119,7 +119,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     },
     etcd: { ...member, host: 'container', environmentFile: '/e' },
   },
-  'a configuration file and stale variables': {
+  'with a configuration file, ignoring stale environment variables': {
     files: {
       [unit]: service('EnvironmentFile=/etc/default/etcd', 'ExecStart=/usr/bin/etcd'),
       '/etc/default/etcd': `ETCD_CONFIG_FILE=/etc/etcd.yml\nETCD_NAME=old\nETCD_INITIAL_CLUSTER=old=http://x:2380\n`,
@@ -127,7 +127,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     },
     etcd: { name: 'm7', dataDir: '/srv/etcd', configFile: '/etc/etcd.yml', environmentFile: undefined },
   },
-  'plain HTTP on the loopback, TLS for everybody else': {
+  'with plain HTTP on loopback and TLS on its other address': {
     files: {
       [unit]: service('EnvironmentFile=/e', 'ExecStart=/usr/bin/etcd'),
       '/e': variables('ETCD_LISTEN_CLIENT_URLS=https://10.3.0.7:2379,http://127.0.0.1:2379'),
@@ -135,7 +135,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { ...member, clientUrl: 'http://127.0.0.1:2379' },
     certFile: '/srv/pki/m7.pem',
   },
-  'kube-up: a shell that redirects the log': {
+  "in kube-up's static pod, where a shell redirects its log": {
     files: {
       '/etc/kubernetes/manifests/etcd.manifest': JSON.stringify({
         kind: 'Pod',
@@ -159,7 +159,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     },
     etcd: { host: 'static-pod', name: 'm7', dataDir: '/mnt/disks/pd/etcd/data' },
   },
-  'OpenShift: a script that asks the others first': {
+  "in OpenShift's static pod, whose script first discovers the other members": {
     files: {
       '/etc/kubernetes/manifests/etcd-pod.yaml': JSON.stringify({
         kind: 'Pod',
@@ -191,7 +191,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { ...member, host: 'static-pod', managedBy: 'openshift' },
     obstacles: ['managed-elsewhere'],
   },
-  'k3s with a folder of its own': {
+  'in k3s with a custom data directory': {
     files: {
       '/etc/systemd/system/k3s.service': service(
         `ExecStart=/usr/local/bin/k3s \\`,
@@ -205,7 +205,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     certFile: '/srv/k3s/server/tls/etcd/server-client.crt',
     obstacles: ['managed-elsewhere'],
   },
-  'RKE2 with a folder of its own': {
+  'in RKE2 with a custom data directory': {
     files: {
       '/usr/local/lib/systemd/system/rke2-server.service': service(
         'EnvironmentFile=-/etc/default/%N',
@@ -232,7 +232,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { ...rancherMember('/srv/rke2'), host: 'static-pod', managedBy: 'rke2' },
     obstacles: ['managed-elsewhere'],
   },
-  'k0s, stopped, with a folder and flags of its own': {
+  'in a stopped k0s with a custom data directory and flags': {
     files: {
       '/etc/systemd/system/k0scontroller.service': service(
         'ExecStart=/usr/local/bin/k0s controller --data-dir=/srv/k0s --config=/etc/k0s.yaml',
@@ -244,7 +244,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     certFile: '/srv/k0s/pki/etcd/server.crt',
     obstacles: ['managed-elsewhere'],
   },
-  'a container of Docker that nothing on the host starts': {
+  'in a Docker container that no systemd unit starts, and blocks operations': {
     files: {
       '/etc/docker/daemon.json': '{"data-root": "/srv/docker"}',
       '/srv/docker/containers/aa/config.v2.json': JSON.stringify({
@@ -260,7 +260,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { host: 'container', name: 'm7', dataDir: '/srv/etcd', managedBy: undefined },
     obstacles: ['host-not-supported'],
   },
-  'a data directory that no volume holds': {
+  "with a data directory that isn't on a volume, and blocks operations": {
     files: {
       '/etc/kubernetes/manifests/etcd.yaml': JSON.stringify({
         kind: 'Pod',
@@ -271,7 +271,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { dataDir: '/restored' },
     obstacles: ['data-in-container'],
   },
-  'an opaque script named etcd': {
+  "behind a Python script that can't be analysed, and blocks operations": {
     files: {
       [unit]: service('EnvironmentFile=/e', 'ExecStart=/usr/local/bin/etcd'),
       '/e': variables(),

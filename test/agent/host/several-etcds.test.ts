@@ -39,13 +39,13 @@ const find = async (files: Readonly<Record<string, string>>, wanted?: string) =>
   return { dataDir: etcd.dataDir, others: etcd.others?.map(({ source }) => source), warnings };
 };
 
-describe('picks the etcd that the API server uses', () => {
+describe('on a node with several etcds, picks the one that the API server uses', () => {
   const pods = { [`${folder}/a.yaml`]: pod('a', 1001), [`${folder}/b.yaml`]: pod('b', 1002) };
   test.each<[what: string, files: Readonly<Record<string, string>>, dataDir: string]>([
     ['by its address', { ...pods, [`${folder}/s`]: apiServer('http://127.0.0.1:1002') }, '/d/b'],
     ['by its port if the host name differs', { ...pods, [`${folder}/s`]: apiServer('https://db.x:1001') }, '/d/a'],
     [
-      'among two units',
+      'among two systemd units',
       {
         '/etc/systemd/system/one-etcd.service': unit(1001),
         '/etc/systemd/system/two-etcd.service': unit(1002),
@@ -67,7 +67,7 @@ test.each([
   ['etcd.service', 'etcd-events.service', '/d/1001'],
   ['main-etcd.service', 'etcd-events.service', '/d/1001'],
   ['etcd.service', 'patroni-etcd.service', '/d/1001'],
-])('without an API server, prefers %s to %s', async (own, other, expected) => {
+])('on a node without an API server, picks the unit %s rather than %s', async (own, other, expected) => {
   const files = { [`/etc/systemd/system/${own}`]: unit(1001), [`/etc/systemd/system/${other}`]: unit(1002) };
   expect((await find(files)).dataDir).toBe(expected);
 });
@@ -108,10 +108,13 @@ test('ignores an unused system unit if there is a static pod', async () => {
 });
 
 test.each([
-  ['our own agent', readFileSync('packaging/launcher.sh', 'utf8')],
-  ['a backup', '#!/bin/sh\nexport ETCDCTL_API=3\netcdctl snapshot save /b/etcd.db && tar czf /b/d.tgz /var/lib/etcd\n'],
-  ['a check', '#!/bin/bash\nif ! systemctl is-active --quiet etcd; then logger "etcd is down"; fi\n'],
-])('ignores a service whose script only mentions etcd: %s', async (_, script) => {
+  ["our agent's launcher script", readFileSync('packaging/launcher.sh', 'utf8')],
+  [
+    'a backup script',
+    '#!/bin/sh\nexport ETCDCTL_API=3\netcdctl snapshot save /b/etcd.db && tar czf /b/d.tgz /var/lib/etcd\n',
+  ],
+  ['a health check script', '#!/bin/bash\nif ! systemctl is-active --quiet etcd; then logger "etcd is down"; fi\n'],
+])("doesn't mistake %s for etcd, although the script mentions etcd", async (_, script) => {
   const files = {
     '/etc/systemd/system/etcd.service': unit(1001),
     '/etc/systemd/system/with-etcd.service': service('ExecStart=/opt/with-etcd serve'),

@@ -19,7 +19,7 @@ describe.each<[string, (text: string) => Buffer]>([
   ['UTF-16LE', (text) => Buffer.from(`\uFEFF${text}`, 'utf16le')],
   ['UTF-16BE', (text) => Buffer.from(`\uFEFF${text}`, 'utf16le').swap16()],
   ['UTF-8 with a byte-order mark', (text) => Buffer.from(`\uFEFF${text}`)],
-])('reads a host file encoded as %s', (_, encode) => {
+])('with host files encoded as %s,', (_, encode) => {
   test("reads etcd's configuration file", async () => {
     await writeFile(join(folder, file), encode(config));
     const { etcd } = await readInvocation({

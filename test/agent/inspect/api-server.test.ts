@@ -29,23 +29,31 @@ beforeAll(() => once(server.listen(0, '127.0.0.1'), 'listening'));
 afterAll(() => void server.close());
 
 test.each<[string, typeof answers, object]>([
-  ['all is well', {}, { state: 'ready' }],
-  ['etcd is silent', { '/readyz': [500, failing('readyz')] }, { state: 'not-ready', why: withheld }],
+  ['ready if /readyz and /livez pass', {}, { state: 'ready' }],
   [
-    'etcd is down but /readyz omits it, as on OpenShift',
+    'not ready if the etcd check in /readyz fails',
+    { '/readyz': [500, failing('readyz')] },
+    { state: 'not-ready', why: withheld },
+  ],
+  [
+    'not ready if only /livez shows that etcd is down, as on OpenShift',
     { '/livez': [500, failing('livez')] },
     { state: 'not-ready', why: withheld },
   ],
-  ['it rejects our credentials', { '/readyz': [401, 'Unauthorized'] }, { state: 'ready' }],
-  ['it returns an empty error', { '/readyz': [503, ''] }, { state: 'not-ready', why: 'HTTP 503' }],
-])('reports the state when %s', async (_, said, expected) => {
+  ['ready if it only rejects our credentials', { '/readyz': [401, 'Unauthorized'] }, { state: 'ready' }],
+  [
+    'not ready if it returns HTTP 503 without a body',
+    { '/readyz': [503, ''] },
+    { state: 'not-ready', why: 'HTTP 503' },
+  ],
+])('reports the API server as %s', async (_, said, expected) => {
   answers = said;
   const found = { place: place(), etcdServers: 'https://127.0.0.1:2379' };
   const parts = await inspectApiServer(found, { root, signal: AbortSignal.timeout(20_000) });
   expect(parts).toMatchObject({ ...expected, etcdServers: ['https://127.0.0.1:2379'] });
 });
 
-test('waitUntilReady also waits for the etcd check', async () => {
+test('waiting for the API server continues until the etcd check in /livez passes too', async () => {
   answers = { '/livez': [500, failing('livez')] };
   asked.length = 0;
   const signal = AbortSignal.timeout(20_000);

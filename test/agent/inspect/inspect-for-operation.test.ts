@@ -56,7 +56,7 @@ async function look(more: Partial<FoundEtcd> = {}, lastVersion?: string) {
   return nodeState;
 }
 
-describe('the directory for old and new data', () => {
+describe('the staging directory for old and new data', () => {
   test('is a sibling of the data directory, so that a rename works', async () => {
     put('/proc/1/mountinfo', mounted('/', '/var'));
     put('/var/lib/etcd/member/snap/db', 'x'.repeat(100));
@@ -89,11 +89,11 @@ describe('the directory for old and new data', () => {
   });
 
   test.each<[what: string, walDir: string, points: string[], isMounted: true | undefined]>([
-    ['a mount point of the host', '/wal', ['/wal'], true],
-    ['inside a host mount', '/wal/log', ['/wal'], undefined],
-    ['mounted into etcd’s container', '/ssd/log', [], true],
-    ['inside a container mount', '/ssd/log/wal', [], undefined],
-  ])('detects whether the WAL directory is a mount when it is %s', async (_what, walDir, points, isMounted) => {
+    ['takes into account that the WAL directory is a mount point on the host', '/wal', ['/wal'], true],
+    ["doesn't treat a WAL directory below a host mount point as a mount point", '/wal/log', ['/wal'], undefined],
+    ["treats a WAL directory that is mounted into etcd's container as a mount point", '/ssd/log', [], true],
+    ["doesn't treat a WAL directory below a container mount as a mount point", '/ssd/log/wal', [], undefined],
+  ])('%s', async (_what, walDir, points, isMounted) => {
     put('/proc/1/mountinfo', mounted('/', ...points));
     put(`${walDir}/0.wal`, '');
     const container = { name: 'etcd', command: ['etcd'], volumeMounts: [{ name: 'log', mountPath: '/log' }] };
@@ -104,10 +104,18 @@ describe('the directory for old and new data', () => {
   });
 
   test.each([
-    ['at the default path', '/var/lib/etcd/member/wal', undefined],
-    ['reached through a symlink', '/link/member/wal', undefined],
-    ['next to the member directory', '/var/lib/etcd/wal', '/var/lib/etcd/wal'],
-  ])('decides whether to move the WAL directory separately when it is %s', async (_what, walDir, own) => {
+    ['has no counterpart for the WAL if --wal-dir is the default path', '/var/lib/etcd/member/wal', undefined],
+    [
+      'has no counterpart for the WAL if --wal-dir leads to the default path through a symlink',
+      '/link/member/wal',
+      undefined,
+    ],
+    [
+      'has a counterpart for the WAL if --wal-dir is next to the member directory',
+      '/var/lib/etcd/wal',
+      '/var/lib/etcd/wal',
+    ],
+  ])('%s', async (_what, walDir, own) => {
     put('/proc/1/mountinfo', mounted('/'));
     put('/var/lib/etcd/member/wal/0.wal', '');
     put(walDir === '/var/lib/etcd/wal' ? '/var/lib/etcd/wal/0.wal' : '/other', '');
@@ -130,7 +138,7 @@ describe('the directory for old and new data', () => {
       undefined,
       /member\/wal is a mount point/,
     ],
-  ])('refuses %s before anything is stopped', async (_what, points, walDir, why) => {
+  ])("can't be chosen for %s, which is reported before anything is stopped", async (_what, points, walDir, why) => {
     put('/proc/1/mountinfo', mounted('/', ...points));
     put('/var/lib/etcd/member/wal/0.wal', '');
     const { noEtcd, places } = await look(walDir === undefined ? {} : { walDir });
@@ -139,7 +147,7 @@ describe('the directory for old and new data', () => {
     expect(noEtcd?.why).toMatch(why);
   });
 
-  test('refuses a member directory that is a symlink', async () => {
+  test("can't be chosen if the member directory is a symlink", async () => {
     put('/proc/1/mountinfo', mounted('/'));
     mkdirSync(join(root, 'fast/member'), { recursive: true });
     mkdirSync(join(root, 'var/lib/etcd'), { recursive: true });
@@ -147,7 +155,7 @@ describe('the directory for old and new data', () => {
     expect((await look()).noEtcd).toMatchObject({ reason: 'cannot-move', why: 'it is a symbolic link' });
   });
 
-  test("doesn't confuse the member directory with a longer name", async () => {
+  test('isn\'t affected by paths that only start with "member", such as member2', async () => {
     put('/proc/1/mountinfo', mounted('/', '/var/lib/etcd/member2'));
     put('/var/lib/etcd/member/snap/db', '');
     expect((await look({ walDir: '/var/lib/etcd/members-wal' })).places?.walDir).toBe('/var/lib/etcd/members-wal');
@@ -155,9 +163,9 @@ describe('the directory for old and new data', () => {
 });
 
 test.each([
-  ['the kept tool if none can bump the revision', '3.5.8', { version: '3.5.9', canBump: false }],
-  ["the host's tool if only it can bump the revision", '3.5.21', { version: '3.5.21', canBump: true }],
-])('reports the tool that the build will use: %s', async (_what, onHost, tool) => {
+  ['the cached etcdctl if no tool supports --bump-revision', '3.5.8', { version: '3.5.9', canBump: false }],
+  ["the host's etcdutl if only that supports --bump-revision", '3.5.21', { version: '3.5.21', canBump: true }],
+])('reports that a restore will use %s', async (_what, onHost, tool) => {
   put('/proc/1/mountinfo', mounted('/'));
   for (const [path, version] of [
     ['state/tools/3.5.9/etcdctl', '3.5.9'],
@@ -169,7 +177,7 @@ test.each([
   expect((await look({}, '3.5.9')).tool).toMatchObject(tool);
 });
 
-describe('checking that the member list can be edited', () => {
+describe("checking whether etcd's --initial-cluster can be edited", () => {
   const manifest = (...command: string[]) =>
     JSON.stringify({
       kind: 'Pod',
@@ -177,10 +185,14 @@ describe('checking that the member list can be edited', () => {
       spec: { containers: [{ name: 'etcd', command }] },
     });
   test.each<[what: string, command: string[], why: RegExp | undefined]>([
-    ['plain flags', ['etcd', '--name=n1'], undefined],
-    ['a shell', ['sh', '-c', 'exec etcd --name=n1'], /etcd\.yaml .*shell/],
-    ['a configuration file', ['etcd', '--config-file=/etc/etcd.yaml'], /configuration file \/etc\/etcd\.yaml/],
-  ])('tries the edit on a manifest with %s', async (_what, command, why) => {
+    ['accepts a manifest with plain flags', ['etcd', '--name=n1'], undefined],
+    ['reports a manifest that starts etcd through a shell', ['sh', '-c', 'exec etcd --name=n1'], /etcd\.yaml .*shell/],
+    [
+      'reports a manifest that uses --config-file',
+      ['etcd', '--config-file=/etc/etcd.yaml'],
+      /configuration file \/etc\/etcd\.yaml/,
+    ],
+  ])('%s', async (_what, command, why) => {
     put('/etc/kubernetes/manifests/etcd.yaml', manifest(...command));
     const { etcdFlagsFixed } = await look({ host: 'static-pod', source: '/etc/kubernetes/manifests/etcd.yaml' });
     expect(etcdFlagsFixed).toEqual(why && expect.stringMatching(why));

@@ -15,7 +15,7 @@ import { freePort } from '../../local/free-ports.ts';
 
 const look = { root: new HostRoot('/'), node: 'n1' };
 
-test('reads the log position of a running, a hung and a killed member', async () => {
+test('reads the raft log position of a running, a hung and a killed member', async () => {
   const work = mkdtempSync('/tmp/raft-survey-');
   try {
     const { folder } = await realEtcd('3.5');
@@ -117,7 +117,7 @@ async function nodeStateOfSilent(dataDir: string): Promise<NodeState> {
   });
 }
 
-test('reports missing data', async () => {
+test('reports that a member has no raft log position if its data directory is missing', async () => {
   expect(await raftOf({ dataDir: '/nonexistent' }, undefined, look)).toMatchObject({
     noRaft: { reason: 'snapshot-not-found' },
   });

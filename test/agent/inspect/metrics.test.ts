@@ -15,7 +15,7 @@ etcd_disk_wal_fsync_duration_seconds_count 30
 etcd_disk_wal_fsync_duration_seconds_other_count 99
 `;
 
-describe('histogramIn', () => {
+describe('parsing a Prometheus histogram', () => {
   test('reads the buckets, omitting +Inf', () => {
     expect(histogramIn(text, 'etcd_disk_wal_fsync_duration_seconds')).toEqual({
       total: 30,
@@ -28,9 +28,13 @@ describe('histogramIn', () => {
   });
 
   test.each([
-    ['another name', text, 'etcd_disk_backend_commit_duration_seconds'],
+    ["a metric that isn't in the text", text, 'etcd_disk_backend_commit_duration_seconds'],
     ['empty text', '', 'x'],
-    ['an invalid number', text.replace('_sum 0.5', '_sum NaN'), 'etcd_disk_wal_fsync_duration_seconds'],
+    [
+      'a histogram with an invalid number',
+      text.replace('_sum 0.5', '_sum NaN'),
+      'etcd_disk_wal_fsync_duration_seconds',
+    ],
   ])('returns undefined for %s', (_, from, name) => {
     expect(histogramIn(from, name)).toBeUndefined();
   });
@@ -45,7 +49,7 @@ test('sums a metric over its labels, ignoring longer names', () => {
   expect(sumIn(inflight, 'y')).toBe(0);
 });
 
-describe('readMetrics', () => {
+describe("fetching etcd's metrics", () => {
   let server: Server;
   let url = '';
   let body = '';
@@ -65,12 +69,12 @@ describe('readMetrics', () => {
   });
 
   test.each([
-    ['a normal response', text, text],
-    ['a 404', '', 'metrics-silent'],
-    ['an oversized response', 'x'.repeat(5 * 1024 * 1024), 'metrics-silent'],
-    ['a silent server', 'silent', 'TimeoutError'],
+    ['returns the text of a normal response', text, text],
+    ['fails on HTTP 404', '', 'metrics-silent'],
+    ['fails on an oversized response', 'x'.repeat(5 * 1024 * 1024), 'metrics-silent'],
+    ['times out if the server never responds', 'silent', 'TimeoutError'],
   ])(
-    'handles %s',
+    '%s',
     async (_, says, expected) => {
       body = says;
       const read = readMetrics(url, {}, AbortSignal.timeout(says === 'silent' ? 500 : 30_000));

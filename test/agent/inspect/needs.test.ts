@@ -54,40 +54,70 @@ async function unmet(need: Need, files: Readonly<Record<string, string>>, shown 
   return [...reply.unmet.map(({ reason }) => reason), ...reply.warnings];
 }
 
-(process.platform === 'linux' ? describe : describe.skip)('an address that the node has lost', () => {
+(process.platform === 'linux' ? describe : describe.skip)('an etcd listen address that the node no longer has', () => {
   const onHost = manifest({ hostNetwork: true });
   test.each<[string, NextEtcd, Record<string, string>, string, string[]]>([
-    ['in a static pod', pod, { [file]: onHost }, '', ['address-missing']],
-    ['in a manifest that is aside', pod, { [aside]: onHost }, '', ['address-missing']],
-    ['in a manifest that is yet to be written', { ...pod, draft: onHost }, {}, '', ['address-missing']],
-    ['in a unit', unit, unitFile, 'PrivateNetwork=no\n', ['address-missing']],
-    ['is unknown in a pod with its own network', pod, { [file]: manifest({}) }, '', []],
-    ['is unknown in a unit with its own network', unit, unitFile, 'NetworkNamespacePath=/run/netns/a\n', []],
-    ['gives a warning if the unit is gone', unit, {}, '', ['could not check listeners: there is no unit etcd.service']],
-  ])('is checked: %s', async (_, etcd, files, shown, expected) => {
+    ['is reported for a static pod', pod, { [file]: onHost }, '', ['address-missing']],
+    ['is reported for a manifest that was moved aside', pod, { [aside]: onHost }, '', ['address-missing']],
+    [
+      'is reported for a manifest that the operation will write',
+      { ...pod, draft: onHost },
+      {},
+      '',
+      ['address-missing'],
+    ],
+    ['is reported for a systemd unit', unit, unitFile, 'PrivateNetwork=no\n', ['address-missing']],
+    ["isn't checked for a pod with its own network namespace", pod, { [file]: manifest({}) }, '', []],
+    [
+      "isn't checked for a unit with its own network namespace",
+      unit,
+      unitFile,
+      'NetworkNamespacePath=/run/netns/a\n',
+      [],
+    ],
+    [
+      "can't be checked if the unit is gone, which gives a warning",
+      unit,
+      {},
+      '',
+      ['could not check listeners: there is no unit etcd.service'],
+    ],
+  ])('%s', async (_, etcd, files, shown, expected) => {
     expect(await unmet({ need: 'listeners', etcd }, files, shown)).toEqual(expected);
   });
 });
 
-describe('a data directory of another user', () => {
+describe("the check of the data directory's owner", () => {
   const securityContext = { runAsUser: 64123 };
   test.each<[string, NextEtcd, Record<string, string>, string, string[]]>([
-    ['is refused for a pod', pod, { [file]: manifest({ securityContext }) }, '', ['wrong-owner']],
-    ['is refused for a unit', unit, unitFile, 'User=64123\n', ['wrong-owner']],
-    ['is fine for root', unit, unitFile, 'User=\n', []],
-    ['is fine for its owner', unit, unitFile, `User=${process.getuid?.() ?? 0}\n`, []],
-    ['may be fixed by systemd', unit, unitFile, 'User=64123\nStateDirectory=etcd\n', []],
-    ['may be fixed by an init container', pod, { [file]: manifest({ securityContext, initContainers: [{}] }) }, '', []],
+    ["fails if etcd's pod runs as another user", pod, { [file]: manifest({ securityContext }) }, '', ['wrong-owner']],
+    ["fails if etcd's unit runs as another user", unit, unitFile, 'User=64123\n', ['wrong-owner']],
+    ['passes if etcd runs as root', unit, unitFile, 'User=\n', []],
+    ["passes if etcd runs as the directory's owner", unit, unitFile, `User=${process.getuid?.() ?? 0}\n`, []],
+    [
+      'passes if systemd may fix the owner through StateDirectory',
+      unit,
+      unitFile,
+      'User=64123\nStateDirectory=etcd\n',
+      [],
+    ],
+    [
+      'passes if an init container may fix the owner',
+      pod,
+      { [file]: manifest({ securityContext, initContainers: [{}] }) },
+      '',
+      [],
+    ],
   ])('%s', async (_, etcd, files, shown, expected) => {
     expect(await unmet({ need: 'ownership', etcd, data: 'empty' }, files, shown)).toEqual(expected);
   });
 });
 
 test.each<[string, string, string[]]>([
-  ['nearly none', 'MemAvailable:   20000 kB\nSwapFree:   0 kB\n', ['no-memory']],
-  ['swap counts', 'MemAvailable:   20000 kB\nSwapFree:   900000 kB\n', []],
-  ['unknown', 'MemFree:   1 kB\n', []],
-])('checks available memory: %s', async (_, meminfo, expected) => {
+  ['fails if almost no memory is available', 'MemAvailable:   20000 kB\nSwapFree:   0 kB\n', ['no-memory']],
+  ['counts free swap as available', 'MemAvailable:   20000 kB\nSwapFree:   900000 kB\n', []],
+  ['passes if /proc/meminfo has no MemAvailable', 'MemFree:   1 kB\n', []],
+])('the memory check %s', async (_, meminfo, expected) => {
   expect(await unmet({ need: 'memory' }, { '/proc/meminfo': meminfo })).toEqual(expected);
 });
 
@@ -99,18 +129,30 @@ test('lists the addresses that etcd listens on, applying defaults and skipping h
   ]);
 });
 
-test.each<[held: string, state: string, wanted: string, conflicts: boolean]>([
-  ['0100007F:094C', '0A', '127.0.0.1', true],
-  ['0100007F:094C', '0A', '10.0.0.1', false],
-  ['0100007F:094C', '0A', '0.0.0.0', true],
-  ['0100007F:094C', '01', '127.0.0.1', false],
-  ['0100007F:094B', '0A', '127.0.0.1', false],
-  ['00000000:094C', '0A', '10.0.0.1', true],
-  ['00000000:094C', '0A', '::1', false],
-  ['00000000000000000000000001000000:094C', '0A', '::1', true],
-  ['00000000000000000000000000000000:094C', '0A', '10.0.0.1', true],
-  ['0000000000000000FFFF00000100007F:094C', '0A', '127.0.0.1', true],
-])('checks whether socket %s in state %s conflicts with %s:2380 (expected: %s)', (held, state, wanted, conflicts) => {
+test.each<[what: string, held: string, state: string, wanted: string, conflicts: boolean]>([
+  ['reports a listener on the same address and port', '0100007F:094C', '0A', '127.0.0.1', true],
+  ['ignores a listener on another address', '0100007F:094C', '0A', '10.0.0.1', false],
+  ['reports a loopback listener if etcd wants all addresses', '0100007F:094C', '0A', '0.0.0.0', true],
+  ['ignores a socket that is connected rather than listening', '0100007F:094C', '01', '127.0.0.1', false],
+  ['ignores a listener on another port', '0100007F:094B', '0A', '127.0.0.1', false],
+  ['reports a listener on all IPv4 addresses', '00000000:094C', '0A', '10.0.0.1', true],
+  ['ignores an IPv4 listener if etcd wants an IPv6 address', '00000000:094C', '0A', '::1', false],
+  ['reports a listener on the same IPv6 address', '00000000000000000000000001000000:094C', '0A', '::1', true],
+  [
+    'reports a listener on all IPv6 addresses if etcd wants an IPv4 address',
+    '00000000000000000000000000000000:094C',
+    '0A',
+    '10.0.0.1',
+    true,
+  ],
+  [
+    'reports a listener on the IPv4-mapped form of the address',
+    '0000000000000000FFFF00000100007F:094C',
+    '0A',
+    '127.0.0.1',
+    true,
+  ],
+])('the check for a busy port %s', (_what, held, state, wanted, conflicts) => {
   const line = `   0: ${held} 00000000:0000 ${state} 00000000:00000000 00:00000000 00000000     0        0 4711 1`;
   expect(conflictingSockets(line, wanted, 2380)).toEqual(conflicts ? ['4711'] : []);
 });

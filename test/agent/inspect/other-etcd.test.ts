@@ -10,7 +10,7 @@ const folder = '/etc/kubernetes/manifests';
 const etcdPod = (name: string, port: number) =>
   podWith({ name, command: ['etcd', `--data-dir=/d/${name}`, `--listen-client-urls=http://127.0.0.1:${port}`] });
 
-test('inspects the requested etcd, without the API server and fence of the main one', async () => {
+test("inspecting a node's second etcd doesn't report the main etcd's API server or fence", async () => {
   await using host = await scratchRoot({
     [`${folder}/etcd.yaml`]: etcdPod('etcd', 1),
     [`${folder}/events.yaml`]: etcdPod('events', 2),

@@ -68,7 +68,7 @@ test('archives the files of an etcd service for another machine, without its dat
   expect(files.get('folders')).toMatch(/^\d+ \d+ \d+ \/var\/lib\/etcd$/m);
 });
 
-test('refuses a static pod', async () => {
+test('refuses to archive the service files of an etcd that runs as a static pod', async () => {
   await using scratch = await scratchRoot(host);
   const { root } = scratch;
   const found = await readEtcdUnit({ root, node: 'cp1', file: unit, name: 'etcd.service' });

@@ -109,7 +109,7 @@ describe('installing the program on a node', () => {
     expect(await leaveProgram(brought, state)).toEqual({ folder: place, changed: false });
   });
 
-  test('redoes a copy that a killed keeper left unfinished', async () => {
+  test('redoes a copy that a killed installer pod left unfinished', async () => {
     const { folder } = await leave();
     const [name = ''] = programs().filter((each) => each !== 'current');
     await rm(folder, { recursive: true });

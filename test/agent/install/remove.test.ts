@@ -11,15 +11,24 @@ beforeEach(() => {
 afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 const leftBy = {
-  'a plain install': ['program/current/node', 'access/register.json', 'agent.env', 'installed'],
-  backups: ['backup/runs.jsonl', 'backup/mounted.json'],
-  'operations that were since deleted': ['operations/'],
+  'a plain install deletes the state directory': [
+    'program/current/node',
+    'access/register.json',
+    'agent.env',
+    'installed',
+  ],
+  'backups have run deletes the state directory': ['backup/runs.jsonl', 'backup/mounted.json'],
+  'all operation records were deleted removes the state directory': ['operations/'],
 };
 
 test.each([
   ...Object.entries(leftBy).map(([what, files]) => [what, files, []] as const),
-  ['an operation that keeps data', ['agent.env', 'operations/r-2222/plan.json'], ['operations']] as const,
-])('uninstalling after %s leaves only kept data', async (_what, files, kept) => {
+  [
+    'an operation that kept data leaves only the operations directory',
+    ['agent.env', 'operations/r-2222/plan.json'],
+    ['operations'],
+  ] as const,
+])('uninstalling after %s', async (_what, files, kept) => {
   const stateDirectory = join(work, 'var/lib/kubectl-etcd');
   for (const file of files) {
     mkdirSync(dirname(join(stateDirectory, `${file}.`)), { recursive: true });

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { chooseResidence } from '../../../agent/install/residence.ts';
 
-describe('the unit on a host with systemd', () => {
+describe("the agent's systemd unit", () => {
   let root = '';
   let ran: string[] = [];
   let missing = '';
@@ -44,13 +44,13 @@ describe('the unit on a host with systemd', () => {
     expect(readdirSync(root)).toEqual(['run']);
   });
 
-  test('labels the program for SELinux before starting it', async () => {
+  test('is started only after the program is labelled for SELinux', async () => {
     withSelinux();
     await settle();
     expect(ran).toEqual(['chcon -R', 'systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
   });
 
-  test('still starts if labelling fails', async () => {
+  test('is started even if SELinux labelling fails', async () => {
     withSelinux();
     missing = 'chcon';
     await settle();

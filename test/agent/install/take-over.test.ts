@@ -28,11 +28,15 @@ test('installs on a node without an agent, even if an operation is open', async 
 });
 
 test.each<[what: string, installedAt: string | undefined, stays: RegExp | undefined]>([
-  ['the same installation takes over', now, undefined],
-  ['a newer installation takes over', later, undefined],
-  ['an undated installation takes over', undefined, undefined],
-  ['an older installation does not take over', before, /this pod's DaemonSet is older .*kubectl etcd install/],
-])('compares installation dates: %s', async (_what, installedAt, stays) => {
+  ['from the same installation may replace the agent', now, undefined],
+  ['from a newer installation may replace the agent', later, undefined],
+  ['without an installation date may replace the agent', undefined, undefined],
+  [
+    'from an older installation may not replace the agent',
+    before,
+    /this pod's DaemonSet is older .*kubectl etcd install/,
+  ],
+])('an installer pod %s', async (_what, installedAt, stays) => {
   await takeOver(keeper(now));
   const why = await whyNotTakenOver(keeper(installedAt));
   if (stays === undefined) expect(why).toBeUndefined();

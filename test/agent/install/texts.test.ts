@@ -9,7 +9,7 @@ import { HostRoot } from '../../../agent/host/fs/root.ts';
 import { staticPodText } from '../../../agent/install/static-pod.ts';
 import { environmentText, unitText } from '../../../agent/install/unit.ts';
 
-describe('the files that the keeper writes', () => {
+describe('among the files that install the agent on a node,', () => {
   test('the unit restarts the agent after any exit except an uninstall', () => {
     const text = unitText('/var/lib/kubectl-etcd');
     expect(text).toMatch(/^ExecStart=\/var\/lib\/kubectl-etcd\/program\/current\/kubectl-etcd-agent serve$/m);
@@ -35,7 +35,7 @@ describe('the files that the keeper writes', () => {
     );
   });
 
-  test("the static pod isn't mistaken for etcd", async () => {
+  test("the agent's static pod manifest isn't mistaken for etcd's", async () => {
     const root = mkdtempSync(join(tmpdir(), 'kubectl-etcd-static-'));
     try {
       const manifests = join(root, 'etc/kubernetes/manifests');

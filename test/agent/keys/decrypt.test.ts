@@ -41,19 +41,22 @@ const configured = (provider: string, keyName = 'key1') =>
     ],
   });
 
-test.each(Object.entries(sealed))('%s: decrypts the value and keeps the other fields', (provider, seal) => {
-  const stored = keyValue(Buffer.concat([Buffer.from(`k8s:enc:${provider}:v1:key1:`), seal()]));
-  expect(keyValueOf(decrypter(configured(provider))(stored))).toEqual({
-    key: name,
-    createRevision: 7,
-    modRevision: 9,
-    version: 2,
-    lease: '21',
-    value: plain,
-  });
-  expect(decrypter(configured(provider, 'key2'))(stored)).toBe(stored);
-  expect(decrypter('no: configuration')(stored)).toBe(stored);
-});
+test.each(Object.entries(sealed))(
+  "decrypts a value encrypted with %s, and keeps the key's revisions and lease",
+  (provider, seal) => {
+    const stored = keyValue(Buffer.concat([Buffer.from(`k8s:enc:${provider}:v1:key1:`), seal()]));
+    expect(keyValueOf(decrypter(configured(provider))(stored))).toEqual({
+      key: name,
+      createRevision: 7,
+      modRevision: 9,
+      version: 2,
+      lease: '21',
+      value: plain,
+    });
+    expect(decrypter(configured(provider, 'key2'))(stored)).toBe(stored);
+    expect(decrypter('no: configuration')(stored)).toBe(stored);
+  },
+);
 
 test('leaves plain, truncated and KMS values unchanged', () => {
   const decrypt = decrypter(configured('aescbc'));

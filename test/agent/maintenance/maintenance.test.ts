@@ -10,7 +10,7 @@ import { realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
 import { freePort } from '../../local/free-ports.ts';
 
 test.each(['3.4', '3.5'] as const)(
-  'reads history and metrics, and cleans up an aborted write test, on etcd %s',
+  'on etcd %s, reads the revision range and metrics, and deletes the keys of an aborted write test',
   async (suite) => {
     const directory = mkdtempSync('/tmp/maintenance-');
     const { folder } = await realEtcd(suite);

@@ -35,7 +35,7 @@ const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['
   });
 };
 
-test('defragments members with enough free space one at a time, the leader last, locking all nodes', () => {
+test('a scheduled defrag covers members with enough reclaimable space, one at a time and the leader last, and locks all nodes', () => {
   const plan = planned([freeing(100, 60), freeing(100, 49), freeing(100, 50)]);
   if (typeof plan !== 'object') throw new Error(plan);
   // The plan survives the round trip to other agents.
@@ -49,21 +49,29 @@ test('defragments members with enough free space one at a time, the leader last,
 });
 
 test.each<[string, ReturnType<typeof planned>, string | undefined]>([
-  ['too little free space', planned([freeing(100, 49)]), undefined],
-  ['a mostly free but tiny database', planned([freeing(20, 15)]), undefined],
-  ['a learner, which etcd does not defragment', planned([{ ...freeing(100, 90), learner: true }]), undefined],
-  ['a silent member', planned([freeing(100, 90), 'silent']), 'member cp2 is unhealthy'],
+  ['too little of the database is reclaimable', planned([freeing(100, 49)]), undefined],
+  ['the database is mostly reclaimable but tiny', planned([freeing(20, 15)]), undefined],
   [
-    'a member that confirms no reads',
+    "only a learner needs it, because etcd doesn't defragment learners",
+    planned([{ ...freeing(100, 90), learner: true }]),
+    undefined,
+  ],
+  ["a member doesn't respond", planned([freeing(100, 90), 'silent']), 'member cp2 is unhealthy'],
+  [
+    'a member fails linearizable reads',
     planned([{ ...freeing(100, 90), readMs: undefined as never }]),
     'member cp1 is unhealthy',
   ],
-  ['an alarm', planned([freeing(100, 90)], [{ memberId: 'a001', alarm: 'NOSPACE' }]), 'alarm NOSPACE is raised'],
   [
-    'an etcd version that may apply entries twice',
+    'an alarm is raised',
+    planned([freeing(100, 90)], [{ memberId: 'a001', alarm: 'NOSPACE' }]),
+    'alarm NOSPACE is raised',
+  ],
+  [
+    'the etcd version may corrupt its data when it crashes during a defrag',
     planned([{ ...freeing(100, 90), version: '3.5.3' }]),
     'etcd 3.5.3 may corrupt its data if it stops during the defragmentation',
   ],
-])("doesn't defragment a cluster with %s", (_, plan, why) => {
+])('a scheduled defrag does nothing if %s', (_, plan, why) => {
   expect(plan).toBe(why);
 });

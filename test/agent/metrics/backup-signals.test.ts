@@ -27,7 +27,7 @@ const nowMs = Date.parse('2026-11-21T12:00:00Z');
 const only = (runs: RunRecord[], planned = [schedule]) =>
   backupSignals({ schedules: planned.map((one) => ({ schedule: one })), runs }, nowMs)[0];
 
-test('picks the newest run of each kind, in any record order', () => {
+test('the metrics use the newest backup and the newest drill, in any record order', () => {
   const signal = only([
     run({ startedAt: '2026-11-19T02:00:10.000Z', endedAt: '2026-11-19T02:01:00.000Z', verified: 'read back' }),
     run({ sizeBytes: 9, storedBytes: 3, revision: 7 }),
@@ -81,15 +81,15 @@ test('reports manual backups under the schedule "-"', () => {
   expect(backupSignals({ schedules: [], runs: [byHand] }, nowMs).map(({ schedule: name }) => name)).toEqual(['-']);
 });
 
-describe('the backup deadline', () => {
+describe('the time by which a backup must have run', () => {
   test.each<[string, Partial<ScheduleRecord>, string | undefined]>([
-    ['is the last tick whose time limit has passed', {}, '2026-11-21T02:00:00Z'],
+    ['is the last scheduled time whose timeout has passed', {}, '2026-11-21T02:00:00Z'],
     ['skips a backup that may still be running', { cron: '30 11 * * *' }, '2026-11-20T11:30:00Z'],
     ["uses the schedule's time zone", { timeZone: 'America/New_York' }, '2026-11-21T07:00:00Z'],
     ['is absent while the schedule is paused', { paused: true }, undefined],
-    ['ignores ticks from before the schedule existed', { at: '2026-11-21T02:00:01.000Z' }, undefined],
+    ['ignores scheduled times from before the schedule existed', { at: '2026-11-21T02:00:01.000Z' }, undefined],
     [
-      'survives a change that keeps the times',
+      "is unaffected by an edit of the schedule that doesn't change its times",
       { at: '2026-11-21T02:00:05.000Z', since: '2026-11-01T00:00:00.000Z' },
       '2026-11-21T02:00:00Z',
     ],

@@ -26,7 +26,7 @@ async function lines(signals: NodeSignals): Promise<string[]> {
   return text.split('\n').filter((line) => line.startsWith('kubectl_etcd_'));
 }
 
-describe('registryOf', () => {
+describe('the Prometheus registry', () => {
   test('exports the gauges of a member that answers', async () => {
     const told = await lines(everySignal);
     expect(told).toEqual(
@@ -49,7 +49,7 @@ describe('registryOf', () => {
     );
   });
 
-  test('exports member_up 0 and no stale values for a silent member', async () => {
+  test("exports member_up 0 and no stale values for a member that doesn't respond", async () => {
     const told = await lines({ ...nothing, fenced: true });
     expect(told).toContain('kubectl_etcd_member_up{node="cp1"} 0');
     expect(told).toContain('kubectl_etcd_fenced{node="cp1"} 1');
@@ -63,7 +63,7 @@ describe('registryOf', () => {
   });
 });
 
-describe('how many members may be lost', () => {
+describe('the number of members that may fail without losing quorum', () => {
   const well: MemberAnswer = { id: 'a', name: 'a', learner: false, peerUrls: [], clientUrls: [], status };
   const unconfirmed = { ...status, readMs: undefined };
   const answersOnly: MemberAnswer = { ...well, status: unconfirmed };
@@ -71,14 +71,14 @@ describe('how many members may be lost', () => {
   const learner: MemberAnswer = { ...well, learner: true };
 
   test.each([
-    ['three healthy members', [well, well, well], 1],
-    ['one of three is silent', [well, well, silent], 0],
-    ['two of three are silent', [answersOnly, silent, silent], -1],
-    ['a member that confirms no read does not count', [well, answersOnly, answersOnly], -1],
-    ['a learner does not count', [well, well, well, learner], 1],
-    ['a single member', [well], 0],
-    ['five healthy members', [well, well, well, well, well], 2],
-  ])('is computed for: %s', (_what, members, mayLose) => {
+    ['is 1 for three healthy members', [well, well, well], 1],
+    ["is 0 if one of three members doesn't respond", [well, well, silent], 0],
+    ["is -1 if two of three members don't respond", [answersOnly, silent, silent], -1],
+    ['treats a member that fails linearizable reads as already failed', [well, answersOnly, answersOnly], -1],
+    ["doesn't count a learner", [well, well, well, learner], 1],
+    ['is 0 for a single member', [well], 0],
+    ['is 2 for five healthy members', [well, well, well, well, well], 2],
+  ])('%s', (_what, members, mayLose) => {
     expect(clusterOf({ members, alarms: [] })?.mayLose).toBe(mayLose);
   });
 });

@@ -17,7 +17,7 @@ test('serves only GET /metrics, and caches the result briefly', async () => {
   ended.abort();
 });
 
-test("returns 500 for a failed collection, and doesn't cache it", async () => {
+test("returns HTTP 500 if collecting the metrics fails, and doesn't cache the failure", async () => {
   let looks = 0;
   const ended = new AbortController();
   const listener = new MetricsListener(() =>

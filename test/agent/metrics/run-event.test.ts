@@ -18,22 +18,22 @@ const drill = { snapshot: 'a.db', from: 'stored', time: run.startedAt, etcdVersi
 
 test.each<[string, RunRecord, string | undefined]>([
   [
-    'a backup',
+    'a Kubernetes Event for a scheduled backup',
     run,
     'Normal EtcdBackupDone prod-20261120T020000Z.db.zst for schedule nightly in eu after 8 s, verified',
   ],
   [
-    'a manual backup',
+    'a Kubernetes Event for a manual backup',
     { ...run, schedule: undefined, verified: undefined },
     'Normal EtcdBackupDone prod-20261120T020000Z.db.zst in eu after 8 s',
   ],
   [
-    'a failed backup',
+    'a Warning Event for a failed backup',
     { ...run, result: 'failed', failure },
     'Warning EtcdBackupFailed backup for schedule nightly to eu: the store refuses: 403; kubectl etcd schedule status',
   ],
   [
-    'a drill',
+    'a Kubernetes Event for a successful restore drill',
     {
       ...run,
       kind: 'drill',
@@ -41,19 +41,19 @@ test.each<[string, RunRecord, string | undefined]>([
     },
     'Normal EtcdDrillDone a.db for schedule nightly passed a test restore in 8 s: revision 7, 9 keys',
   ],
-  ["another node's backup", { ...run, result: 'settled' }, undefined],
-  ['a successful prune', { ...run, kind: 'prune' }, undefined],
+  ['no Kubernetes Event for a backup that another node took', { ...run, result: 'settled' }, undefined],
+  ['no Kubernetes Event for a successful prune', { ...run, kind: 'prune' }, undefined],
   [
-    'a failed prune',
+    'a Warning Event for a failed prune',
     { ...run, kind: 'prune', result: 'failed', failure },
     'Warning EtcdPruneFailed prune for schedule nightly to eu: the store refuses: 403; kubectl etcd schedule status',
   ],
-])('builds the event, if any, for %s', (_what, record, told) => {
+])('creates %s', (_what, record, told) => {
   const event = runEvent(record);
   expect(event && `${event.type} ${event.reason} ${event.message}`).toBe(told);
 });
 
-test('truncates a message to the Kubernetes limit', () => {
+test("truncates an Event's message to the Kubernetes limit", () => {
   const event = runEvent({ ...run, result: 'failed', failure: { ...failure, why: 'x'.repeat(5000) } });
   expect(event?.message).toHaveLength(1000);
 });

@@ -127,7 +127,7 @@ const allStopped = () => until(() => running.size === 0);
 const inFolder = (path: string) => (existsSync(join(root, path)) ? readdirSync(join(root, path)).sort() : []);
 
 describe('the fence keeper', () => {
-  test('stops nothing without a fence', async () => {
+  test("stops nothing on a node that isn't fenced", async () => {
     const keeper = startAgent();
     await sleep(100);
     expect(running.size).toBe(3);
@@ -164,7 +164,7 @@ describe('the fence keeper', () => {
     await allStopped();
   });
 
-  test('moves a manifest that was put back aside again, without overwriting the first', async () => {
+  test('moves a manifest aside again if it reappears, without overwriting the first copy', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -197,7 +197,7 @@ describe('the fence keeper', () => {
     await allStopped();
   });
 
-  test('keeps the fence when the register becomes unreadable', async () => {
+  test('keeps the node fenced when the access register becomes unreadable', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -208,7 +208,7 @@ describe('the fence keeper', () => {
     expect(keeper.keptStopped()).toMatchObject({ reason: 'node-fenced' });
   });
 
-  test('starts nothing after the fence is lifted, and explains how to restore the original manifest until etcd runs', async () => {
+  test('starts nothing when the fence is lifted, and shows how to put the manifest back for as long as etcd is stopped', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -230,7 +230,7 @@ describe('the fence keeper', () => {
     await until(() => later.keptStopped() === undefined);
   }, 20_000);
 
-  test('removes the fence record for uninstall only once the fence is lifted and etcd runs', async () => {
+  test('lets an uninstall remove the fence record only once the fence is lifted and etcd runs', async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
     const staysAfterAsking = () => keeper.forgetIfOver().then(() => existsSync(kept));
     fences = [fence];
@@ -248,7 +248,7 @@ describe('the fence keeper', () => {
     expect(await staysAfterAsking()).toBe(false);
   }, 20_000);
 
-  test("doesn't stop a newly started etcd if the fence is lifted during the runtime query", async () => {
+  test("doesn't stop a newly started etcd if the fence is lifted while the container runtime is being queried", async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -264,7 +264,7 @@ describe('the fence keeper', () => {
     expect([...running]).toEqual(['etcd']);
   }, 20_000);
 
-  test('leaves a rejoined etcd alone after a reinstall, before the agent has a register', async () => {
+  test("doesn't stop a rejoined etcd while a reinstalled agent has no access register yet", async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
     fences = [fence];
     startAgent();
@@ -281,7 +281,7 @@ describe('the fence keeper', () => {
     await until(() => anew.keptStopped() === undefined);
   }, 20_000);
 
-  test('tracks the latest manifests when a node is fenced again soon after rejoining', async () => {
+  test('knows where each manifest was last moved to if a node is fenced again soon after rejoining', async () => {
     fences = [fence];
     startAgent();
     await allStopped();

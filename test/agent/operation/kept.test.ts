@@ -79,7 +79,7 @@ function put(path: string, bytes = 10): void {
   writeFileSync(here, Buffer.alloc(bytes));
 }
 
-/** Creates the leftovers of an operation: `kept`, `undone`, ... */
+/** Creates the named kinds of files that an operation can leave on a node. */
 function left(plan: Plan, ...whats: ('kept' | 'keptWal' | 'undone' | 'built' | 'manifest')[]): void {
   const exchange = plan.phases[0]?.steps[2]?.does;
   if (exchange?.kind !== 'exchange') throw new Error('no exchange');
@@ -88,7 +88,7 @@ function left(plan: Plan, ...whats: ('kept' | 'keptWal' | 'undone' | 'built' | '
     else put(`${besidePaths(exchange.places)[what] ?? ''}/member/snap/db`, 100);
 }
 
-describe('listing kept data', () => {
+describe('listing the data that operations have kept', () => {
   test("lists this node's kept files with their sizes", async () => {
     expect(await listKept(operations)).toEqual([]);
     left(one, 'kept', 'keptWal', 'manifest');
@@ -132,7 +132,7 @@ describe('listing kept data', () => {
   });
 });
 
-describe('deleting kept data', () => {
+describe('deleting the data that operations have kept', () => {
   test("deletes only the named operation's files and the directories that they leave empty", async () => {
     left(one, 'kept', 'undone', 'built', 'manifest');
     left(two, 'kept');
@@ -183,7 +183,7 @@ describe('deleting kept data', () => {
     expect(await listKept(operations)).toEqual([]);
   });
 
-  test('keeps what may be the only copy after an operation was abandoned halfway, and deletes the rest', async () => {
+  test('keeps files that may be the only copy after an operation was abandoned halfway, and deletes the rest', async () => {
     await operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'abandoned', by: 'anna' });
     left(one, 'kept', 'built', 'manifest');
     put('/etc/kubernetes/manifests/etcd.yaml');
@@ -209,7 +209,7 @@ describe('deleting kept data', () => {
   });
 });
 
-describe('after a rollback', () => {
+describe('deleting kept data after a rollback', () => {
   beforeEach(() =>
     operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'rolled-back', by: 'anna' }),
   );
@@ -223,7 +223,7 @@ describe('after a rollback', () => {
     expect((await listKept(operations)).map(({ what }) => what)).toEqual(['old manifest of etcd']);
   });
 
-  test("keeps a manifest that a fence holds in the operation's directory", async () => {
+  test("keeps a manifest in the operation's directory while the node is fenced", async () => {
     left(one, 'manifest');
     const own = { operation: 'r-4444', path: `${aside}/r-1111/etcd.yaml`, what: 'manifest of etcd', sizeBytes: 10 };
     fenced = [{ ...own, since: one.createdAt, inPlaceOf: '/etc/kubernetes/manifests/etcd.yaml', held: true }];
@@ -237,7 +237,7 @@ describe('after a rollback', () => {
   });
 });
 
-describe('certificates and keys', () => {
+describe('kept data', () => {
   const pki = '/etc/kubernetes/pki/etcd';
   const pairs = [{ certFile: `${pki}/server.crt`, keyFile: `${pki}/server.key` }];
   const issue: StepOf<'issue-certificates'> = {
@@ -273,7 +273,7 @@ describe('certificates and keys', () => {
     symlinkSync('/data/pki', join(work, 'host/etc/kubernetes/pki'));
   });
 
-  test('lists unused ones at their real path, and deletes them', async () => {
+  test('includes unused new certificates, listed at their real path, which can be deleted', async () => {
     put('/data/pki/etcd/server.key');
     put('/data/pki/etcd/.kubectl-etcd/c-3333/new/server.key', 5);
     expect(await listKept(operations)).toMatchObject([
@@ -283,7 +283,7 @@ describe('certificates and keys', () => {
     expect(readdirSync(join(work, 'host/data/pki/etcd'))).toEqual(['server.key']);
   });
 
-  test('lists only the old ones after an exchange, and deletes both directories', async () => {
+  test('includes only the old certificates once they are replaced, and deleting them leaves no empty directory', async () => {
     put('/data/pki/etcd/server.key');
     put('/data/pki/etcd/.kubectl-etcd/c-3333/old/server.key');
     mkdirSync(join(work, 'host/data/pki/etcd/.kubectl-etcd/c-3333/new'));
@@ -293,21 +293,18 @@ describe('certificates and keys', () => {
   });
 
   test.each<[what: string, served: number, deleted: number]>([
-    ['the other members lost their disks during the prompt', 0, 0],
-    ['the running cluster started from scratch', 1, 0],
-    ['the running cluster has a higher revision', 1_000_000, 1],
-  ])(
-    "deletes a completed operation's old data only if the cluster has reached that data's revision: %s",
-    async (_, served, deleted) => {
-      left(one, 'kept');
-      copyFileSync(
-        join(import.meta.dirname, '../../core/snapshot/fixtures/etcd-3.5.db'),
-        join(work, 'host/etcd-kubectl-etcd/r-1111/old/member/snap/db'),
-      );
-      const outcome = await deleteKept(operations, ['r-1111'], { revision: served, members: 3, clusters: [] });
-      expect(outcome.deleted).toHaveLength(deleted);
-      expect(outcome.needed.map(({ reason }) => reason)).toEqual(deleted === 1 ? [] : ['kept-still-needed']);
-      expect(await listKept(operations)).toHaveLength(1 - deleted);
-    },
-  );
+    ["from etcd's old data directory is not deleted if the cluster reports revision 0", 0, 0],
+    ["from etcd's old data directory is not deleted if the cluster has restarted from scratch", 1, 0],
+    ["from etcd's old data directory is deleted if the cluster has a higher revision", 1_000_000, 1],
+  ])('%s', async (_, served, deleted) => {
+    left(one, 'kept');
+    copyFileSync(
+      join(import.meta.dirname, '../../core/snapshot/fixtures/etcd-3.5.db'),
+      join(work, 'host/etcd-kubectl-etcd/r-1111/old/member/snap/db'),
+    );
+    const outcome = await deleteKept(operations, ['r-1111'], { revision: served, members: 3, clusters: [] });
+    expect(outcome.deleted).toHaveLength(deleted);
+    expect(outcome.needed.map(({ reason }) => reason)).toEqual(deleted === 1 ? [] : ['kept-still-needed']);
+    expect(await listKept(operations)).toHaveLength(1 - deleted);
+  });
 });

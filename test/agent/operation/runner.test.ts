@@ -118,7 +118,7 @@ test('runs a step once for concurrent requests, and reports the result to all of
   expect(await journal()).toEqual(['begun one.db', 'failed one.db']);
 });
 
-test('continues when a listener disconnects, and reports the result to a late listener', async () => {
+test('continues a step when the client disconnects, and reports the result to a client that connects later', async () => {
   for await (const event of runner.run(plan.id, one, 'do')) {
     expect(event).toMatchObject({ event: 'progress', text: 'from n2', doneBytes: 1000 });
     break;
@@ -166,7 +166,7 @@ test('runs one step at a time', async () => {
   expect(runner.isBusy).toBe(false);
 });
 
-test('is busy from the moment a step is queued', async () => {
+test('the step runner counts as busy from the moment a step is queued', async () => {
   expect(runner.isBusy).toBe(false);
   const ended = lastOf(runner.run(plan.id, one, 'do'));
   expect(runner.isBusy).toBe(true);

@@ -59,9 +59,9 @@ test('keeps the journal when the same plan is opened again', async () => {
 
 describe('opening an operation', () => {
   test.each<[what: string, before: Plan, isClosed: boolean, wanted: Plan, reason: string | undefined]>([
-    ['is refused while another is open', plan, false, other, 'operation-open'],
-    ['succeeds once the other is closed', plan, true, other, undefined],
-    ['is refused if it is already closed', plan, true, plan, 'operation-differs'],
+    ['is refused while another operation is open', plan, false, other, 'operation-open'],
+    ['succeeds once the previous operation is closed', plan, true, other, undefined],
+    ['is refused if the same operation was already closed', plan, true, plan, 'operation-differs'],
     [
       'is refused if its ID exists with a different plan',
       plan,
@@ -97,7 +97,7 @@ describe('opening an operation', () => {
   });
 });
 
-test('opens an operation atomically, and can retry after an interruption at any change', async () => {
+test('opens an operation atomically, and can retry after an interruption at any file operation', async () => {
   for (let after = 0, ended = false; !ended; after += 1) {
     stateDirectory = join(work, `stopped-${after}`);
     store = new OperationStore({ stateDirectory, node: 'n1' });
@@ -120,7 +120,7 @@ test('opens an operation atomically, and can retry after an interruption at any 
   }
 });
 
-test('ignores the partial directory of a killed agent', async () => {
+test('opens an operation even if a killed agent left its directory half written', async () => {
   const part = join(stateDirectory, 'operations', `.${plan.id}.part`);
   mkdirSync(part, { recursive: true });
   writeFileSync(join(part, 'plan.json'), '{"format":');
@@ -245,7 +245,7 @@ describe('closed operations', () => {
     expect(await anew().all()).toEqual([]);
   });
 
-  test('are read only once when looking up which clusters they replaced', async () => {
+  test('are read only once to find out which cluster IDs they replaced', async () => {
     for (const each of [numbered(1), numbered(2)]) {
       await store.takeUp(each);
       await end(each);
@@ -265,7 +265,7 @@ describe('closed operations', () => {
     expect(await store.open()).toBeUndefined();
   });
 
-  test('are listed in pages after the open operation, without duplicates even if it closes between pages', async () => {
+  test('are listed page by page after the open operation, without duplicates even if that closes between pages', async () => {
     const all = Array.from({ length: 230 }, (_, at) => numbered(at));
     for (const each of all) {
       mkdirSync(folder(each.id), { recursive: true });

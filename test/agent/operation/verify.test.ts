@@ -46,39 +46,44 @@ const manifest = (path: string, hash = sha256): Assumption => ({
 });
 
 test.each<[what: string, assumed: () => Assumption, more: Partial<Verifying>, why: string | undefined]>([
-  ['accepts a dead node that is off', () => off(['https://127.0.0.1:1']), {}, undefined],
+  ['passes if a node assumed to be dead is unreachable', () => off(['https://127.0.0.1:1']), {}, undefined],
   [
-    'rejects a dead node whose etcd port is open, even if TLS fails',
+    'fails if a node assumed to be dead has its etcd port open, even if TLS fails',
     () => off([url]),
     {},
     'cp2 is considered dead, but its etcd answers cp1 at https',
   ],
   [
-    'rejects a dead node whose agent responds',
+    'fails if the agent of a node assumed to be dead responds',
     () => off([]),
     { askAgent: () => Promise.resolve('{}') },
     'but its agent answers cp1',
   ],
   [
-    'rejects a dead node whose agent refuses access',
+    'fails if the agent of a node assumed to be dead answers with "access refused"',
     () => off([]),
     { askAgent: failing('access-refused') },
     'its agent answers',
   ],
-  ['accepts a dead node that is unknown', () => off([]), { askAgent: failing('unknown-node') }, undefined],
-  ['accepts an unchanged manifest', () => manifest('/etcd.yaml'), {}, undefined],
-  ['rejects an edited manifest', () => manifest('/etcd.yaml', 'ab'), {}, '/etcd.yaml on cp1 was edited'],
-  ['rejects a removed manifest', () => manifest('/gone.yaml'), {}, '/gone.yaml on cp1 is gone'],
-  ['accepts a manifest that the operation itself moved', () => manifest('/gone.yaml'), { hasTouched: true }, undefined],
-  ['accepts a node that is still unfenced', () => ({ that: 'fence' }), {}, undefined],
   [
-    'rejects a node that was fenced since',
+    'passes if a node assumed to be dead has no registered agent',
+    () => off([]),
+    { askAgent: failing('unknown-node') },
+    undefined,
+  ],
+  ['passes if the manifest is unchanged', () => manifest('/etcd.yaml'), {}, undefined],
+  ['fails if the manifest was edited', () => manifest('/etcd.yaml', 'ab'), {}, '/etcd.yaml on cp1 was edited'],
+  ['fails if the manifest was removed', () => manifest('/gone.yaml'), {}, '/gone.yaml on cp1 is gone'],
+  ['passes if the operation itself moved the manifest', () => manifest('/gone.yaml'), { hasTouched: true }, undefined],
+  ["passes if the node still isn't fenced", () => ({ that: 'fence' }), {}, undefined],
+  [
+    'fails if the node was fenced after planning',
     () => ({ that: 'fence' }),
     { fencedBy: 'r-23456' },
     'cp1 was fenced by r-23456',
   ],
   ['treats a stopped etcd as having no quorum', () => ({ that: 'no-quorum', memberId: 'a001' }), {}, undefined],
-])('%s', async (_, assumed, more, why) => {
+])("rechecking a plan's assumptions %s", async (_, assumed, more, why) => {
   const held = assertHolds([assumed()], looking(more));
   if (why === undefined) await expect(held).resolves.toBeUndefined();
   else

@@ -42,22 +42,22 @@ async function parked(files: readonly string[], operations: readonly KeptOperati
   return found.map((each: Workload) => (each.by === 'static-pod' ? each.aside : each.by));
 }
 
-describe('a manifest that was put aside', () => {
+describe('a manifest that an operation moved aside', () => {
   const [old, newer] = ['m-23456', 'm-34567'];
   test.each<[what: string, files: string[], operations: KeptOperation[], parked: string[]]>([
-    ['is found', [aside(old)], [operation(old)], [aside(old)]],
+    ['is found once the operation is closed', [aside(old)], [operation(old)], [aside(old)]],
     ['is ignored if another manifest replaced it', [aside(old), manifest], [operation(old)], []],
     ['is ignored if it is gone', [], [operation(old)], []],
     ['is ignored while its operation is open', [aside(old)], [operation(old, { closed: false })], []],
     ['is ignored if it belongs to another node', [aside(old)], [operation(old, { node: 'cp2' })], []],
     [
-      'comes from the newer of two operations',
+      'is taken from the newer operation if two operations have a copy',
       [aside(old), aside(newer)],
       [operation(newer), operation(old)],
       [aside(newer)],
     ],
     [
-      'comes from the older operation if only that copy exists',
+      'is taken from the older operation if only that copy exists',
       [aside(old)],
       [operation(newer), operation(old)],
       [aside(old)],

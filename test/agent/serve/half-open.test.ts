@@ -25,20 +25,20 @@ function gone(line: string): string[] {
   return came.filter(({ connection }) => connection.destroyed).map(({ word }) => word);
 }
 
-describe('eviction', () => {
+describe('limiting unauthenticated connections:', () => {
   test.each([
-    ['a@0 a@0 a@0', [], 'at the soft limit'],
-    ['a@0 a@1 a@2 a@3 a@4', [], 'all within the grace period'],
-    ['a@0 a@1 a@2 a@3 a@4 a@5', ['a@0'], 'above the hard limit, the oldest is evicted'],
-    ['a@0 a@1 a@2 b@1500', ['a@0'], 'a new connection evicts one past its grace period'],
+    ['a@0 a@0 a@0', [], 'the soft limit is not exceeded'],
+    ['a@0 a@1 a@2 a@3 a@4', [], 'all are within the grace period'],
+    ['a@0 a@1 a@2 a@3 a@4 a@5', ['a@0'], 'the hard limit is exceeded'],
+    ['a@0 a@1 a@2 b@1500', ['a@0'], 'its grace period is over'],
     ['b@0 a@1 a@2 a@3 b@1500', ['a@1'], 'the busiest address loses a connection first'],
     ['b@0 a@1 a@2 a@900 a@901 a@902 a@903', ['a@1', 'a@2'], 'a flooding address evicts only its own connections'],
-  ])('given the connections %s, evicts %j (%s)', (line, expected) => {
+  ])('given the arrivals %s (address@ms), evicts %j, because %s', (line, expected) => {
     expect(gone(line)).toEqual(expected);
   });
 });
 
-test('never exceeds the hard limit, and never evicts the newest connection', () => {
+test('unauthenticated connections never exceed the hard limit, and the newest is never evicted', () => {
   fc.assert(
     fc.property(fc.array(fc.record({ from: fc.constantFrom('a', 'b', 'c'), waitMs: fc.nat(2_000) })), (comers) => {
       const list = new HalfOpen<Connection>(limits);

@@ -35,9 +35,12 @@ test.each<[method: string, target: string, readOnly: boolean, backup: boolean]>(
   ['POST', '/v1/access/certificates', false, false],
   ['POST', '/v1/operations', false, false],
   ['GET', '/v1/a-request-of-tomorrow', false, false],
-])('%s %s (allowed for the read-only role: %s; for the backup role: %s)', (method, target, readOnly, backup) => {
-  expect(may(caller('read-only'), method, target)).toBe(readOnly);
-  expect(may(caller('backup'), method, target)).toBe(backup);
-  for (const who of [caller('plugin'), caller('agent'), { by: 'socket' } as const])
-    expect(may(who, method, target)).toBe(true);
-});
+])(
+  "checks the caller's role for %s %s (read-only role allowed: %s; backup role allowed: %s)",
+  (method, target, readOnly, backup) => {
+    expect(may(caller('read-only'), method, target)).toBe(readOnly);
+    expect(may(caller('backup'), method, target)).toBe(backup);
+    for (const who of [caller('plugin'), caller('agent'), { by: 'socket' } as const])
+      expect(may(who, method, target)).toBe(true);
+  },
+);

@@ -32,69 +32,99 @@ interface Expected {
 }
 
 test.each<[what: string, stored: Backup[], more: Partial<Found>, expected: Expected]>([
-  ['an empty store', [], {}, {}],
-  ['a sound chain', [night, one, two], {}, { newest: two, before: two }],
-  ['a missing link', [night, two], {}, { newest: night, broken: one, needsFull: true }],
-  ['a missing base', [one, two], {}, { broken: night, needsFull: true }],
-  ['a damaged link', [night, two], { unusable: damaged(one) }, { newest: night, broken: one, needsFull: true }],
+  ['finds no restore point in an empty store', [], {}, {}],
   [
-    'the last link is damaged',
+    'picks the last increment of an intact chain as the newest restore point',
+    [night, one, two],
+    {},
+    { newest: two, before: two },
+  ],
+  [
+    'asks for a full backup if an increment in the middle is missing',
+    [night, two],
+    {},
+    { newest: night, broken: one, needsFull: true },
+  ],
+  ["finds no restore point if the chain's full backup is missing", [one, two], {}, { broken: night, needsFull: true }],
+  [
+    'asks for a full backup if an increment in the middle is damaged',
+    [night, two],
+    { unusable: damaged(one) },
+    { newest: night, broken: one, needsFull: true },
+  ],
+  [
+    'falls back to the previous increment if the last one is damaged',
     [night, one],
     { unusable: damaged(two) },
     { newest: one, broken: two, before: one, needsFull: true },
   ],
   [
-    'damage before the newest full backup',
+    'ignores damage before the newest full backup',
     [night, two, noon, three],
     { unusable: damaged(one) },
     { newest: three, before: three },
   ],
-  ['a new chain waits for its full backup', [night, one, anew], {}, { newest: one, before: anew, needsFull: true }],
   [
-    'a broken chain stays broken while the new one waits',
+    'asks for a full backup if a new chain has none yet',
+    [night, one, anew],
+    {},
+    { newest: one, before: anew, needsFull: true },
+  ],
+  [
+    'still reports the old chain as broken while the new chain has no full backup',
     [night, two, anew],
     {},
     { newest: night, broken: one, before: anew, needsFull: true },
   ],
-  ['encryption was turned on', [night, one], { recipients: ['new'] }, { newest: one, needsFull: true }],
   [
-    'an older agent has mixed two keys',
+    'asks for a full backup after encryption is turned on',
+    [night, one],
+    { recipients: ['new'] },
+    { newest: one, needsFull: true },
+  ],
+  [
+    'asks for a full backup if an older agent changed the encryption key in mid-chain',
     [night, one, two, mixed],
     { recipients: ['new'] },
     { newest: mixed, needsFull: true },
   ],
   [
-    'the base is damaged, and its duplicate is encrypted with the old key',
+    'reports a damaged full backup as broken, even if a copy with the old encryption key exists',
     [oldKey, idle],
     { recipients: ['new'], unusable: damaged(newKey) },
     { newest: oldKey, broken: newKey, needsFull: true },
   ],
   [
-    'the base is gone, and its duplicate is encrypted with the old key',
+    'asks for a full backup if the only remaining one has the old encryption key',
     [oldKey, idle],
     { recipients: ['new'] },
     { newest: oldKey, before: idle, needsFull: true },
   ],
   [
-    'a drill has failed',
+    'falls back to the previous chain if a restore drill of the newest one failed',
     [night, one, noon, three],
     { drills: [drill(three, 'failed', 21)] },
     { newest: one, broken: three, needsFull: true },
   ],
   [
-    'a later drill has passed',
+    'ignores a failed restore drill if a later drill passed',
     [night, one],
     { drills: [drill(one, 'done', 7), drill(one, 'failed', 6)] },
     { newest: one, before: one },
   ],
   [
-    'a full backup has followed the failed drill',
+    'ignores a failed restore drill once a new full backup exists',
     [night, one, noon],
     { drills: [drill(one, 'failed', 6)] },
     { newest: noon, before: noon },
   ],
-  ['increments bypass an extra backup', [night, one, extra], {}, { newest: extra, before: one }],
-])('judges the state of the backup chain: %s', (_what, stored, more, expected) => {
+  [
+    "doesn't base the next increment on a backup marked as extra",
+    [night, one, extra],
+    {},
+    { newest: extra, before: one },
+  ],
+])('the backup chain check %s', (_what, stored, more, expected) => {
   const judged = judgeChain({ stored: stored.toReversed(), unusable: [], drills: [], recipients: [], ...more });
   expect({
     newest: judged.links.at(-1)?.name,

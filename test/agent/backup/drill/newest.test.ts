@@ -12,7 +12,7 @@ const newest = (more: Partial<SnapshotManifest> = {}) =>
   manifestOf(name, { time: '2026-11-27T10:00:00.000Z', ...more });
 const stranger = { name: 'prod', uid: 'uid-2', etcdClusterId: '1' };
 
-describe('choosing `latest` for a drill', () => {
+describe('choosing the latest snapshot for a restore drill', () => {
   test.each<[string, SnapshotManifest, string]>([
     ["picks this installation's newest snapshot", ours.sign(newest()), name],
     ['skips an unsigned snapshot', newest(), old],
@@ -20,12 +20,12 @@ describe('choosing `latest` for a drill', () => {
     ['skips an unverified snapshot', ours.sign(newest({ verified: undefined })), old],
     ['skips a snapshot of another cluster with the same name', ours.sign(newest({ cluster: stranger })), old],
     [
-      'skips a stale snapshot from a cut-off member',
+      'skips a stale snapshot from a partitioned member',
       ours.sign(newest({ revision: 6, confirmed: { unconfirmed: 'x' } })),
       old,
     ],
     [
-      "picks a cut-off member's snapshot if no other has more data",
+      "picks a partitioned member's snapshot if no other snapshot has a higher revision",
       ours.sign(newest({ revision: 8, confirmed: { unconfirmed: 'x' } })),
       name,
     ],

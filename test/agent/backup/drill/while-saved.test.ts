@@ -17,7 +17,7 @@ function saving(said: string[], end: Parameters<typeof whileSaved>[0] | typeof d
   });
 }
 
-describe('whileSaved', () => {
+describe('reading a backup while it is being saved', () => {
   test('yields all bytes in order, and ends once the backup is stored', async () => {
     const said: string[] = [];
     const saved = saving(said);

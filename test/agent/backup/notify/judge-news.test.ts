@@ -39,7 +39,7 @@ const states = (nodes: Readonly<Record<string, RunRecord[]>>): BackupState[] =>
   }));
 
 test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord[]>>, event: string | undefined]>([
-  ['reports working backups', '12:05', { cp1: [run('cp1', '12:00', 'done')] }, 'working'],
+  ['reports "working" after a successful backup', '12:05', { cp1: [run('cp1', '12:00', 'done')] }, 'working'],
   [
     'reports a failure immediately on a single node',
     '12:02',
@@ -47,32 +47,32 @@ test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord
     'failed',
   ],
   [
-    'waits while another node may take over',
+    "doesn't report a failure while another node may still take the backup",
     '12:02',
     { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] },
     undefined,
   ],
   [
-    'reports a failure if no node took over',
+    'reports a failure if no other node took the backup',
     '12:08',
     { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] },
     'failed',
   ],
   [
-    'reports working backups if another node took over',
+    'reports "working" if one node failed but another took the backup',
     '12:08',
     { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '12:03', 'done')] },
     'working',
   ],
   ['reports a missing backup as overdue', '12:30', { cp1: [run('cp1', '11:00', 'done')] }, 'overdue'],
-])('%s', (_what, clock, nodes, event) => {
+])('the backup notifier %s', (_what, clock, nodes, event) => {
   expect(judgeNews(schedule, states(nodes), Date.parse(`2026-11-20T${clock}:00Z`))?.event).toBe(event);
 });
 
 test.each<[what: string, saved: string, event: string]>([
-  ['changes are saved', '12:25', 'working'],
-  ['for half an hour no changes were saved', '12:00', 'overdue'],
-])('reports the right event for a schedule with increments: %s', (_what, saved, event) => {
+  ['reports "working" if an increment was saved recently', '12:25', 'working'],
+  ['reports "overdue" if no increment was saved for half an hour', '12:00', 'overdue'],
+])('for a schedule with increments, the backup notifier %s', (_what, saved, event) => {
   const [own] = states({ cp1: [run('cp1', '12:00', 'done')] });
   const tick = `2026-11-20T${saved}:00.000Z`;
   const increments: RunRecord[] = [{ ...run('cp1', saved, 'done'), kind: 'increment', tick }];
@@ -81,12 +81,12 @@ test.each<[what: string, saved: string, event: string]>([
   expect(judgeNews({ ...schedule, incrementMinutes: 5 }, seen, nowMs)?.event).toBe(event);
 });
 
-test('reports nothing for a new schedule', () => {
+test('sends no notification for a new schedule that has not been due yet', () => {
   const fresh = { ...schedule, at: '2026-11-20T12:01:00.000Z' };
   expect(judgeNews(fresh, states({ cp1: [] }), Date.parse('2026-11-20T12:05:00Z'))).toBeUndefined();
 });
 
-test("quotes the failure's own message", () => {
+test('a notification about a failed backup quotes the error message', () => {
   const seen = states({ cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] });
   expect(judgeNews(schedule, seen, Date.parse('2026-11-20T12:02:00Z'))?.text).toBe(
     'backups of schedule main fail on cp1: eu is full. The latest restore point is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',

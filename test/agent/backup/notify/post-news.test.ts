@@ -12,11 +12,11 @@ test.each([
   ['https://example.org/hook', message],
   // A look-alike host.
   ['https://hooks.slack.com.example.org/x', message],
-])('formats the body for %s', (url, body) => {
+])('formats a notification as the webhook at %s expects', (url, body) => {
   expect(bodyFor(url, message)).toEqual(body);
 });
 
-test('sends Teams an adaptive card', () => {
+test('formats a notification for Microsoft Teams as an Adaptive Card', () => {
   const url = 'https://prod-1.westeurope.logic.azure.com/workflows/x';
   expect(JSON.stringify(bodyFor(url, message))).toContain('"type":"TextBlock","text":"prod: it fails"');
 });

@@ -17,7 +17,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(folder, { recursive: true }));
 
-test('passes the message on standard input', async () => {
+test('passes the message to the notification program on standard input', async () => {
   put('mail', `cat > ${folder}/got`);
   await run('mail');
   expect(JSON.parse(readFileSync(join(folder, 'got'), 'utf8'))).toEqual(message);

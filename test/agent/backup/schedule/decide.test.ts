@@ -28,15 +28,20 @@ const said = (clock: string, changes: { known?: Partial<Known>; seen?: Partial<S
 };
 
 test.each<[string, string, string, Parameters<typeof said>[1]]>([
-  ['waits before the first tick', '00:40:00', 'wait 00:55:00', {}],
-  ['ignores a tick from before the schedule existed', '01:59:00', 'wait 02:00:00', {}],
-  ['checks the store and peers when a tick is due', '08:00:00', 'look', {}],
+  ['waits until the first scheduled time', '00:40:00', 'wait 00:55:00', {}],
+  ['ignores a scheduled time from before the schedule existed', '01:59:00', 'wait 02:00:00', {}],
+  ['checks the store and the other nodes when a backup is due', '08:00:00', 'look', {}],
   ['takes the backup if no node has', '08:00:00', 'take', { seen: {} }],
-  ['ignores observations of another tick', '08:00:00', 'look', { seen: { tickMs: at('06:00:00') } }],
-  ['settles if the store has the backup', '08:00:00', 'settle', { seen: { stored: true } }],
-  ['settles if another node took the backup', '08:00:00', 'settle', { seen: { doneBy: ['cp9'] } }],
   [
-    'takes its own backup for a node-local store',
+    'checks again if its information is about an earlier scheduled time',
+    '08:00:00',
+    'look',
+    { seen: { tickMs: at('06:00:00') } },
+  ],
+  ['records the backup as done if the store already has it', '08:00:00', 'settle', { seen: { stored: true } }],
+  ['records the backup as done if another node took it', '08:00:00', 'settle', { seen: { doneBy: ['cp9'] } }],
+  [
+    'takes a backup to a node-local store even if another node took one',
     '08:00:00',
     'take',
     { seen: { doneBy: ['cp9'] }, task: { onEach: true } },
@@ -53,55 +58,75 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
     'take',
     { seen: { underWay: [{ node: 'cp9', sinceMs: at('08:00:00') }] } },
   ],
-  ['waits for all other nodes if its member is cut off', '08:00:00', 'wait 08:06:00', { seen: { unconfirmed: true } }],
   [
-    'keeps the turn order among cut-off members',
+    'lets all other nodes go first if the local member is partitioned',
+    '08:00:00',
+    'wait 08:06:00',
+    { seen: { unconfirmed: true } },
+  ],
+  [
+    'keeps the usual order of nodes among partitioned members',
     '08:06:00',
     'wait 08:10:00',
     { known: { node: third }, seen: { unconfirmed: true } },
   ],
-  ['backs up a cut-off member as a last resort', '08:06:00', 'take', { seen: { unconfirmed: true } }],
   [
-    'defers to other nodes if its member is outside the cluster',
+    'backs up a partitioned member if no other node took the backup',
+    '08:06:00',
+    'take',
+    { seen: { unconfirmed: true } },
+  ],
+  [
+    'lets the other nodes go first if the local member is no longer in the cluster',
     '08:00:00',
     'wait 08:06:00',
     { seen: { outside: 'x' } },
   ],
   [
-    'settles for an outside member once another node took the backup',
+    "records another node's backup as done even if the local member is no longer in the cluster",
     '08:06:00',
     'settle',
     { seen: { outside: 'x', doneBy: ['cp9'] } },
   ],
   [
-    'refuses to back up an outside member even if no other node took the backup',
+    'refuses to back up a member that is no longer in the cluster, even if no other node took the backup',
     '08:06:00',
     'refuse',
     { seen: { outside: 'x' } },
   ],
   [
-    'refuses an outside member immediately for a node-local store',
+    'refuses at once to back up a member that is no longer in the cluster to a node-local store',
     '08:00:00',
     'refuse',
     { seen: { outside: 'x' }, task: { onEach: true } },
   ],
   [
-    'waits after completing the tick',
+    "doesn't repeat a backup that this node has taken",
     '08:05:00',
     'wait 08:20:00',
     { known: { attempts: [{ tickMs, endedAtMs: at('08:01:00'), result: 'done' }] } },
   ],
   [
-    'waits after settling the tick',
+    "waits for the next scheduled time after recording another node's backup",
     '09:59:00',
     'wait 10:00:00',
     { known: { attempts: [{ tickMs, endedAtMs: at('08:02:00'), result: 'settled' }] } },
   ],
   ['waits while the node is fenced', '08:00:00', 'wait 08:00:15', { known: { held: 'fenced' } }],
-  ['the second node waits for the first', '08:00:00', 'wait 08:02:00', { known: { node: second } }],
-  ['the second node takes over', '08:02:00', 'look', { known: { node: second } }],
-  ['the third node waits longer', '08:02:00', 'wait 08:04:00', { known: { node: third } }],
-  ['a removed node never takes a turn', '08:00:00', 'wait 08:15:00', { known: { node: 'cp9' } }],
+  [
+    'on the second node in line gives the first node two minutes',
+    '08:00:00',
+    'wait 08:02:00',
+    { known: { node: second } },
+  ],
+  [
+    'on the second node in line checks for the backup after two minutes',
+    '08:02:00',
+    'look',
+    { known: { node: second } },
+  ],
+  ['on the third node in line waits four minutes', '08:02:00', 'wait 08:04:00', { known: { node: third } }],
+  ["on a removed node doesn't take the backup", '08:00:00', 'wait 08:15:00', { known: { node: 'cp9' } }],
   ['backs off after a failure', '08:01:00', 'wait 08:03:00', { known: { attempts: [failed('08:01:00')] } }],
   [
     'doubles the backoff after a second failure',
@@ -111,30 +136,30 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
   ],
   ['retries after the backoff', '08:03:00', 'look', { known: { attempts: [failed('08:01:00')] } }],
   [
-    'ignores failures from an earlier tick',
+    "doesn't back off because of failures at an earlier scheduled time",
     '10:00:00',
     'look',
     { known: { attempts: [failed('08:01:00')], node: turnsOf(task.key, at('10:00:00'), nodes)[0] ?? '' } },
   ],
   [
-    'gives up a drill that failed on two other nodes',
+    'gives up a restore drill that failed on two other nodes',
     '08:03:00',
     'wait 08:18:00',
     { seen: { failures: 2 }, task: { mostTries: 2 } },
   ],
   [
-    'gives up a drill that failed here and on another node',
+    'gives up a restore drill that failed on this node and on another',
     '08:03:00',
     'wait 08:18:00',
     { known: { attempts: [failed('08:01:00')] }, seen: { failures: 1 }, task: { mostTries: 2 } },
   ],
-  ['retries a drill that failed once', '08:03:00', 'take', { seen: { failures: 1 }, task: { mostTries: 2 } }],
-  ['catches up on a tick missed by 90 minutes', '09:30:00', 'look', {}],
-])('%s', (_, clock, expected, changes) => {
+  ['retries a restore drill that failed once', '08:03:00', 'take', { seen: { failures: 1 }, task: { mostTries: 2 } }],
+  ['catches up on a backup that was due 90 minutes ago', '09:30:00', 'look', {}],
+])('the backup scheduler %s', (_, clock, expected, changes) => {
   expect(said(clock, changes)).toBe(expected);
 });
 
-describe('timing', () => {
+describe("the backup scheduler's timing", () => {
   test("doesn't catch up on a scheduled run that is over a week old", () => {
     const yearly = { ...task, ticks: new Ticks({ cron: '0 8 21 11 *' }) };
     expect(decide(at('08:00:00') + 8 * 86_400_000, yearly, known).do).toBe('wait');

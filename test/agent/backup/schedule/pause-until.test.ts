@@ -6,7 +6,7 @@ afterEach(() => {
   jest.restoreAllMocks();
 });
 
-test('ends the pause when the clock jumps forward or the signal aborts', async () => {
+test('waiting for a wall-clock time ends when the clock jumps to that time or the signal aborts', async () => {
   const startMs = Date.now();
   const clock = jest.spyOn(Date, 'now').mockReturnValue(startMs);
   const ended: string[] = [];

@@ -34,7 +34,7 @@ async function summaryOf(file: string) {
   return await readSummary(source);
 }
 
-/** Real snapshots, real tools, and a real etcd that starts on what they built. */
+/** Builds data directories from real snapshots with etcd's real tools, and starts a real etcd on them. */
 describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
   let etcd: Awaited<ReturnType<typeof realEtcd>>;
   let tool: EtcdTool;
@@ -60,7 +60,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     });
   }, 60_000);
 
-  test('building three members separately gives the same member list and distinct IDs', async () => {
+  test('building the data directories of three members separately gives the same member list and distinct IDs', async () => {
     const built = [];
     for (const [name, url] of Object.entries(peers))
       built.push(await buildData(options({ into: into(name), name, peerUrls: [url] })));
@@ -85,7 +85,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     expect(statSync(join(into(), 'member/snap/db'))).toMatchObject({ size: built.sizeBytes });
   });
 
-  test('etcd starts on the data with the reported member ID, and has the keys', async () => {
+  test("etcd starts on the built data directory with the reported member ID and the snapshot's keys", async () => {
     const peerUrl = `http://127.0.0.1:${await freePort()}`;
     const bump = tool.canBump ? bumpRevision : 0;
     const built = await buildData(
@@ -175,7 +175,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     expect(built.revision).toBe((await summaryOf(snapshot)).revision);
   });
 
-  describe('while the tool runs', () => {
+  describe("while etcd's restore tool runs,", () => {
     /**
      * Large enough to catch the tool while it runs. Padding is valid: bbolt files are often longer than their contents.
      */
@@ -244,7 +244,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
   });
 });
 
-describe('revision bumps and misbehaving tools', () => {
+describe('building a data directory with a revision bump', () => {
   let tool: EtcdTool;
   beforeAll(async () => {
     const { folder, version } = await realEtcd('3.5');
@@ -278,7 +278,7 @@ describe('revision bumps and misbehaving tools', () => {
     });
   });
 
-  test('detects a tool that ignores the bump', async () => {
+  test('fails if the restore tool ignores --bump-revision', async () => {
     const deaf =
       'words=(); for w; do [[ $w == --bump* || $w == --mark* ]] || words+=("$w"); done; exec "$0" "${words[@]}"';
     const building = bumped({ tool: { ...tool, argvPrefix: ['/bin/bash', '-c', deaf] } });
@@ -302,7 +302,7 @@ describe('revision bumps and misbehaving tools', () => {
     await expect(building).rejects.toMatchObject({ reason: 'restore-failed', why: expect.stringContaining('ENOENT') });
   });
 
-  test('refuses a directory without kubectl-etcd in its name', async () => {
+  test('refuses a target directory without kubectl-etcd in its name', async () => {
     const data = join(work, 'etcd');
     mkdirSync(join(data, 'member'), { recursive: true });
     await expect(bumped({ into: data })).rejects.toThrow(/does not belong to kubectl-etcd/);

@@ -37,8 +37,8 @@ function modeOf(path: string): string {
 
 test.each([
   ['the old member directory', 'old/member', 0o750],
-  ['the old directory if it has no member', 'old', 0o700],
-])('copies the owner and mode from %s', async (_what, reference, mode) => {
+  ['the old data directory if that has no member directory', 'old', 0o700],
+])('gives the new data directory the owner and mode of %s', async (_what, reference, mode) => {
   mkdirSync(join(host, reference), { recursive: true });
   chmodSync(join(host, 'old'), 0o755);
   chmodSync(join(host, reference), mode);

@@ -28,7 +28,7 @@ afterEach(() => rm(work, { recursive: true }));
  * A real, dynamically linked etcd in its own root file system, as in the lab's image. kubeadm's images differ only in
  * being statically linked.
  */
-describe('an etcd in a container', () => {
+describe('caching the programs of a containerized etcd on the host:', () => {
   let image: string;
   let version: string;
   let etcd: RunningEtcd;
@@ -68,7 +68,7 @@ describe('an etcd in a container', () => {
     keepTools({ pid: etcd.pid, version, root: new HostRoot('/'), stateDirectory: state, ...more });
   const kept = (...path: string[]) => join(state, 'tools', version, ...path);
 
-  test('copies its programs and libraries once, wherever they are', async () => {
+  test('copies etcd, its tools and their libraries once, wherever they are in the image', async () => {
     await keep();
     expect(readdirSync(kept()).sort()).toEqual(['etcd', 'etcdctl', 'etcdutl', 'lib']);
     expect(readdirSync(kept('lib')).sort()).toEqual([basename(loader), 'libc.so.6']);
@@ -115,10 +115,10 @@ describe('an etcd in a container', () => {
   });
 
   test.each([
-    ['a process of the host', { pid: process.pid }, undefined],
+    ["a process that doesn't run in a container", { pid: process.pid }, undefined],
     ['a version with a path traversal', { version: '3.5.1/../../..' }, 'tools-not-kept'],
     ['a process that has exited', { pid: 2 ** 22 + 1 }, 'tools-not-kept'],
-  ])('keeps nothing for %s', async (_what, more, expected) => {
+  ])('copies nothing for %s', async (_what, more, expected) => {
     const refused = await keep(more).catch((thrown: unknown) => (thrown as { reason: string }).reason);
     expect(refused).toEqual(expected);
     expect(readdirSync(work)).toEqual(['host']);
@@ -126,7 +126,7 @@ describe('an etcd in a container', () => {
 });
 
 /** Scripts that print a version stand in for releases that aren't available here. */
-describe('choosing a tool', () => {
+describe('choosing etcdutl or etcdctl for a restore', () => {
   const place = (path: string, said: string) => {
     mkdirSync(dirname(join(work, path)), { recursive: true });
     writeFileSync(join(work, path), `#!/bin/sh\n${said}\n`, { mode: 0o755 });
@@ -136,7 +136,7 @@ describe('choosing a tool', () => {
 
   test.each<[string, string, boolean, Record<string, string>, string]>([
     [
-      "prefers the kept copy to the host's tool",
+      "prefers the copy cached from etcd's image to the host's tool",
       ...(['3.5.16', false] as const),
       { 'state/tools/3.5.16/etcdutl': '3.5.16', 'host/usr/bin/etcdutl': '3.5.16' },
       'state/tools/3.5.16/etcdutl',
@@ -154,7 +154,7 @@ describe('choosing a tool', () => {
       'state/tools/3.5.16/etcdctl',
     ],
     [
-      'prefers the newest kept patch release',
+      'prefers the newest cached patch release',
       ...(['3.5.16', false] as const),
       {
         'state/tools/3.5.9/etcdutl': '3.5.9',
@@ -164,7 +164,7 @@ describe('choosing a tool', () => {
       'state/tools/3.5.10/etcdutl',
     ],
     [
-      'picks a tool that can bump if that is needed',
+      'picks a tool that supports --bump-revision if that is needed',
       ...(['3.5.9', true] as const),
       { 'state/tools/3.5.9/etcdutl': '3.5.9', 'host/usr/local/bin/etcdutl': '3.5.21' },
       'host/usr/local/bin/etcdutl',

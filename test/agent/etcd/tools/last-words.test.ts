@@ -16,19 +16,23 @@ const stack = [
 
 test.each([
   [
-    'a checksum mismatch',
+    'explains a checksum mismatch',
     [log35, `Error: expected sha256 [${Array(32).fill(120).join(' ')}], got [${Array(32).fill(203).join(' ')}]`],
     'its content does not match the checksum at its end',
   ],
-  ['an error', [log34, 'Error: seek g: invalid argument', ''], 'seek g: invalid argument'],
+  ['returns the text of an "Error:" line', [log34, 'Error: seek g: invalid argument', ''], 'seek g: invalid argument'],
   [
-    'no checksum',
+    'explains a missing checksum',
     [log35, 'Error: snapshot missing hash but --skip-hash-check=false'],
     "it does not end in a checksum: it is truncated, or is a member's own database file",
   ],
-  ['a panic of 3.5', [log35, 'panic: failed to open database', ...stack], 'failed to open database'],
   [
-    'a panic of 3.4',
+    'returns the panic message of etcdutl 3.5',
+    [log35, 'panic: failed to open database', ...stack],
+    'failed to open database',
+  ],
+  [
+    'returns the panic message of etcdctl 3.4',
     [
       log34,
       '2026-11-21 17:49:35.258538 C | mvcc/backend: cannot open database at x/member/snap/db (invalid database)',
@@ -37,10 +41,10 @@ test.each([
     ],
     'cannot open database at x/member/snap/db (invalid database)',
   ],
-  ['a command that was not found', ['sh: 1: etcdutl: not found'], 'sh: 1: etcdutl: not found'],
-  ['a bare stack trace', stack, undefined],
-  ['log lines only', [log35, log34], undefined],
-  ['nothing', [], undefined],
-])('extracts the failure reason from: %s', (_what, lines, expected) => {
+  ['returns the shell\'s "not found" message', ['sh: 1: etcdutl: not found'], 'sh: 1: etcdutl: not found'],
+  ['finds no reason in a bare stack trace', stack, undefined],
+  ['finds no reason in info-level log lines', [log35, log34], undefined],
+  ['finds no reason in empty output', [], undefined],
+])("parsing a failed restore tool's output %s", (_what, lines, expected) => {
   expect(failureLine(lines.join('\n'))).toBe(expected);
 });

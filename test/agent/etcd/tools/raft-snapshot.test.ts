@@ -8,9 +8,9 @@ const field = (number: number, content: readonly number[]) => [(number << 3) | 2
 const crc = [1 << 3, 7];
 
 test.each([
-  ['unpacked voters', [1 << 3, 0x11, 1 << 3, 0xac, 2]],
-  ['packed voters', field(1, [0x11, 0xac, 2])],
-])('reads %s, with and without a v2 store', async (_, voters) => {
+  ['an unpacked protobuf field', [1 << 3, 0x11, 1 << 3, 0xac, 2]],
+  ['a packed protobuf field', field(1, [0x11, 0xac, 2])],
+])('reads the voters of a raft snapshot from %s, with and without a v2 store', async (_, voters) => {
   const folder = await mkdtemp(join(tmpdir(), 'snap-'));
   try {
     // The voters, then the auto-leave flag for joint configurations, then the index.

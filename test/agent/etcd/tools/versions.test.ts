@@ -13,34 +13,73 @@ const bumps = { suits: true, canBump: true };
 const plain = { suits: true, canBump: false };
 const refused = (why: RegExp) => ({ suits: false, why: expect.stringMatching(why) });
 
-test.each<[ToolProgram, string, string, boolean, ReturnType<typeof refused> | typeof bumps]>([
-  // program, tool, server, needs bump
-  ['etcdutl', '3.5.16', '3.5.16', true, bumps],
-  ['etcdutl', '3.5.10', '3.5.4', true, bumps],
-  ['etcdutl', '3.5.9', '3.5.16', false, plain],
-  ['etcdutl', '3.5.9', '3.5.16', true, refused(/3\.5\.9: it cannot bump/)],
-  ['etcdutl', '3.6.0', '3.6.6', true, bumps],
-  ['etcdutl', '3.7.1', '3.7.0', true, bumps],
-  ['etcdutl', '3.6.6', '3.5.30', false, refused(/3\.6\.6: newer/)],
-  ['etcdutl', '3.5.30', '3.6.6', false, refused(/3\.5\.30: older/)],
-  ['etcdutl', '4.5.16', '3.5.16', false, refused(/newer/)],
-  ['etcdctl', '3.5.16', '3.5.16', true, bumps],
-  ['etcdctl', '3.5.9', '3.5.9', true, refused(/cannot bump/)],
-  ['etcdctl', '3.4.27', '3.4.3', true, bumps],
-  ['etcdctl', '3.4.26', '3.4.30', false, plain],
-  ['etcdctl', '3.4.26', '3.4.26', true, refused(/cannot bump/)],
-  ['etcdctl', '3.3.10', '3.3.10', false, plain],
-  ['etcdctl', '3.6.0', '3.6.0', false, refused(/cannot restore snapshots since 3\.6/)],
-  ['etcdctl', '3.4.27', '3.5.0', false, refused(/older/)],
-  ['etcdutl', '3.5.9-k3s1', 'v3.5.4+git', false, plain],
-  ['etcdutl', 'unknown', '3.5.16', false, refused(/"unknown", which is not a version/)],
-  ['etcdutl', '3.5.16', '', false, refused(/"", which is not a version/)],
-])(
-  'checks the tool %s %s against etcd %s (revision bump: %s)',
-  (program, toolVersion, serverVersion, needsBump, expected) => {
-    expect(suits({ program, toolVersion, serverVersion, needsBump })).toEqual(expected);
-  },
-);
+test.each<[string, ToolProgram, string, string, boolean, ReturnType<typeof refused> | typeof bumps]>([
+  // title, program, tool version, etcd version, whether a revision bump is needed, verdict
+  ['accepts a restore tool of the same version', 'etcdutl', '3.5.16', '3.5.16', true, bumps],
+  ['accepts a restore tool of a later patch release', 'etcdutl', '3.5.10', '3.5.4', true, bumps],
+  ['accepts a tool without --bump-revision if no bump is needed', 'etcdutl', '3.5.9', '3.5.16', false, plain],
+  [
+    'refuses a tool without --bump-revision if a bump is needed',
+    'etcdutl',
+    '3.5.9',
+    '3.5.16',
+    true,
+    refused(/3\.5\.9: it cannot bump/),
+  ],
+  ['accepts a restore tool of an earlier patch release', 'etcdutl', '3.6.0', '3.6.6', true, bumps],
+  ['accepts a restore tool of a later patch release', 'etcdutl', '3.7.1', '3.7.0', true, bumps],
+  ['refuses a restore tool of a newer minor version', 'etcdutl', '3.6.6', '3.5.30', false, refused(/3\.6\.6: newer/)],
+  ['refuses a restore tool of an older minor version', 'etcdutl', '3.5.30', '3.6.6', false, refused(/3\.5\.30: older/)],
+  ['refuses a restore tool of a newer major version', 'etcdutl', '4.5.16', '3.5.16', false, refused(/newer/)],
+  ['accepts etcdctl as the restore tool before 3.6', 'etcdctl', '3.5.16', '3.5.16', true, bumps],
+  [
+    'refuses a tool without --bump-revision if a bump is needed',
+    'etcdctl',
+    '3.5.9',
+    '3.5.9',
+    true,
+    refused(/cannot bump/),
+  ],
+  ['accepts the first 3.4 release with --bump-revision', 'etcdctl', '3.4.27', '3.4.3', true, bumps],
+  ['accepts a tool without --bump-revision if no bump is needed', 'etcdctl', '3.4.26', '3.4.30', false, plain],
+  [
+    'refuses a tool without --bump-revision if a bump is needed',
+    'etcdctl',
+    '3.4.26',
+    '3.4.26',
+    true,
+    refused(/cannot bump/),
+  ],
+  ['accepts etcdctl as the restore tool before 3.6', 'etcdctl', '3.3.10', '3.3.10', false, plain],
+  [
+    "refuses etcdctl from 3.6 on, because it can't restore snapshots",
+    'etcdctl',
+    '3.6.0',
+    '3.6.0',
+    false,
+    refused(/cannot restore snapshots since 3\.6/),
+  ],
+  ['refuses a restore tool of an older minor version', 'etcdctl', '3.4.27', '3.5.0', false, refused(/older/)],
+  ['ignores vendor suffixes in versions', 'etcdutl', '3.5.9-k3s1', 'v3.5.4+git', false, plain],
+  [
+    "refuses a restore tool whose version can't be parsed",
+    'etcdutl',
+    'unknown',
+    '3.5.16',
+    false,
+    refused(/"unknown", which is not a version/),
+  ],
+  [
+    "refuses any restore tool if etcd's version is unknown",
+    'etcdutl',
+    '3.5.16',
+    '',
+    false,
+    refused(/"", which is not a version/),
+  ],
+])('%s (%s %s for etcd %j)', (_what, program, toolVersion, serverVersion, needsBump, expected) => {
+  expect(suits({ program, toolVersion, serverVersion, needsBump })).toEqual(expected);
+});
 
 const version = fc.tuple(fc.nat(4), fc.nat(12), fc.nat(60)).map((numbers) => numbers.join('.'));
 const program = fc.constantFrom<ToolProgram>('etcdutl', 'etcdctl');
@@ -64,7 +103,7 @@ test('compares versions numerically', () => {
 });
 
 describe.each(etcdVersions)('etcd %s', (suite) => {
-  test('our table of which tools can bump revisions matches their --help', async () => {
+  test('has --bump-revision in exactly the tools that our version table says, according to their --help', async () => {
     const { binaries } = await etcdBinaries(suite);
     const folder = dirname(binaries[0] ?? '');
     const programs = binaries.map((path) => path.slice(folder.length + 1)).filter((name) => name !== 'etcd');

@@ -48,24 +48,27 @@ function kubeconfigOf(commonName: string): string {
 test.each([
   ['admin.conf', 'admin', ['admin']],
   ['super-admin.conf', 'super-admin', ['admin', 'super-admin']],
-  ['the kubelet client', 'kubelet-client', ['admin', 'super-admin', 'kubelet-client']],
-])('tries certificates in order until %s is accepted', async (_, who, all) => {
-  const { certificate, key } = pairOf('kubelet-client');
-  await using host = await scratchRoot({
-    'etc/kubernetes/admin.conf': kubeconfigOf('admin'),
-    'etc/kubernetes/super-admin.conf': kubeconfigOf('super-admin'),
-    'pki/client.crt': certificate,
-    'pki/client.key': key,
-  });
-  asked.length = 0;
-  administrator = who;
-  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const place = { url, certificateFile: '/pki/client.crt', keyFile: '/pki/client.key' };
-  const request = { path: '/apis', method: 'POST', json: {} };
-  const answer = await askApiServer(place, request, { root: host.root, signal: AbortSignal.timeout(5_000) });
-  expect(answer).toEqual({ status: 201, body: who });
-  expect(asked).toEqual(all);
-});
+  ["the API server's kubelet client", 'kubelet-client', ['admin', 'super-admin', 'kubelet-client']],
+])(
+  "tries the node's client certificates in order until the API server accepts the one from %s",
+  async (_, who, all) => {
+    const { certificate, key } = pairOf('kubelet-client');
+    await using host = await scratchRoot({
+      'etc/kubernetes/admin.conf': kubeconfigOf('admin'),
+      'etc/kubernetes/super-admin.conf': kubeconfigOf('super-admin'),
+      'pki/client.crt': certificate,
+      'pki/client.key': key,
+    });
+    asked.length = 0;
+    administrator = who;
+    const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const place = { url, certificateFile: '/pki/client.crt', keyFile: '/pki/client.key' };
+    const request = { path: '/apis', method: 'POST', json: {} };
+    const answer = await askApiServer(place, request, { root: host.root, signal: AbortSignal.timeout(5_000) });
+    expect(answer).toEqual({ status: 201, body: who });
+    expect(asked).toEqual(all);
+  },
+);
 
 test('sends no certificate if none is readable', async () => {
   await using host = await scratchRoot({ 'etc/kubernetes/admin.conf': 'users: [' });

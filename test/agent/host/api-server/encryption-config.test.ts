@@ -53,7 +53,7 @@ async function read(words: readonly string[], files?: Readonly<Record<string, st
 const file = '/etc/kubernetes/encryption/enc.yaml';
 const flag = '--encryption-provider-config=/enc/enc.yaml';
 
-describe("the API server's encryption configuration", () => {
+describe("reading the API server's encryption configuration", () => {
   test('lists providers in order, without secrets', async () => {
     const found = await read([flag], { [file]: configuration });
     expect(found).toEqual({
@@ -82,18 +82,21 @@ describe("the API server's encryption configuration", () => {
   });
 
   test.each([
-    ['is split into two words', ['--encryption-provider-config', '/enc/enc.yaml']],
+    ['has its value in a separate argument', ['--encryption-provider-config', '/enc/enc.yaml']],
     ['is spelled with underscores', ['--encryption_provider_config=/enc/enc.yaml']],
-    ['has its old name', ['--experimental-encryption-provider-config=/enc/enc.yaml']],
+    ['has its old experimental name', ['--experimental-encryption-provider-config=/enc/enc.yaml']],
     ['is repeated, using the last value', ['--encryption-provider-config=/nowhere', flag]],
     ['contains a variable', ['--encryption-provider-config=/enc/$(FILE)']],
-  ])('accepts the flag when it %s', async (_, words) => {
+  ])('finds the file if --encryption-provider-config %s', async (_, words) => {
     expect(await read(words, { [file]: configuration })).toHaveProperty('file', file);
   });
 
-  test.each([[[]], [['--encryption-provider-config=']]])('returns undefined for the flags %j', async (words) => {
-    expect(await read(words)).toBeUndefined();
-  });
+  test.each([[[]], [['--encryption-provider-config=']]])(
+    "finds no configuration if the API server's flags are %j",
+    async (words) => {
+      expect(await read(words)).toBeUndefined();
+    },
+  );
 
   test.each<[string, readonly string[], Record<string, string>, string, RegExp]>([
     ['a missing file', [flag], {}, 'host-file-missing', /does not exist/],
@@ -113,7 +116,7 @@ describe("the API server's encryption configuration", () => {
       /enc\.yaml: it is not YAML$/,
     ],
     [
-      'the wrong structure',
+      'a file with the wrong structure',
       [flag],
       { [file]: `resources: [{resources: ${secret}}]` },
       'encryption-config-unreadable',

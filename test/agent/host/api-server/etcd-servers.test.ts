@@ -38,7 +38,7 @@ ${servers.map((line) => `    ${line}\n`).join('')}    - --allow-privileged=true
     name: kube-apiserver
 `;
 
-describe('replaces the list and nothing else', () => {
+describe("editing the API server's --etcd-servers", () => {
   test.each<[what: string, workload: Workload, text: (servers: string) => string]>([
     ['in a manifest', pod, (servers) => manifest(`- --etcd-servers=${servers}`)],
     ['in quotes', pod, (servers) => manifest(`- "--etcd-servers=${servers}" # all`)],
@@ -49,12 +49,12 @@ describe('replaces the list and nothing else', () => {
       (servers) => manifest(`- --etcd-servers=${servers}`, `- --etcd-servers-overrides=/events#${from}`),
     ],
     [
-      'in a unit',
+      'in a systemd unit',
       unit,
       (servers) => `[Service]\nExecStart=/usr/bin/kube-apiserver \\\n  --etcd-servers=${servers} \\\n  --v=2\n`,
     ],
     ['in an environment file', unit, (servers) => `# ours\r\nSERVERS="${servers}"\r\nV=2`],
-  ])('when the list is %s', (_, workload, text) => {
+  ])('replaces only the server list when it is %s', (_, workload, text) => {
     const after = withEtcdServers(text(from), { from, to }, workload);
     expect(after).toBe(text(to));
     expect(withEtcdServers(after, { from, to }, workload)).toBe(after);
@@ -62,7 +62,11 @@ describe('replaces the list and nothing else', () => {
   });
 
   test.each<[what: string, text: string, change: { from: string; to: string }]>([
-    ['the old list is only part of a longer one', manifest(`- --etcd-servers=${to}`), { from, to: `${one}` }],
+    [
+      'the expected old list is only part of the actual list',
+      manifest(`- --etcd-servers=${to}`),
+      { from, to: `${one}` },
+    ],
     ['the list is missing', manifest(), { from, to }],
     ['the list appears twice', manifest(`- ${from}`, `- ${from}`), { from, to }],
     [
@@ -88,10 +92,14 @@ describe("finding a node's API server", () => {
 
   test.each<[what: string, files: Record<string, string>, file: string | undefined]>([
     ['a static pod', { [file]: manifest(`- --etcd-servers=${from}`) }, file],
-    ['a unit', { [unitFile]: started(`--etcd-servers=${from}`) }, unitFile],
-    ['a unit’s variables', { [unitFile]: started('$KUBE_ETCD_SERVERS'), ...variables }, '/etc/kubernetes/apiserver'],
+    ['a systemd unit', { [unitFile]: started(`--etcd-servers=${from}`) }, unitFile],
     [
-      'a drop-in',
+      "a systemd unit's environment file",
+      { [unitFile]: started('$KUBE_ETCD_SERVERS'), ...variables },
+      '/etc/kubernetes/apiserver',
+    ],
+    [
+      'a systemd drop-in',
       { [unitFile]: started(), [`${unitFile}.d/10-etcd.conf`]: started(`--etcd-servers=${from}`) },
       `${unitFile}.d/10-etcd.conf`,
     ],
@@ -100,7 +108,7 @@ describe("finding a node's API server", () => {
       { '/usr/lib/systemd/system/kube-apiserver.service': started(`--etcd-servers=${from}`) },
       undefined,
     ],
-  ])('finds the server list in %s', async (_, files, source) => {
+  ])('finds --etcd-servers in %s', async (_, files, source) => {
     await using host = await scratchRoot(files);
     const parts = { root: host.root, node: 'cp1' };
     const manifests = await readManifests(host.root);
@@ -129,7 +137,7 @@ describe("finding a node's API server", () => {
     ],
     ['has no address flags', [], 'https://127.0.0.1:6443'],
     ['is bound to all IPv6 addresses', ['--bind-address=::'], 'https://[::1]:6443'],
-  ])('uses the address of an API server that %s', async (_, flags, url) => {
+  ])('picks a reachable URL for an API server that %s', async (_, flags, url) => {
     const text = `[Service]\nExecStart=/usr/bin/kube-apiserver ${flags.join(' ')} --etcd-servers=${from}\n`;
     await using host = await scratchRoot({ [unitFile]: text });
     const found = await findApiServer(undefined, { root: host.root, node: 'cp1' });

@@ -26,7 +26,7 @@ async function held(file: string, ...flags: string[]): Promise<{ pid: number } &
   };
 }
 
-test('finds the holder until it exits', async () => {
+test('finds the process that locks a file, until that process exits', async () => {
   const [file, other] = [join(work, 'db'), join(work, 'other')];
   for (const path of [file, other]) writeFileSync(path, '');
   expect(await lockHolder(file, root)).toBeUndefined();
@@ -50,19 +50,39 @@ test('counts a shared lock, but not a process waiting for the lock', async () =>
   }
 });
 
-test.each(['/nowhere/db', '/dev/null/db'])('finds no holder for the missing file %s', async (path) => {
+test.each(['/nowhere/db', '/dev/null/db'])('finds no lock holder for the missing file %s', async (path) => {
   expect(await lockHolder(path, root)).toBeUndefined();
 });
 
 /** /proc/locks prints device numbers in hexadecimal. */
-test.each<[line: (device: string, inode: string) => string, holder: number | undefined]>([
-  [(device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ${device}:${inode} 0 EOF`, 4242],
-  [(device, inode) => `17: POSIX  ADVISORY  READ  77 ${device}:${inode} 128 128`, 77],
-  [(device, inode) => `2: OFDLCK ADVISORY  WRITE -1 ${device}:${inode} 0 EOF`, -1],
-  [(device, inode) => `1: -> FLOCK  ADVISORY  WRITE 4242 ${device}:${inode} 0 EOF`, undefined],
-  [(device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ${device}:${inode}1 0 EOF`, undefined],
-  [(_device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ff:ffff:${inode} 0 EOF`, undefined],
-])('parses a line of /proc/locks (case %#)', async (line, holder) => {
+test.each<[what: string, line: (device: string, inode: string) => string, holder: number | undefined]>([
+  ['finds the holder of a flock', (device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ${device}:${inode} 0 EOF`, 4242],
+  [
+    'finds the holder of a POSIX read lock',
+    (device, inode) => `17: POSIX  ADVISORY  READ  77 ${device}:${inode} 128 128`,
+    77,
+  ],
+  [
+    'reports PID -1 for an open file description lock',
+    (device, inode) => `2: OFDLCK ADVISORY  WRITE -1 ${device}:${inode} 0 EOF`,
+    -1,
+  ],
+  [
+    'ignores a process that is waiting for the lock',
+    (device, inode) => `1: -> FLOCK  ADVISORY  WRITE 4242 ${device}:${inode} 0 EOF`,
+    undefined,
+  ],
+  [
+    'ignores a lock on another inode',
+    (device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ${device}:${inode}1 0 EOF`,
+    undefined,
+  ],
+  [
+    'ignores a lock on another device',
+    (_device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ff:ffff:${inode} 0 EOF`,
+    undefined,
+  ],
+])('reading /proc/locks %s', async (_what, line, holder) => {
   const { dev, ino } = statSync(work);
   const major = ((dev >> 8) & 0xfff).toString(16).padStart(2, '0');
   const minor = ((dev & 0xff) | ((dev >> 12) & 0xfff00)).toString(16).padStart(2, '0');

@@ -8,7 +8,7 @@ let directory: string;
 beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'remembered-'))));
 afterEach(() => rmSync(directory, { recursive: true }));
 
-test('keeps values across a restart, including concurrent writes', async () => {
+test("the agent's key-value file keeps values across a restart, including values written concurrently", async () => {
   const path = join(directory, 'state/known.json');
   const first = new Remembered(path);
   await Promise.all(['a', 'b', 'c'].map((name) => first.set(name, name.toUpperCase())));
@@ -17,7 +17,7 @@ test('keeps values across a restart, including concurrent writes', async () => {
   expect(await Promise.all(['a', 'b', 'c'].map((name) => next.get(name)))).toEqual(['A', undefined, 'C']);
 });
 
-test('treats a damaged file as empty, and ignores write errors', async () => {
+test("the agent's key-value file counts as empty if damaged, and write errors are ignored", async () => {
   const path = join(directory, 'known.json');
   writeFileSync(path, '{"a":');
   expect(await new Remembered(path).get('a')).toBeUndefined();

@@ -14,7 +14,7 @@ test.each([
   ['/etc/../../../etc/./plain', '/etc/plain'],
   ['/etc/kubernetes/pki/../x', '/data/x'],
   ['/etc/kubernetes/pki/../admin.conf', '/data/admin.conf'],
-])('resolves %s to %s on the host', async (path, canonical) => {
+])("resolves the host path %s to %s, following symlinks within the host's root", async (path, canonical) => {
   await using scratch = await scratchRoot({
     '/etc/plain': 'plain',
     '/data/pki/ca.crt': 'ca',
@@ -34,7 +34,7 @@ test('detects symlink loops, including ones that keep growing', async () => {
   await expect(scratch.root.readFile('/grows')).rejects.toMatchObject({ reason: 'host-path-loop' });
 });
 
-test('reads whole files within the limit, and reports the exact reason otherwise', async () => {
+test('reads a host file within the size limit, and reports a file that is too large, missing or a directory', async () => {
   await using scratch = await scratchRoot({ '/full': 'x'.repeat(100), '/folder/file': '' });
   expect((await scratch.root.readFile('/full', 100)).length).toBe(100);
   await expect(scratch.root.readFile('/full', 99)).rejects.toMatchObject({ reason: 'host-file-too-large' });

@@ -36,7 +36,7 @@ test.each([
   ['a\n', 0, ''],
   ['\n\n\n', 2, '\n\n'],
   ['', 5, ''],
-])('tails %j with a limit of %p lines', async (content, lines, expected) => {
+])('returns the last lines of the log %j, with the line limit %p', async (content, lines, expected) => {
   await writeFile(path, content);
   expect(await tail(lines)).toBe(expected);
 });
@@ -49,12 +49,12 @@ test('tails a log that spans many blocks', async () => {
   expect(await tail(1)).toBe('\n');
 });
 
-test("fails with no-log if the log can't be read", async () => {
+test('fails with the reason "no-log" if the log file is missing', async () => {
   await expect(tail(1)).rejects.toMatchObject({ reason: 'no-log' });
 });
 
-describe('following', () => {
-  test("follows appends, rotation, truncation and the next container's log", async () => {
+describe('following a log', () => {
+  test("continues through appends, rotation, truncation and a switch to the next container's log", async () => {
     await writeFile(path, 'old\none\n');
     let newest = path;
     const end = new AbortController();
@@ -95,17 +95,17 @@ describe('following', () => {
 
 const stamp = '2026-11-21T10:00:00.123456789Z';
 test.each([
-  ["the runtime's lines", `${stamp} stderr F a\n${stamp} stdout F b\n`, 'a\nb\n'],
+  ['lines in CRI format', `${stamp} stderr F a\n${stamp} stdout F b\n`, 'a\nb\n'],
   ['a line split into parts', `${stamp} stderr P a\n${stamp} stdout F x\n${stamp} stderr F b\n`, 'x\nab\n'],
   ['an empty line', `${stamp} stderr F \n`, '\n'],
-  ["Docker's lines", '{"log":"a\\n","stream":"stderr","time":"x"}\n', 'a\n'],
+  ["lines in Docker's JSON format", '{"log":"a\\n","stream":"stderr","time":"x"}\n', 'a\n'],
   [
     'bytes that are not UTF-8',
     Buffer.concat([Buffer.from(`${stamp} stderr F `), Buffer.from([0xff, 0xc3, 0xa9]), Buffer.from('\n')]),
     Buffer.from([0xff, 0xc3, 0xa9, 10]),
   ],
-  ['a plain line', 'plain\n', 'plain\n'],
-])('decodes %s', (_, raw, text) => {
+  ['a line in no known format', 'plain\n', 'plain\n'],
+])('decodes a container log with %s', (_, raw, text) => {
   for (const size of [1, 7, 1000]) {
     const decoder = containerLines();
     const bytes = Buffer.from(raw);
@@ -115,17 +115,19 @@ test.each([
   }
 });
 
-describe('why etcd stopped', () => {
+describe('finding out from the log why etcd stopped', () => {
   const zap = (level: string, msg: string, more: object = {}) =>
     JSON.stringify({ level, ts: stamp, caller: 'x.go:1', msg, ...more });
   /** A line in the format of --log-format=console. */
   const text = (...fields: string[]) => ['2026-11-21T17:49:35.000112Z', ...fields].join('\t');
   test.each([
     [
+      'returns a fatal JSON log line with its error',
       [zap('info', 'a'), zap('fatal', 'discovery failed', { error: 'cannot listen' }), 'goroutine 1'],
       'discovery failed: cannot listen',
     ],
     [
+      "prefers a panic's JSON log line to Go's panic message",
       [
         zap('panic', 'failed to open WAL', { error: 'walpb: crc mismatch' }),
         'panic: failed to open WAL',
@@ -134,12 +136,14 @@ describe('why etcd stopped', () => {
       ],
       'failed to open WAL: walpb: crc mismatch',
     ],
-    [[zap('fatal', 'first'), zap('error', 'later')], 'first'],
+    ['prefers a fatal line to a later error line', [zap('fatal', 'first'), zap('error', 'later')], 'first'],
     [
+      'reports a shutdown signal rather than an earlier error',
       [zap('error', 'rejected'), zap('info', 'received signal; shutting down', { signal: 'terminated' })],
       'stopped by a signal',
     ],
     [
+      'returns a critical line in the format of etcd 3.4',
       [
         '2026-11-21 10:00:00.000000 I | embed: x',
         '2026-11-21 10:00:00.000000 C | etcdmain: member 1 has already been bootstrapped',
@@ -148,6 +152,7 @@ describe('why etcd stopped', () => {
     ],
     // etcd 3.4 shutting down.
     [
+      'ignores the errors that etcd 3.4 logs after a shutdown signal',
       [
         '2026-12-24 05:16:03.900000 N | pkg/osutil: received terminated signal, shutting down...',
         '2026-12-24 05:16:04.002536 E | rafthttp: failed to read ba878e30d8aef98 on stream MsgApp v2 (context canceled)',
@@ -156,6 +161,7 @@ describe('why etcd stopped', () => {
       'stopped by a signal',
     ],
     [
+      'returns a fatal line in console format, skipping stack traces',
       [
         text('error', 'embed/etcd.go:581', 'creating peer listener failed', '{"error": "cannot listen"}'),
         'go.etcd.io/etcd/server/v3/embed.configurePeerListeners',
@@ -165,23 +171,37 @@ describe('why etcd stopped', () => {
       ],
       'discovery failed: cannot listen',
     ],
-    [[text('panic', 'raft', 'raft/log.go:324', 'tocommit(29) is out of range')], 'tocommit(29) is out of range'],
     [
+      'returns a panic line in console format',
+      [text('panic', 'raft', 'raft/log.go:324', 'tocommit(29) is out of range')],
+      'tocommit(29) is out of range',
+    ],
+    [
+      'reports a shutdown signal in console format',
       [
         text('error', 'a.go:1', 'b'),
         text('info', 'osutil/x.go:6', 'received signal; shutting down', '{"signal": "x"}'),
       ],
       'stopped by a signal',
     ],
-    [[text('info', 'a.go:1', 'serving', '{"error": "none"}')], undefined],
     [
+      'ignores an info line that has an error field',
+      [text('info', 'a.go:1', 'serving', '{"error": "none"}')],
+      undefined,
+    ],
+    [
+      'returns the message about an unknown flag',
       ['flag provided but not defined: -wrong', "Try 'etcd --help' for more information."],
       'flag provided but not defined: -wrong',
     ],
-    [['panic: runtime error: index out of range', 'goroutine 1'], 'runtime error: index out of range'],
-    [[zap('info', 'serving')], undefined],
-    [[], undefined],
-  ])('finds the reason, if any, in the log lines %j', (lines, reason) => {
+    [
+      'returns the message of a Go runtime panic',
+      ['panic: runtime error: index out of range', 'goroutine 1'],
+      'runtime error: index out of range',
+    ],
+    ['finds no reason in info lines', [zap('info', 'serving')], undefined],
+    ['finds no reason in an empty log', [], undefined],
+  ])('%s', (_what, lines, reason) => {
     expect(lastErrorOf(lines)).toBe(reason);
   });
 

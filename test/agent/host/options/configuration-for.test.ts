@@ -11,12 +11,12 @@ const others = [
 ];
 const wanted = { member: 'cp3', address: '10.0.0.13', others };
 
-describe('a manifest for another node', () => {
+describe("adapting etcd's manifest for another node", () => {
   test.each([
     ['kubeadm 1.20', kubeadm120],
     ['kubeadm 1.31', kubeadm131],
     ['kubeadm 1.36', kubeadm136],
-  ])('%s: replaces the name and addresses, and nothing else', (_, text) => {
+  ])('replaces only the name and addresses in the manifest of %s', (_, text) => {
     const made = manifestFor(text, wanted, file);
     const initial = 'cp1=https://10.0.0.11:2380,cp2=https://10.0.0.12:2380,cp3=https://10.0.0.13:2380';
     const expected = text
@@ -80,7 +80,7 @@ describe('a manifest for another node', () => {
   });
 });
 
-test('makes paths relative in local mode', () => {
+test('adapting a plain etcd process for another member makes its paths relative', () => {
   const own = {
     command: ['/usr/bin/etcd', '--name=n1', '--data-dir=/tmp/c/n1/data', '--listen-client-urls=http://127.0.0.1:1001']
       .concat(['--advertise-client-urls=http://127.0.0.1:1001', '--listen-peer-urls=http://127.0.0.1:1002'])

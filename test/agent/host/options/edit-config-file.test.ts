@@ -7,7 +7,7 @@ type Options = Readonly<Record<string, string | undefined>>;
 const set = (text: string, options: Options) => setConfigFile(text, new Map(Object.entries(options)), '/etc/etcd.yml');
 const members = 'a=https://10.0.0.1:2380,b=https://10.0.0.2:2380';
 
-describe("etcd's configuration file", () => {
+describe("editing etcd's configuration file", () => {
   test.each<[string, string, Options, string]>([
     [
       'updates a value in place, keeping its quotes and comment',

@@ -5,7 +5,7 @@ import { reachableUrl, readMember } from '../../../../agent/host/options/options
 
 const onHost = (path: string) => path;
 
-describe('flags', () => {
+describe("reading etcd's flags", () => {
   test.each([
     ['--name=a --data-dir=/d', { name: 'a', 'data-dir': '/d' }],
     ['--name a --data-dir /d', { name: 'a', 'data-dir': '/d' }],
@@ -21,11 +21,11 @@ describe('flags', () => {
     ['--name=a --pre-vote', { name: 'a', 'pre-vote': 'true' }],
     ['-pre-vote -name a', { name: 'a', 'pre-vote': 'true' }],
     ['', {}],
-  ])('parses the flags %s', (line, options) => {
+  ])('parses %j as etcd does', (line, options) => {
     expect(Object.fromEntries(readFlags(line.split(' ').filter((word) => word !== '')))).toEqual(options);
   });
 
-  test('reads variables and ignores empty ones', () => {
+  test('reads ETCD_* environment variables, and ignores empty ones', () => {
     expect(readEnvironment({ ETCD_DATA_DIR: '/d', ETCD_NAME: '', PATH: '/bin' })).toEqual(
       new Map([['data-dir', '/d']]),
     );
@@ -41,34 +41,40 @@ describe('flags', () => {
   });
 });
 
-describe('command line', () => {
+describe('looking for etcd in a command line', () => {
   test.each([
-    [['etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
-    [['/usr/local/bin/etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
-    [['/bin/sh', '-c', 'exec etcd --name=a'], { kind: 'etcd', words: ['--name=a'] }],
+    ['finds etcd in', ['etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
+    ['finds etcd in', ['/usr/local/bin/etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
+    ['finds etcd in', ['/bin/sh', '-c', 'exec etcd --name=a'], { kind: 'etcd', words: ['--name=a'] }],
     [
+      'finds etcd in',
       ['sh', '-ec', 'exec /usr/bin/etcd --name "a b" \\\n  --data-dir=\'/d\''],
       { kind: 'etcd', words: ['--name', 'a b', '--data-dir=/d'] },
     ],
-    [['sh', '-c', 'set -e; ETCD_NAME=a exec etcd'], { kind: 'etcd', words: [], environment: { ETCD_NAME: 'a' } }],
     [
+      'finds etcd in',
+      ['sh', '-c', 'set -e; ETCD_NAME=a exec etcd'],
+      { kind: 'etcd', words: [], environment: { ETCD_NAME: 'a' } },
+    ],
+    [
+      'finds etcd in',
       ['sh', '-c', 'ETCD_NAME=a etcd --data-dir=/d'],
       { kind: 'etcd', words: ['--data-dir=/d'], environment: { ETCD_NAME: 'a' } },
     ],
-    [['sh', '-c', 'etcd --name=a >> /var/log/etcd.log 2>&1'], { kind: 'etcd', words: ['--name=a'] }],
-    [['sh', '-c', 'sleep 1; etcd --name=a'], { kind: 'etcd', words: ['--name=a'] }],
-    [['sh', '-c', 'etcd --name=$(hostname)'], { kind: 'script' }],
-    [['sh', '-c', 'sleep 1'], { kind: 'other' }],
-    [['etcd', 'grpc-proxy', 'start'], { kind: 'other' }],
-    [['etcdctl', 'watch'], { kind: 'other' }],
-    [['kube-apiserver', '--etcd-servers=https://127.0.0.1:2379'], { kind: 'other' }],
-    [[], { kind: 'other' }],
-  ])('recognizes what the command line %j runs', (argv, invocation) => {
+    ['finds etcd in', ['sh', '-c', 'etcd --name=a >> /var/log/etcd.log 2>&1'], { kind: 'etcd', words: ['--name=a'] }],
+    ['finds etcd in', ['sh', '-c', 'sleep 1; etcd --name=a'], { kind: 'etcd', words: ['--name=a'] }],
+    ["can't analyse the script in", ['sh', '-c', 'etcd --name=$(hostname)'], { kind: 'script' }],
+    ['finds no etcd server in', ['sh', '-c', 'sleep 1'], { kind: 'other' }],
+    ['finds no etcd server in', ['etcd', 'grpc-proxy', 'start'], { kind: 'other' }],
+    ['finds no etcd server in', ['etcdctl', 'watch'], { kind: 'other' }],
+    ['finds no etcd server in', ['kube-apiserver', '--etcd-servers=https://127.0.0.1:2379'], { kind: 'other' }],
+    ['finds no etcd server in', [], { kind: 'other' }],
+  ])('%s %j', (_what, argv, invocation) => {
     expect(recogniseEtcd(argv)).toMatchObject(invocation);
   });
 });
 
-describe('configuration file', () => {
+describe("reading etcd's configuration file", () => {
   const text = `
 name: a # the member
 data-dir: /d
@@ -96,14 +102,14 @@ peer-transport-security:
     });
   });
 
-  test.each(['- a list', 'name: [unclosed', '*nowhere'])('reports %s as unreadable', (wrong) => {
+  test.each(['- a list', 'name: [unclosed', '*nowhere'])('rejects a file that contains only %j', (wrong) => {
     expect(() => readConfigFile(wrong, '/e.yaml')).toThrow(
       expect.objectContaining({ reason: 'etcd-config-unreadable' }),
     );
   });
 });
 
-describe('readMember', () => {
+describe("reading a member's settings", () => {
   const member = (line: string) => readMember(readFlags(line.split(' ')), onHost);
 
   test("applies etcd's defaults", () => {
@@ -150,7 +156,7 @@ describe('readMember', () => {
       '--listen-client-http-urls=https://10.0.0.1:2382 --listen-metrics-urls=http://0.0.0.0:2381',
       'http://127.0.0.1:2381',
     ],
-  ])('with "%s", finds metrics at %s and keeps the client URL', (flags, url) => {
+  ])('with the extra flags "%s", uses %s for metrics and leaves the client URL unchanged', (flags, url) => {
     const { etcd } = member(`--listen-client-urls=https://10.0.0.1:2379,https://127.0.0.1:2379 ${flags}`.trim());
     expect(etcd).toMatchObject({ metricsUrl: url, clientUrl: 'https://127.0.0.1:2379' });
   });
@@ -167,7 +173,7 @@ describe('readMember', () => {
     expect(member('--data-dir=/d --wal-dir=/w').etcd).toMatchObject({ dataDir: '/d', walDir: '/w' });
   });
 
-  test('requires a client certificate with a trusted CA, and finds the --auto-tls certificate', () => {
+  test('knows that --trusted-ca-file makes etcd require client certificates, and where --auto-tls puts its certificate', () => {
     expect(
       member('--listen-client-urls=https://127.0.0.1:1 --trusted-ca-file=/ca --cert-file=/c --key-file=/k').tls,
     ).toMatchObject({ clientCertAuth: true });

@@ -15,7 +15,7 @@ afterEach(async () => rm(folder, { recursive: true, force: true }));
 const etcd = { id: 'abc', metadata: { attempt: 2 }, state: 'CONTAINER_RUNNING', createdAt: '1610357338883465351' };
 
 test.each(['v1', 'v1alpha2'] as const)(
-  'lists and stops containers on a runtime that supports only %s',
+  'lists and stops containers on a runtime that supports only CRI %s',
   async (version) => {
     await using server = await fakeRuntime(join(folder, 's'), version, { ListContainers: { containers: [etcd] } });
     using runtime = new ContainerRuntime(join(folder, 's'));
@@ -35,7 +35,7 @@ test.each(['v1', 'v1alpha2'] as const)(
   },
 );
 
-test('detects the version again after the runtime is upgraded', async () => {
+test('detects the CRI version again after the runtime is upgraded', async () => {
   using runtime = new ContainerRuntime(join(folder, 's'));
   {
     await using _old = await fakeRuntime(join(folder, 's'), 'v1alpha2');
@@ -46,7 +46,7 @@ test('detects the version again after the runtime is upgraded', async () => {
   expect(await runtime.podSandboxes({})).toEqual([]);
 });
 
-test("reports that Docker's own containerd supports neither version", async () => {
+test("reports a runtime that supports neither CRI version, such as Docker's own containerd", async () => {
   await using _server = await fakeRuntime(join(folder, 's'), undefined);
   using runtime = new ContainerRuntime(join(folder, 's'));
   await expect(runtime.podSandboxes({})).rejects.toMatchObject({

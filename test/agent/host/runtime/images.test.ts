@@ -26,7 +26,7 @@ async function host(replies: Replies) {
   };
 }
 
-test('reports an image only if it is missing', async () => {
+test("reports etcd's image as missing only if the container runtime doesn't have it", async () => {
   const etcd = { file, container: 'etcd' };
   {
     await using without = await host({});
@@ -36,7 +36,7 @@ test('reports an image only if it is missing', async () => {
   expect(await missingImage(etcd, having.root)).toBeUndefined();
 });
 
-test('finds the image disk, and whether the data and state share it', async () => {
+test("finds the disk that holds container images, and whether etcd's data and the agent's state are on it", async () => {
   await using one = await host({ ImageFsInfo: { imageFilesystems: [{ fsId: { mountpoint: '/var/lib/images' } }] } });
   const disk = await imageDiskOf({ dataDir: '/var/lib/etcd' }, { root: one.root, stateDirectory: '/proc' });
   expect(disk).toMatchObject({ hasData: true, hasState: false });

@@ -21,23 +21,39 @@ const running = (...words: string[]) => ({
 });
 
 test.each([
-  ['/run/containerd/containerd.sock', {}],
+  ["uses containerd's default path if nothing is configured", '/run/containerd/containerd.sock', {}],
   [
+    'reads --container-runtime-endpoint from kubeadm-flags.env',
     '/run/a.sock',
     { [flags]: 'KUBELET_KUBEADM_ARGS="--container-runtime=remote --container-runtime-endpoint=/run/a.sock"' },
   ],
-  ['/run/a.sock', { [flags]: 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/a.sock --x"' }],
-  ['/run/a.sock', { [config]: 'containerRuntimeEndpoint: unix:///run/a.sock' }],
   [
+    'strips unix:// from the endpoint flag',
+    '/run/a.sock',
+    { [flags]: 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/a.sock --x"' },
+  ],
+  [
+    "reads containerRuntimeEndpoint from the kubelet's config.yaml",
+    '/run/a.sock',
+    { [config]: 'containerRuntimeEndpoint: unix:///run/a.sock' },
+  ],
+  [
+    "reads the kubelet's instance-config.yaml if config.yaml has an empty endpoint",
     '/run/a.sock',
     { [instance]: 'containerRuntimeEndpoint: unix:///run/a.sock', [config]: 'containerRuntimeEndpoint: ""' },
   ],
-  ['/run/crio/crio.sock', { '/run/containerd/containerd.sock': 'left by one that is gone' }],
   [
+    'skips a default path that is not a socket',
+    '/run/crio/crio.sock',
+    { '/run/containerd/containerd.sock': 'left by one that is gone' },
+  ],
+  [
+    'prefers /etc/default/kubelet to kubeadm-flags.env',
     '/run/a.sock',
     { '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS=--container-runtime-endpoint=/run/a.sock', [flags]: told },
   ],
   [
+    'prefers a kubelet drop-in to config.yaml, and skips a dangling symlink',
     '/run/a.sock',
     {
       '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS="--config-dir=/etc/k.d"',
@@ -46,12 +62,18 @@ test.each([
       [config]: 'containerRuntimeEndpoint: unix:///run/b.sock',
     },
   ],
-  ['/run/a.sock', running('--container-runtime-endpoint=/run/b.sock', '--container-runtime-endpoint', '/run/a.sock')],
   [
+    'uses the last endpoint flag of the running kubelet',
+    '/run/a.sock',
+    running('--container-runtime-endpoint=/run/b.sock', '--container-runtime-endpoint', '/run/a.sock'),
+  ],
+  [
+    "reads the file that the running kubelet's --config names",
     '/run/a.sock',
     { ...running('--config=/etc/k.yaml'), '/etc/k.yaml': 'containerRuntimeEndpoint: unix:///run/a.sock' },
   ],
   [
+    "uses the last .conf file under the running kubelet's --config-dir",
     '/run/a.sock',
     {
       ...running('--config=/etc/k.yaml', '--config-dir=/etc/k.d'),
@@ -62,8 +84,12 @@ test.each([
     },
   ],
   // The running kubelet's flags win over those in its files.
-  ['/var/run/dockershim.sock', { ...running('--network-plugin=cni'), [flags]: told }],
-])('finds the socket %s given %j', async (expected, files: Readonly<Record<string, string>>) => {
+  [
+    'uses dockershim if the running kubelet has no endpoint flag, whatever its files say',
+    '/var/run/dockershim.sock',
+    { ...running('--network-plugin=cni'), [flags]: told },
+  ],
+])("finding the container runtime's socket %s", async (_what, expected, files: Readonly<Record<string, string>>) => {
   await using scratch = await scratchRoot(files);
   const here = join(scratch.folder, expected);
   await mkdir(dirname(here), { recursive: true });
@@ -79,12 +105,12 @@ test("uses the kubelet's configured socket even if only another one is listening
   expect(await findRuntimeSocket(scratch.root)).toBe(join(scratch.folder, 'run/crio/crio.sock'));
 });
 
-test('fails if there is no socket', async () => {
+test('fails if no container runtime socket exists', async () => {
   await using scratch = await scratchRoot({ '/run/containerd/containerd.sock': 'a file' });
   await expect(findRuntimeSocket(scratch.root)).rejects.toMatchObject({ reason: 'runtime-not-found' });
 });
 
-test('times out on a silent runtime, and fails on a missing one', async () => {
+test("times out if the container runtime doesn't respond, and fails if its socket is missing", async () => {
   await using scratch = await scratchRoot({});
   const accepted: Socket[] = [];
   const server = createServer((socket) => accepted.push(socket.on('error', () => undefined).resume()));

@@ -111,7 +111,7 @@ describe('editing a manifest of any layout', () => {
   });
 });
 
-test('either succeeds or refuses cleanly, for any text', () => {
+test('editing a randomly damaged manifest either succeeds or throws a Failure', () => {
   const at = fc.nat(kubeadm131.length);
   fc.assert(
     fc.property(at, at, fc.string({ maxLength: 10 }), changes, (one, other, insert, wanted) => {

@@ -28,7 +28,7 @@ describe('setting the flags for a restore', () => {
     ["kubeadm 1.20's", kubeadm120],
     ["kubeadm 1.31's", kubeadm131],
     ["kubeadm 1.36's", kubeadm136],
-  ])('%s manifest: updates the member list in place and appends the state', (_, text) => {
+  ])('in %s manifest, updates --initial-cluster in place and appends --initial-cluster-state', (_, text) => {
     const after = set(text, restored);
     expect(after.replace(`=${three}\n`, '=cp1=https://10.0.0.11:2380\n')).not.toBe(after);
     expect(
@@ -47,7 +47,7 @@ describe('setting the flags for a restore', () => {
   });
 });
 
-describe('makes a minimal edit', () => {
+describe("a minimal edit of etcd's manifest", () => {
   test.each<[string, string, Record<string, string | undefined>, string[]]>([
     [
       'updates a flag whose value is a separate word',
@@ -63,19 +63,19 @@ describe('makes a minimal edit', () => {
       ['-    - a=http://x:1 # mine', '+    - a=http://y:1 # mine'],
     ],
     [
-      'keeps a single dash',
+      'keeps the single dash of a flag written with one',
       around('    command: ', '      - etcd', '      - -initial-cluster=a=http://x:1', '      - -name=a'),
       { 'initial-cluster': 'b=http://y:1' },
       ['-      - -initial-cluster=a=http://x:1', '+      - -initial-cluster=b=http://y:1'],
     ],
     [
-      'updates the last of two occurrences',
+      'updates the last occurrence of a repeated flag',
       around('    command:', '    - etcd', '    - --name=a', '    - --name=b', '    - --data-dir=/d'),
       { name: 'c' },
       ['-    - --name=b', '+    - --name=c'],
     ],
     [
-      'removes every occurrence, with its value',
+      'removes every occurrence of a flag, with its value',
       around(
         '    command:',
         '    - etcd',
@@ -89,7 +89,7 @@ describe('makes a minimal edit', () => {
       ['-    - --name=a', '-    - --name', '-    # mine', '-    - b', '+    # mine'],
     ],
     [
-      "appends in the list's style, after a trailing comment",
+      "appends a flag with the list's indentation and quotes, after a trailing comment",
       around('    args:', '        -   "--name=a"', "        -   '--data-dir=/d'   # ours", '    command: [etcd]'),
       { 'initial-cluster-state': 'existing' },
       ["+        -   '--initial-cluster-state=existing'"],
@@ -148,7 +148,7 @@ describe('makes a minimal edit', () => {
       ['-    - --pre-vote', '+    - --pre-vote=false'],
     ],
     [
-      'edits the variable instead of adding a conflicting flag',
+      'changes an ETCD_* variable instead of adding a conflicting flag',
       around(
         '    command:',
         '    - etcd',
@@ -160,7 +160,7 @@ describe('makes a minimal edit', () => {
       ['-      value: "a=http://x:1" # mine', '+      value: "b=http://y:1" # mine'],
     ],
     [
-      'edits an empty variable too',
+      'changes an ETCD_* variable even if it is empty',
       around('    command:', '    - etcd', "    env: [{name: ETCD_INITIAL_CLUSTER_STATE, value: ''}]"),
       { 'initial-cluster-state': 'existing' },
       [
@@ -169,7 +169,7 @@ describe('makes a minimal edit', () => {
       ],
     ],
     [
-      'replaces an alias with a literal',
+      'replaces a YAML alias with a literal value',
       around('    command:', '    - etcd', '    - *n', '  volumes:', '  - {name: v}').replace(
         '{name: etcd}',
         '{name: &n --name=a}',
@@ -178,7 +178,7 @@ describe('makes a minimal edit', () => {
       ['-    - *n', '+    - --name=b'],
     ],
     [
-      "skips tini's --",
+      'finds the flags after "tini -- etcd"',
       around('    command: [tini, --, etcd, --name=a]'),
       { name: 'b' },
       ['-    command: [tini, --, etcd, --name=a]', '+    command: [tini, --, etcd, --name=b]'],
@@ -228,16 +228,26 @@ describe('makes a minimal edit', () => {
 
 describe('refuses to edit', () => {
   test.each<[string, string, Record<string, string | undefined>, RegExp]>([
-    ['a shell command', podWith({ command: ['sh', '-c', 'exec etcd --name=a'] }), { name: 'b' }, /through a shell/],
-    ['a shell command without flags', podWith({ command: ['sh', '-c', 'etcd'] }), { name: 'b' }, /through a shell/],
     [
-      'a script',
+      'etcd started through a shell',
+      podWith({ command: ['sh', '-c', 'exec etcd --name=a'] }),
+      { name: 'b' },
+      /through a shell/,
+    ],
+    [
+      'etcd started through a shell, without flags',
+      podWith({ command: ['sh', '-c', 'etcd'] }),
+      { name: 'b' },
+      /through a shell/,
+    ],
+    [
+      'etcd started by a shell script',
       podWith({ command: ['sh', '-c', 'etcd --name=$(hostname)'] }, [], { component: 'etcd' }),
       { name: 'b' },
       /through a shell/,
     ],
     [
-      'a configuration file',
+      '--config-file',
       podWith({ command: ['etcd', '--config-file=/e.yaml'] }),
       { name: 'b' },
       /configuration file \/e\.yaml/,
@@ -249,7 +259,7 @@ describe('refuses to edit', () => {
       /configuration file/,
     ],
     [
-      'a variable that only the kubelet knows',
+      'the option set by a variable with valueFrom',
       podWith({
         command: ['etcd'],
         env: [{ name: 'ETCD_NAME', valueFrom: { fieldRef: { fieldPath: 'spec.nodeName' } } }],
@@ -271,13 +281,13 @@ describe('refuses to edit', () => {
     ],
     ['no command at all', podWith({ image: 'etcd:3.5' }), { name: 'b' }, /is not a list of words in its container/],
     [
-      'a list that two containers share',
+      'a command list that two containers share',
       around('    command: &c [etcd, --name=a]', '  - name: other', '    command: *c'),
       { name: 'b' },
       /spec\/containers\/1\/command\/1 would change/,
     ],
     [
-      'an anchor that is used elsewhere',
+      'a YAML anchor on the flag that is used elsewhere',
       around('    command: [etcd, &n --name=a]', '  - name: other', '    command: [x, *n]'),
       { name: 'b' },
       /spec\/containers\/1\/command\/1 would change/,

@@ -52,23 +52,23 @@ describe('recognises etcd', () => {
     ['an object that is not a pod', 'kind: ConfigMap\nmetadata: {name: etcd}'],
     ['an empty file', ''],
     ['a file with only comments', '# nothing'],
-    ['a proxy', podWith({ command: ['etcd', 'grpc-proxy', 'start'] })],
+    ["etcd's gRPC proxy", podWith({ command: ['etcd', 'grpc-proxy', 'start'] })],
     [
-      'the API server behind a shell',
+      'an API server that is started through a shell',
       podWith({ image: 'kube-apiserver', command: ['sh', '-c', 'kube-apiserver --etcd-servers=x >> log'] }, [], {
         tier: 'control-plane',
       }),
     ],
-  ])('ignores %s', (_, text) => {
+  ])('but ignores %s', (_, text) => {
     expect(read(text)).toBeUndefined();
   });
 
-  test('returns a script that it cannot analyse', () => {
+  test("in a script that can't be analysed, and returns the script", () => {
     const script = 'etcd --name=$(hostname) | tee log';
     expect(read(podWith({ command: ['sh', '-c', script] }))?.invocation).toEqual({ kind: 'script', script });
   });
 
-  test('expands environment variables', () => {
+  test('and expands $(NAME) references in its environment variables', () => {
     expect(
       read(
         podWith({
@@ -82,13 +82,13 @@ describe('recognises etcd', () => {
     ).toEqual({ ETCD_NAME: 'a', E: 'ab' });
   });
 
-  test('lists variables that only the kubelet knows', () => {
+  test('and lists the variables whose values only the kubelet knows', () => {
     const env = [{ name: 'IP', valueFrom: { fieldRef: { fieldPath: 'status.podIP' } } }];
     expect(read(podWith({ command: ['etcd', '--name=$(IP)'], env }))?.unknownVariables).toEqual(['IP']);
   });
 });
 
-describe('maps paths of the container to the host', () => {
+describe("using a pod's volume mounts,", () => {
   const container = read(
     podWith(
       {
@@ -122,7 +122,7 @@ describe('maps paths of the container to the host', () => {
   });
 });
 
-describe('parses quickly and throws only a Failure, given', () => {
+describe('the manifest parser finishes quickly and throws nothing but a Failure, given', () => {
   const quiet = (bytes: Buffer) => {
     try {
       const pod = parseManifest(bytes, '/m/x');
@@ -181,7 +181,7 @@ describe('parses quickly and throws only a Failure, given', () => {
     );
   });
 
-  test('a pod whose fields hold anything', () => {
+  test('a pod with arbitrary JSON in its fields', () => {
     fc.assert(
       fc.property(fc.jsonValue(), fc.jsonValue(), fc.jsonValue(), (metadata, containers, volumes) =>
         quiet(Buffer.from(JSON.stringify({ kind: 'Pod', metadata, spec: { containers, volumes } }))),
@@ -192,15 +192,15 @@ describe('parses quickly and throws only a Failure, given', () => {
 
   test.each([
     [
-      'an alias bomb',
+      'a YAML alias bomb',
       `a: &a [${'x,'.repeat(9)}x]\n${'bcdefghij'
         .split('')
         .map((name, index) => `${name}: &${name} [${`*${'abcdefghi'[index] ?? 'a'},`.repeat(9)}]\n`)
         .join('')}`,
     ],
-    ['nested brackets', `kind: Pod\nspec: ${'['.repeat(100_000)}`],
-    ['nested maps', `kind: Pod\nspec: ${'{a: '.repeat(40_000)}`],
-    ['nested lists', `kind: Pod\nspec:\n  ${'- '.repeat(50_000)}x`],
+    ['deeply nested brackets', `kind: Pod\nspec: ${'['.repeat(100_000)}`],
+    ['deeply nested maps', `kind: Pod\nspec: ${'{a: '.repeat(40_000)}`],
+    ['deeply nested lists', `kind: Pod\nspec:\n  ${'- '.repeat(50_000)}x`],
     ['an oversized file', ' '.repeat(300_000)],
     ['many documents', '---\n'.repeat(60_000)],
     ['many quotes', `kind: Pod\na: ${'"\\'.repeat(60_000)}`],

@@ -24,37 +24,37 @@ const placed = { [file]: '' };
 const byFlag = `--pod-manifest-path=${manifests}`;
 
 test.each<[what: string, files: Record<string, string>, options: Parameters<typeof podHost>[1], reasons: string[]]>([
-  ['all is well', placed, {}, []],
-  ['the runtime supports only v1alpha2', placed, { version: 'v1alpha2' }, []],
-  ['the kubelet has exited', { ...placed, '/proc/42/cmdline': 'sleep\0' }, {}, ['kubelet-not-running']],
+  ['passes on a healthy node', placed, {}, []],
+  ['passes if the runtime supports only CRI v1alpha2', placed, { version: 'v1alpha2' }, []],
+  ['fails if the kubelet has exited', { ...placed, '/proc/42/cmdline': 'sleep\0' }, {}, ['kubelet-not-running']],
   [
-    'the kubelet runs outside systemd',
+    'passes if the kubelet runs outside systemd',
     { ...placed, '/sys/fs/cgroup/system.slice/kubelet.service/cgroup.procs': '' },
     {},
     [],
   ],
   [
-    'the kubelet reads another directory',
+    'fails if the kubelet reads manifests from another directory',
     { ...placed, ...kubelet('--pod-manifest-path=/etc/k') },
     {},
     ['manifests-not-read'],
   ],
-  ['the kubelet has no manifest directory', { ...placed, ...kubelet() }, {}, ['manifests-not-read']],
+  ['fails if the kubelet has no manifest directory', { ...placed, ...kubelet() }, {}, ['manifests-not-read']],
   [
-    'the manifest directory is a symlink',
+    "passes if the kubelet's manifest directory is a symlink to the expected one",
     { ...placed, '/k': `-> ${manifests}`, ...kubelet('--pod-manifest-path=/k') },
     {},
     [],
   ],
   [
-    'the runtime is gone',
+    "fails if the container runtime's socket is gone",
     { ...placed, ...kubelet(byFlag, '--container-runtime-endpoint=/run/gone.sock') },
     {},
     ['runtime-unavailable'],
   ],
-  ['another runtime runs the pods', placed, { pods: [] }, ['runtime-without-pods']],
-  ['the manifest was already moved aside', {}, { pods: [] }, []],
-])('checks whether static pods can be stopped when %s: %j', async (_what, files, options, reasons) => {
+  ["fails if the container runtime doesn't know the pod", placed, { pods: [] }, ['runtime-without-pods']],
+  ['passes if the manifest was already moved aside', {}, { pods: [] }, []],
+])('the check before stopping a static pod %s', async (_what, files, options, reasons) => {
   await using host = await podHost(files, options);
   const found = await findStopObstacles([etcd], { node: 'n1', root: host.root, run: noSystemd });
   expect(found.map(({ reason }) => reason)).toEqual(reasons);
@@ -69,12 +69,12 @@ test("needs no kubelet for a workload that won't be restarted", async () => {
 
 const failed = new Failure({ reason: 'host-command-failed', what: 'systemctl show failed on the host' });
 test.each<[what: string, shown: string | Failure, reasons: string[]]>([
-  ['all is well', 'LoadState=loaded\nCanStart=yes\nCanStop=yes\n', []],
-  ['an older systemd reports fewer properties', 'LoadState=loaded\n', []],
-  ['it is masked', 'LoadState=masked\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
-  ['it refuses manual starts', 'LoadState=loaded\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
-  ['systemd does not answer', failed, ['host-command-failed']],
-])('checks a unit when %s', async (_what, shown, reasons) => {
+  ['passes if the unit can be stopped and started', 'LoadState=loaded\nCanStart=yes\nCanStop=yes\n', []],
+  ['passes if an older systemd reports fewer properties', 'LoadState=loaded\n', []],
+  ['fails if the unit is masked', 'LoadState=masked\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
+  ['fails if the unit refuses manual starts', 'LoadState=loaded\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
+  ['fails if systemctl fails', failed, ['host-command-failed']],
+])('the check before stopping a systemd unit %s', async (_what, shown, reasons) => {
   await using host = await podHost({ '/etc/systemd/system/etcd.service': '[Service]\n' });
   const run = () => (shown instanceof Failure ? Promise.reject(shown) : Promise.resolve(shown));
   const unit: Workload = { by: 'systemd', component: 'etcd', unit: 'etcd.service' };
@@ -84,7 +84,7 @@ test.each<[what: string, shown: string | Failure, reasons: string[]]>([
   expect(await readdir(join(host.folder, 'etc/systemd/system'))).toEqual(['etcd.service']);
 });
 
-test('reports a full file system once (/proc has no free space)', async () => {
+test("reports a full file system once, even if it holds both etcd's data and the agent's state", async () => {
   const parts = { root: new HostRoot('/'), node: 'n1', stateDirectory: '/proc' };
   expect(await findFullDisks({ dataDir: '/proc/fs' }, parts)).toMatchObject([
     { reason: 'no-room', why: /only 0 B is free/ },

@@ -6,7 +6,7 @@ import { readEnvironmentFile } from '../../../../agent/host/systemd/environment-
 const set = (text: string, variables: Readonly<Record<string, string | undefined>>) =>
   setEnvironment(text, new Map(Object.entries(variables)), '/etc/etcd.env');
 
-describe('an environment file', () => {
+describe('editing an environment file', () => {
   test.each<[string, string, Record<string, string | undefined>, string]>([
     ['updates a value in place', 'A=1\nETCD_NAME=a\nB=2\n', { ETCD_NAME: 'b' }, 'A=1\nETCD_NAME=b\nB=2\n'],
     ['keeps existing quotes', `ETCD_NAME="a"\nX='1'\n`, { ETCD_NAME: 'b', X: '2' }, `ETCD_NAME="b"\nX='2'\n`],
@@ -20,7 +20,7 @@ describe('an environment file', () => {
     ],
     ['ignores commented-out assignments', '#N=a\n;N=b\n', { N: 'c' }, '#N=a\n;N=b\nN=c\n'],
     ['keeps CRLF line endings', 'A=1\r\nN=\r\n', { N: 'b', M: 'c' }, 'A=1\r\nN=b\r\nM=c\r\n'],
-    ['keeps a missing final line break', 'A=1', { N: 'b' }, 'A=1\nN=b'],
+    ["doesn't add a final line break that the file lacked", 'A=1', { N: 'b' }, 'A=1\nN=b'],
     ['adds to an empty file', '', { N: 'b' }, 'N=b\n'],
     ['replaces a value that spans two lines', 'N=a,\\\n b\nA=1\n', { N: 'c' }, 'N=c\nA=1\n'],
     ['keeps white space', '  N = a  \nA=1\n', { N: 'c' }, '  N = c  \nA=1\n'],

@@ -9,7 +9,7 @@ import { cpuMsOf } from '../../../local/time-limits.ts';
 
 const environment = { A: 'x y', NAME: 'm7', EMPTY: '' };
 
-describe('expands words like bash', () => {
+describe('the shell script analyser', () => {
   test.each([
     'show --name=$NAME --a="$A" $A "${A}z" \'$A\'',
     'show a\\ b "c\\"d\\$e" f"g h"i ""',
@@ -25,7 +25,7 @@ describe('expands words like bash', () => {
     'show a >/dev/null 2>&1 b',
     '{ show in-braces; }',
     'case $NAME in x) false ;; esac; show after',
-  ])('splits and expands %s', (script) => {
+  ])('splits and expands words as bash does in: %s', (script) => {
     const parameters = ['one', 'two words'];
     const told = commandsOf(script, { environment, parameters }).filter(({ words }) => words[0] === 'show');
     const shown = execFileSync(
@@ -51,23 +51,39 @@ test.each<[script: string, word: string]>([
 });
 
 test.each<[what: string, argv: readonly string[], expected: unknown]>([
-  ['a user named etcd', ['sudo', '-u', 'etcd', 'etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
-  ['nested wrappers', ['nice', '-n', '-5', 'env', 'ETCD_NAME=a', '/x/etcd'], { environment: { ETCD_NAME: 'a' } }],
   [
-    'an unknown value in a minor flag',
+    'doesn\'t mistake the user in "sudo -u etcd" for the program',
+    ['sudo', '-u', 'etcd', 'etcd', '--name=a'],
+    { kind: 'etcd', words: ['--name=a'] },
+  ],
+  [
+    'sees through nested wrappers such as nice and env',
+    ['nice', '-n', '-5', 'env', 'ETCD_NAME=a', '/x/etcd'],
+    { environment: { ETCD_NAME: 'a' } },
+  ],
+  [
+    'drops a non-essential flag whose value only a shell could compute',
     ['sh', '-c', 'etcd --name=a --initial-cluster=$(x) --b'],
     { words: ['--name=a', '--b'] },
   ],
-  ['an unknown value in an essential flag', ['sh', '-c', 'etcd --data-dir=$(x)'], { kind: 'script' }],
-  ['unknown arguments', ['sh', '-c', 'etcd $(cat /flags)'], { kind: 'script' }],
-  ['two different etcd commands', ['sh', '-c', 'if a; then etcd --name=a; else etcd --name=b; fi'], { kind: 'script' }],
-  ['a container', ['docker', 'run', '--rm', '-it', '-v', '/d:/d', 'x/etcd:v3', '--name=a'], { kind: 'container' }],
-  ['a container of another program', ['docker', 'run', 'redis', '--name=a'], { kind: 'other' }],
-])('classifies a command with %s', (_, argv, expected) => {
+  ['gives up if only a shell could compute --data-dir', ['sh', '-c', 'etcd --data-dir=$(x)'], { kind: 'script' }],
+  ['gives up if only a shell could compute the arguments', ['sh', '-c', 'etcd $(cat /flags)'], { kind: 'script' }],
+  [
+    'gives up if the script has two different etcd commands',
+    ['sh', '-c', 'if a; then etcd --name=a; else etcd --name=b; fi'],
+    { kind: 'script' },
+  ],
+  [
+    'recognizes "docker run" with an etcd image',
+    ['docker', 'run', '--rm', '-it', '-v', '/d:/d', 'x/etcd:v3', '--name=a'],
+    { kind: 'container' },
+  ],
+  ['ignores "docker run" with another image', ['docker', 'run', 'redis', '--name=a'], { kind: 'other' }],
+])('looking for etcd in a command %s', (_, argv, expected) => {
   expect(recogniseEtcd(argv)).toMatchObject(expected as object);
 });
 
-test('parses any input quickly, without throwing', () => {
+test('parses any shell script quickly, without throwing', () => {
   const piece = fc.constantFrom(
     '"',
     "'",

@@ -54,7 +54,7 @@ test('stops the unit, starts it with new variables, and undoes that, with every 
   expect([await read(file), await read(hold)]).toEqual([before, undefined]);
 });
 
-test("edits only etcd's configuration, and only if its variables are in a file", () => {
+test('offers a configuration file to edit only for an etcd unit that has an environment file', () => {
   expect(etcdConfigurationOf({ ...unit, component: 'kube-apiserver' })).toBeUndefined();
   expect(etcdConfigurationOf({ by: 'systemd', component: 'etcd', unit: 'etcd.service' })).toBeUndefined();
   // In local mode, the driver edits etcd.json itself.

@@ -11,31 +11,39 @@ const run = (lines: string, environment: Readonly<Record<string, string>> = {}) 
 
 describe('parsing ExecStart', () => {
   test.each<[what: string, lines: string, argv: readonly string[]]>([
-    ['plain words', 'ExecStart=/bin/etcd  --name a', ['/bin/etcd', '--name', 'a']],
+    ['splits the command at white space', 'ExecStart=/bin/etcd  --name a', ['/bin/etcd', '--name', 'a']],
     [
-      'over several lines, with a comment',
+      'joins continuation lines, skipping comments between them',
       'ExecStart=/bin/etcd \\\n  # why\n  ; and\n  --a \\\n  --b',
       ['/bin/etcd', '--a', '--b'],
     ],
-    ['an empty line ends it', 'ExecStart=/bin/etcd \\\n\n--a', ['/bin/etcd']],
-    ['written on Windows', 'ExecStart=/bin/etcd \\\r\n  --a\r\nRestart=no\r', ['/bin/etcd', '--a']],
-    ['prefix characters', 'ExecStart=-+:/bin/etcd ${A} $B', ['/bin/etcd', '${A}', '$B']],
-    ['the @ prefix', 'ExecStart=@/bin/etcd member --a', ['/bin/etcd', '--a']],
+    ['ends a continued command at an empty line', 'ExecStart=/bin/etcd \\\n\n--a', ['/bin/etcd']],
+    ['accepts Windows line endings', 'ExecStart=/bin/etcd \\\r\n  --a\r\nRestart=no\r', ['/bin/etcd', '--a']],
     [
-      'quotes in a word',
+      'strips the prefixes -, + and :, and expands no variables after :',
+      'ExecStart=-+:/bin/etcd ${A} $B',
+      ['/bin/etcd', '${A}', '$B'],
+    ],
+    ['drops the argv[0] argument after the @ prefix', 'ExecStart=@/bin/etcd member --a', ['/bin/etcd', '--a']],
+    [
+      'removes quotes, also inside a word',
       `ExecStart=/bin/etcd --a="b c" 'd "e"' "f \\"g\\""`,
       ['/bin/etcd', '--a=b c', 'd "e"', 'f "g"'],
     ],
     [
-      'escapes',
+      'decodes backslash escapes',
       String.raw`ExecStart=/bin/etcd a\x2db \x41\101 c\sd \q`,
       ['/bin/etcd', 'a-b', 'AA', 'c d', String.raw`\q`],
     ],
-    ['a quote that is not closed', 'ExecStart=/bin/etcd "a', []],
-    ['a second command', 'ExecStart=/bin/etcd a\\;b ; /bin/true', ['/bin/etcd', 'a\\;b']],
-    ['the last of several', 'ExecStart=/bin/a\nExecStart=/bin/b', ['/bin/b']],
-    ['a reset by an empty assignment', 'ExecStart=/bin/a\nExecStart=\nExecStart=/bin/b', ['/bin/b']],
-  ])('reads the command from: %s', (_, lines, argv) => {
+    ['returns no words if a quote is not closed', 'ExecStart=/bin/etcd "a', []],
+    ['ignores a second command after a semicolon', 'ExecStart=/bin/etcd a\\;b ; /bin/true', ['/bin/etcd', 'a\\;b']],
+    ['uses the last of several ExecStart lines', 'ExecStart=/bin/a\nExecStart=/bin/b', ['/bin/b']],
+    [
+      'forgets earlier commands after an empty ExecStart=',
+      'ExecStart=/bin/a\nExecStart=\nExecStart=/bin/b',
+      ['/bin/b'],
+    ],
+  ])('%s', (_, lines, argv) => {
     expect(run(lines)).toEqual(argv);
   });
 
@@ -47,7 +55,7 @@ describe('parsing ExecStart', () => {
     ['an unset variable is empty', '${NONE} $NONE', ['']],
     ['a doubled dollar sign becomes a single one', '$$ONE', ['$ONE']],
     ['a command substitution stays literal', '"x=$(nproc) ${ONE}"', ['x=$(nproc) 1']],
-  ])('handles variables in ExecStart: %s', (_, word, words) => {
+  ])('with variables: %s', (_, word, words) => {
     expect(run(`ExecStart=/bin/etcd ${word}`, { LIST: 'a "b c"', ONE: '1' })?.slice(1)).toEqual(words);
   });
 
@@ -69,7 +77,7 @@ test('merges environment settings from drop-ins', () => {
   });
 });
 
-test('parses any input quickly, without throwing', () => {
+test('parses any unit file quickly, without throwing', () => {
   const piece = fc.constantFrom(
     'ExecStart=',
     '[Service]',

@@ -31,14 +31,14 @@ function step(more: Partial<StepOf<'check'>> = {}): StepOf<'check'> {
   return { kind: 'check', identity: identity(), endpoints, revisionAtLeast: written + 1, liveKeys: written, ...more };
 }
 
-test('passes if the key count matches, and fails if a key is missing', async () => {
+test('the check after a restore passes if the key count matches, and fails if a key is missing', async () => {
   expect(await checkStep.apply(step(), context)).toMatchObject({ revision: written + 1, keys: written });
   await expect(checkStep.apply(step({ liveKeys: written + 1 }), context)).rejects.toMatchObject({
     reason: 'keys-differ',
   });
 }, 30_000);
 
-test("fails on a revision that is too low, or on a member that isn't in the plan", async () => {
+test("the check after a restore fails if the revision is too low or a member isn't in the plan", async () => {
   await expect(checkStep.apply(step({ revisionAtLeast: 1_000 }), context)).rejects.toMatchObject({
     why: expect.stringContaining('below 1000') as unknown,
   });
@@ -48,7 +48,7 @@ test("fails on a revision that is too low, or on a member that isn't in the plan
   ).rejects.toMatchObject({ reason: 'members-not-healthy' });
 }, 30_000);
 
-test('skips the key count if etcd has compacted the restored revision before a resume', async () => {
+test('skips the key count if etcd has already compacted the restored revision, as when an operation is resumed late', async () => {
   for (let index = 0; index < 3; index += 1) await cluster.put('n1', 'later');
   cluster.ctl('n1', 'compact', String(written + 3));
   expect(await checkStep.apply(step(), context)).toMatchObject({ revision: written + 4, keys: undefined });

@@ -68,7 +68,7 @@ async function run(way: 'apply' | 'undo', root: string, changes: number): Promis
   return code === 0;
 }
 
-test('resumes or rolls back after a kill at any change', async () => {
+test('swapping the data directories can be resumed or rolled back after a kill at any file operation', async () => {
   let ended = false;
   let kills = 0;
   for (; !ended; kills += 1) {

@@ -35,12 +35,12 @@ interface Node {
 
 const nodes: Readonly<Record<string, Node>> = {
   'the default layout': { log: 'inside', old: [0], built: [0] },
-  'no member': { log: 'inside', old: undefined, built: [0] },
-  'a WAL directory of its own': { log: 'own', old: [0, 1], built: [0] },
-  'a WAL directory of its own, older files gone': { log: 'own', old: [7, 8, 9], built: [0] },
-  'a WAL directory of its own, and no member': { log: 'own', old: undefined, built: [0] },
+  'no member directory': { log: 'inside', old: undefined, built: [0] },
+  'a separate WAL directory': { log: 'own', old: [0, 1], built: [0] },
+  'a separate WAL directory whose oldest files were purged': { log: 'own', old: [7, 8, 9], built: [0] },
+  'a separate WAL directory and no member directory': { log: 'own', old: undefined, built: [0] },
   'a WAL directory that is a mount point': { log: 'mount', old: [0, 1, 2], built: [0, 1] },
-  'a mount point, and no member': { log: 'mount', old: undefined, built: [0] },
+  'a WAL mount point and no member directory': { log: 'mount', old: undefined, built: [0] },
 };
 
 let count = 0;
@@ -149,7 +149,7 @@ beforeEach(() => {
   stop.after = Infinity;
 });
 
-describe.each(Object.entries(nodes))('on a node with %s', (_name, node) => {
+describe.each(Object.entries(nodes))('swapping old and new data on a node with %s:', (_name, node) => {
   test('apply and undo are idempotent', async () => {
     setUp(node);
     const before = files();
@@ -218,7 +218,7 @@ describe.each(Object.entries(nodes))('on a node with %s', (_name, node) => {
     }
   });
 
-  test("doesn't start if the built data is gone", async () => {
+  test("doesn't start if the new data directory is gone", async () => {
     setUp(node);
     rmSync(join(root, besidePaths(places).built), { recursive: true });
     const before = files();
@@ -268,7 +268,7 @@ test('survives any number of interruptions during apply and undo', async () => {
   );
 });
 
-test('refuses to put the new database next to an old WAL if the built WAL is gone', async () => {
+test('refuses to put the new database next to the old WAL if the new WAL is gone', async () => {
   setUp({ log: 'own', old: [0], built: [0] });
   rmSync(join(root, 'wal-kubectl-etcd'), { recursive: true });
   const before = files();
@@ -316,7 +316,7 @@ async function whileHeld(action: () => Promise<void>): Promise<void> {
 
 const inUse = { reason: 'data-in-use', why: expect.stringMatching(/^process \d+ has locked/) as unknown };
 
-test('names the process that locks the database and moves nothing, leaving nothing to undo', async () => {
+test('moves nothing if a process has locked the database, and names that process', async () => {
   setUp({ log: 'own', old: [0], built: [0] });
   await whileHeld(async () => {
     await expect(run('apply', Infinity)).rejects.toMatchObject(inUse);

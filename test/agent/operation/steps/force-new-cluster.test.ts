@@ -74,7 +74,7 @@ async function serve(cluster: ThreeEtcds, step: StepOf<'force-new-cluster'>): Pr
   await cluster.untilHealthy('n1');
 }
 
-describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
+describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one member of etcd %s', (version) => {
   testEach(['SIGKILL', 'SIGTERM'], ['SIGKILL'])(
     'keeps every acknowledged write after %s, and accepts new writes',
     async (signal) => {
@@ -107,7 +107,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
     120_000,
   );
 
-  test('keeps and counts entries that were appended without a quorum', async () => {
+  test('keeps uncommitted raft entries, and reports how many there were', async () => {
     await using cluster = await ThreeEtcds.start(version);
     for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
     if (cluster.leader() !== 'n1') {
@@ -172,7 +172,7 @@ async function addLearner(cluster: ThreeEtcds): Promise<void> {
     }
 }
 
-describe('unexpected states', () => {
+describe('forcing a new cluster from one member', () => {
   test('refuses a running member, and a member that differs from the plan', async () => {
     await using cluster = await ThreeEtcds.start('3.5');
     await cluster.put('n1', '/key');
@@ -190,7 +190,7 @@ describe('unexpected states', () => {
     expect(readdirSync(cluster.place('n1').dataDir)).toEqual(['member']);
   }, 60_000);
 
-  test('kills an etcd that a dead agent left running on the copy, and copies again', async () => {
+  test('kills an etcd that a crashed agent left running on the copied data, and copies the data again', async () => {
     await using cluster = await ThreeEtcds.start('3.5');
     await cluster.put('n1', '/key');
     await powerOff(cluster);

@@ -9,11 +9,14 @@ test.each([
   ['v1beta3', '', '    extraArgs:\n      snapshot-count: "500"\n'],
   ['v1beta4', '', list('500')],
   ['v1beta4', list('9'), list('500')],
-])('sets a flag as a string in a %s configuration whose existing arguments are %j', (version, before, after) => {
-  const flags = { 'snapshot-count': '500', 'log-level': null };
-  expect(withExtraArgs(config(version, before), flags)).toBe(config(version, after));
-});
+])(
+  'sets an etcd flag as a string in a kubeadm %s configuration whose existing extraArgs are %j',
+  (version, before, after) => {
+    const flags = { 'snapshot-count': '500', 'log-level': null };
+    expect(withExtraArgs(config(version, before), flags)).toBe(config(version, after));
+  },
+);
 
-test('removes a flag', () => {
+test("removes an etcd flag from kubeadm's extraArgs", () => {
   expect(withExtraArgs(config('v1beta4', list('9')), { 'snapshot-count': null })).not.toContain('snapshot-count');
 });

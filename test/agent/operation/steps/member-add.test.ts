@@ -32,7 +32,7 @@ const step: StepOf<'member-add'> = {
   asLearner: true,
 };
 
-test('adds and removes a member, and writes its record atomically despite a leftover partial file', async () => {
+test('adds a member and removes it on undo, saving the previous member list atomically despite a leftover partial file', async () => {
   const folder = join(work, 'operation');
   const context = {
     node: 'n1',

@@ -10,7 +10,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-test('waits out a brief loss of quorum', async () => {
+test('listing the members waits until a lost quorum returns', async () => {
   await Promise.all([cluster.kill('n2'), cluster.kill('n3')]);
   using client = new MemberClient({ url: cluster.place('n1').clientUrl, credentials: {} });
   const told: string[] = [];

@@ -64,7 +64,7 @@ describe('receiveFile', () => {
     ['empty', sent(Buffer.alloc(0)), { reason: 'stream-damaged' }],
     ['altered', sent(flipped(snapshot)), { reason: 'stream-damaged' }],
     ['too long by a byte', sent(Buffer.concat([snapshot, Buffer.from('x')])), { reason: 'stream-damaged' }],
-    ['cut off at the very end', sent(snapshot, { broken: true }), { message: 'the connection was lost' }],
+    ['disconnected after its last byte', sent(snapshot, { broken: true }), { message: 'the connection was lost' }],
   ])('creates no file from a stream that is %s', async (_what, bytes, thrown) => {
     await expect(receiveFile(step, bytes, { folder, node: 'n1' }, () => undefined)).rejects.toMatchObject(thrown);
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);

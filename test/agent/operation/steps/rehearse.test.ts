@@ -58,7 +58,7 @@ const everything = () =>
     .filter((path) => !path.startsWith('other'))
     .sort();
 
-test('rehearses each move, and leaves nothing in the directories that etcd and the kubelet watch', async () => {
+test('the rehearsal tries each file move, and leaves nothing in the directories that etcd and the kubelet watch', async () => {
   const before = everything();
   await rehearseStep.apply(step('/etcd-kubectl-etcd/r-2345'), context());
   for (const watched of ['etcd', 'etc/kubernetes/manifests']) expect(readdirSync(join(root, watched))).toHaveLength(1);

@@ -44,8 +44,8 @@ const context = () =>
 const stepWith = (where: typeof places | typeof withWal) =>
   ({ kind: 'safeguard', file: 'before.db', places: where }) as const;
 
-describe("when etcd doesn't respond", () => {
-  test('copies the database and WAL atomically, wherever it is interrupted', async () => {
+describe("when etcd doesn't respond, the safety backup", () => {
+  test('copies the database and WAL completely or not at all, wherever it is interrupted', async () => {
     const step = stepWith(withWal);
     put('/etcd/member/snap/db', 'the database');
     put('/wal/0.wal', 'the log');
@@ -76,7 +76,7 @@ describe("when etcd doesn't respond", () => {
     expect(readFileSync(join(folder, copy, 'member/snap/db'), 'utf8')).toBe('the database');
   });
 
-  test('saves nothing if there is no member', async () => {
+  test('saves nothing if there is no member directory', async () => {
     expect(await safeguardStep.apply(stepWith(places), context())).toEqual({ nothing: '/etcd has no member' });
     expect(readdirSync(folder)).toEqual([]);
   });
@@ -90,7 +90,7 @@ describe("when etcd doesn't respond", () => {
   });
 });
 
-test('copies nothing if it is aborted while querying etcd', async () => {
+test('the safety backup copies nothing if it is aborted while querying etcd', async () => {
   put('/etcd/member/snap/db', 'the database');
   const interrupted = { ...context(), signal: AbortSignal.abort(new Error('interrupted')) };
   await expect(safeguardStep.apply(stepWith(places), interrupted)).rejects.toThrow();

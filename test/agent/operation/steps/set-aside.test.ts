@@ -29,9 +29,9 @@ interface Node {
 
 const nodes: readonly (readonly [string, Node])[] = [
   ['the default layout', { log: 'inside', old: 1 }],
-  ['no member', { log: 'inside', old: undefined }],
-  ['a WAL directory of its own', { log: 'own', old: 3 }],
-  ['a WAL directory of its own, and no member', { log: 'own', old: undefined, orphans: 2 }],
+  ['no member directory', { log: 'inside', old: undefined }],
+  ['a separate WAL directory', { log: 'own', old: 3 }],
+  ['a separate WAL directory and no member directory', { log: 'own', old: undefined, orphans: 2 }],
   ['a WAL directory that is a mount point', { log: 'mount', old: 2 }],
 ];
 
@@ -106,10 +106,10 @@ class Scene {
   }
 }
 
-describe.each(nodes)('on a node with %s', (_, node) => {
+describe.each(nodes)('setting the data aside on a node with %s:', (_, node) => {
   const oldFiles = new Scene(node).inPlace().length;
 
-  test('moves the data aside and leaves its place empty', async () => {
+  test("moves all of etcd's files out of the data and WAL directories", async () => {
     const scene = new Scene(node);
     await scene.run('apply');
     expect(scene.inPlace()).toEqual([]);
@@ -117,7 +117,7 @@ describe.each(nodes)('on a node with %s', (_, node) => {
     expect(scene.files().filter(([, text]) => text === 'foreign').length).toBeGreaterThan(0);
   });
 
-  test('resumes after an interruption at any call', async () => {
+  test('resumes after an interruption at any file operation', async () => {
     for (let after = 0; ; after += 1) {
       const scene = new Scene(node);
       const ended = await scene.run('apply', after);
@@ -130,7 +130,7 @@ describe.each(nodes)('on a node with %s', (_, node) => {
     }
   });
 
-  test('can be undone when both apply and undo are interrupted at any call', async () => {
+  test('can be undone when both apply and undo are interrupted at any file operation', async () => {
     const before = new Scene(node).files();
     let ended = false;
     for (let after = 0; !ended; after += 1)
@@ -170,7 +170,7 @@ test('refuses to apply once the undo has begun', async () => {
   await expect(scene.run('apply')).rejects.toMatchObject({ reason: 'being-rolled-back', exit: 5 });
 });
 
-test("doesn't mistake a member that vanished after planning for one that was set aside", async () => {
+test('fails if the member directory vanished after planning, instead of assuming that it was set aside', async () => {
   const scene = new Scene({ log: 'inside', old: 1 });
   rmSync(join(scene.root, 'etcd/member'), { recursive: true });
   await expect(scene.run('apply')).rejects.toMatchObject({ reason: 'data-lost' });

@@ -30,13 +30,17 @@ const step = (more: Partial<StepOf<'settle'>> = {}): StepOf<'settle'> => ({
 });
 
 test.each([
-  ['apply waits for a member that is down', () => settleStep.apply(step(), context()), true],
+  ['the settle step waits for a member that is down', () => settleStep.apply(step(), context()), true],
   [
-    'undo waits too if the rollback stops members one by one',
+    'undoing the settle step also waits for that member if the rollback stops members one by one',
     () => settleStep.undo(step({ whenUndone: true }), context()),
     true,
   ],
-  ["undo doesn't wait otherwise", () => settleStep.undo(step(), context()), false],
+  [
+    "undoing the settle step doesn't wait for a member that is down by default",
+    () => settleStep.undo(step(), context()),
+    false,
+  ],
 ])(
   '%s',
   async (_, run, waits) => {

@@ -30,7 +30,7 @@ const workload: Workload = {
   configuration: { file, aside },
 };
 
-test("switches the unit's etcd servers and back, even if every step runs twice", async () => {
+test("changes --etcd-servers in the API server's unit and undoes the change, even if every step runs twice", async () => {
   await using host = await scratchRoot({ [file]: unit(from) });
   const run = ([, , property]: readonly string[]) =>
     Promise.resolve(
