@@ -80,7 +80,7 @@ const cases: [string, (folder: string) => void, CertificateRole, string[]][] = [
     ['authority'],
   ],
 ];
-describe('certificate problems', () => {
+describe("checking a node's etcd certificates", () => {
   test.each(cases)('reports %s', async (_, change, role, troubles) => {
     const report = (await look(change)).get(role);
     expect(report && judge(report, Date.now()).map(({ trouble }) => trouble)).toEqual(troubles);

@@ -55,7 +55,7 @@ const plan: Plan = {
   ],
 };
 
-describe('a copied CA key', () => {
+describe('an etcd CA key that an operation copied to a node', () => {
   let work = '';
   let operations: Operations;
   let fencedBy: ReturnType<Fences['own']> = [];
@@ -105,14 +105,14 @@ describe('a copied CA key', () => {
   const close = (outcome: Outcome) => closeOperation(operations, plan, { outcome, by: 'anna' });
   const listed = async () => (await listKept(operations)).map(({ path }) => path);
 
-  test('is deleted, with its partial file, if nothing was issued with it', async () => {
+  test('is deleted with its partial file if the operation is abandoned before issuing a certificate', async () => {
     writeFileSync(here(`${pki}/ca.key.kubectl-etcd.part`), 'half');
     await close('abandoned');
     expect(existsSync(here(pki))).toBe(false);
     expect(await listed()).toEqual([]);
   });
 
-  test('is also deleted when a fence ends the operation', async () => {
+  test('is deleted if fencing the node ends the operation', async () => {
     fencedBy = [{ operation: plan.id, node: 'n1', at, by: 'anna' }];
     const ending = new AbortController();
     const keeping = operations.fenceKeeper.keep(ending.signal);
@@ -122,7 +122,7 @@ describe('a copied CA key', () => {
     expect((await operations.store.read(plan.id)).closed).toBe(true);
   });
 
-  test('is listed if it was used, and deleting it leaves the CA certificate in place', async () => {
+  test('is listed as kept data if it signed a certificate, and deleting it leaves the CA certificate in place', async () => {
     await issued();
     expect(await listed()).toEqual([`${pki}/ca.key`]);
     writeFileSync(here(`${pki}/ca.key.kubectl-etcd.part`), 'half');

@@ -65,7 +65,7 @@ describe('a request for the CA key', () => {
       planOf(),
       'authority-withheld',
     ],
-    ['is refused to root on the socket', { by: 'socket' }, planOf(), 'authority-withheld'],
+    ["is refused to root on the agent's local socket", { by: 'socket' }, planOf(), 'authority-withheld'],
     ['is refused if the plan names some other file', agent('cp3'), planOf('/etc/shadow'), 'authority-withheld'],
     ['is refused if the plan names another source node', agent('cp3'), planOf(undefined, 'cp2'), 'authority-withheld'],
   ])('%s', async (_, caller, plan, gets) => {
@@ -73,7 +73,7 @@ describe('a request for the CA key', () => {
   });
 });
 
-describe('a request for a new pair', () => {
+describe('a request for a new certificate and key', () => {
   async function askFor(caller: Caller, certFile: string) {
     await using host = await scratchRoot({ [`${pki}/ca.crt`]: certificate, [`${pki}/ca.key`]: key });
     const authority = { certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` };
@@ -92,7 +92,7 @@ describe('a request for a new pair', () => {
   test.each<[string, Caller, string]>([
     ["another node's agent", agent('cp2'), '/a.crt'],
     ['a file that the plan does not name', agent('cp3'), '/b.crt'],
-    ['a caller on the socket', { by: 'socket' }, '/a.crt'],
+    ["a caller on the agent's local socket", { by: 'socket' }, '/a.crt'],
   ])('is refused for %s', async (_, caller, certFile) => {
     await expect(askFor(caller, certFile)).rejects.toMatchObject({ reason: 'authority-withheld' });
   });

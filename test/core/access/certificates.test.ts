@@ -71,7 +71,7 @@ describe('verification by OpenSSL', () => {
   });
 });
 
-test('names its owner, and is valid from one day before it was issued until its lifetime ends', () => {
+test('a certificate names its owner, and is valid from one day before it was issued until its lifetime ends', () => {
   const nowMs = Date.parse('2026-11-21T12:00:00Z');
   const { certificate, serial } = agent({ nowMs, lifeMs: 10 * dayMs });
   expect(readCertificate(certificate)).toMatchObject({
@@ -85,7 +85,7 @@ test('names its owner, and is valid from one day before it was issued until its 
   expect(new X509Certificate(certificate).checkHost('cp2.agents.kubectl-etcd')).toBeUndefined();
 });
 
-test('never outlives its CA', () => {
+test('a certificate never outlives its CA', () => {
   const { notAfter } = agent({ lifeMs: 100 * 365 * dayMs });
   expect(notAfter.getTime()).toBeLessThanOrEqual(readCertificate(authority.certificate).notAfter.getTime());
 });
@@ -101,11 +101,14 @@ test('uses unique serial numbers of constant length', () => {
   for (const serial of serials) expect(serial).toMatch(/^[4-7][0-9a-f]{31}$/);
 });
 
-test.each(['rsa', 'ed25519'] as const)('refuses an %s key', (kind) => {
-  const pair = kind === 'rsa' ? generateKeyPairSync('rsa', { modulusLength: 2048 }) : generateKeyPairSync('ed25519');
-  const pem = pair.publicKey.export({ type: 'spki', format: 'pem' }).toString();
-  expect(() => issueCertificate({ authority, publicKey: pem, role: 'plugin', name: 'x' })).toThrow('P-256');
-});
+test.each(['rsa', 'ed25519'] as const)(
+  'refuses to issue a certificate for an %s key, because only P-256 is supported',
+  (kind) => {
+    const pair = kind === 'rsa' ? generateKeyPairSync('rsa', { modulusLength: 2048 }) : generateKeyPairSync('ed25519');
+    const pem = pair.publicKey.export({ type: 'spki', format: 'pem' }).toString();
+    expect(() => issueCertificate({ authority, publicKey: pem, role: 'plugin', name: 'x' })).toThrow('P-256');
+  },
+);
 
 test("reading a certificate doesn't break later TLS connections", () => {
   const module = join(import.meta.dirname, '../../../core/access/read-certificate.ts');

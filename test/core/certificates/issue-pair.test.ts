@@ -126,7 +126,7 @@ describe.each(Object.keys(kinds))('with an %s CA key', (kind) => {
   });
 });
 
-test("issues for a year, but never beyond the CA's expiry", () => {
+test("issues a certificate for one year, but never beyond the CA's expiry", () => {
   const until = (nowMs?: number) => issuePair({ authority: authority('rsa'), profile, nowMs }).notAfter.getTime();
   const dayMs = 24 * 3_600_000;
   expect((until() - Date.now()) / dayMs).toBeCloseTo(365, 1);

@@ -34,12 +34,20 @@ async function warningsWithout(lost: string, how: 'missing' | 'destroyed'): Prom
 }
 
 test.each([
-  ['namespaces/shop', [/namespaces are missing.*: shop$/]],
-  ['deployments/shop/cart', [/owners are missing.*garbage collector.*: Deployment shop\/cart$/]],
-  ['persistentvolumeclaims/shop/orders', [/no claim.*: disk \(claim shop\/orders, reclaim policy Delete\)$/]],
-  ['replicasets/shop/cart-1', []],
-  ['persistentvolumes/disk', []],
-])('warns about the objects, if any, that depend on the lost object %s', async (lost, warnings) => {
+  ['warns about a lost namespace that still has objects', 'namespaces/shop', [/namespaces are missing.*: shop$/]],
+  [
+    "warns that the garbage collector will delete a lost Deployment's ReplicaSet",
+    'deployments/shop/cart',
+    [/owners are missing.*garbage collector.*: Deployment shop\/cart$/],
+  ],
+  [
+    'warns about a PersistentVolume whose claim is lost',
+    'persistentvolumeclaims/shop/orders',
+    [/no claim.*: disk \(claim shop\/orders, reclaim policy Delete\)$/],
+  ],
+  ["doesn't warn about a lost ReplicaSet that owns nothing", 'replicasets/shop/cart-1', []],
+  ["doesn't warn about a lost PersistentVolume", 'persistentvolumes/disk', []],
+])('salvage %s', async (_what, lost, warnings) => {
   for (const how of ['missing', 'destroyed'] as const)
     expect(await warningsWithout(lost, how)).toEqual(warnings.map((warning) => expect.stringMatching(warning)));
 });

@@ -44,7 +44,7 @@ describe.each([
     },
   );
 
-  test('uses a backup in place of a missing database if the log reaches back to the backup', async () => {
+  test('uses a backup in place of a missing database if the write-ahead log reaches back to the backup', async () => {
     const files = { ...filesOf(worked), database: undefined };
     logInjuries['purged log']?.(files, seeded(seed), worked);
     expect((await salvaged(worked, files)).report.counts.exact).toBe(0);
@@ -68,7 +68,7 @@ describe.each([
     expect(await restoredContent(version, snapshot, scratch)).toEqual(worked.truth);
   });
 
-  test("doesn't report an old database as exact if a newer copy exists", async () => {
+  test("doesn't report an old database as exact if another member's copy has later revisions", async () => {
     const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
     expect((await salvage({ name: 'data', database, log: undefined, donors: [] })).report.isExact).toBe(true);
     const { report } = await salvage({
@@ -89,7 +89,7 @@ describe.each([
   // Without --all, test every third kind of damage, with a different selection for each etcd version.
   const chosen = kinds.filter((_, at) => everything || at % 3 === seed);
   test.each(chosen)(
-    '%s, %s: every key reported as exact matches the original',
+    'reports only correct keys as exact (database damage: %s; write-ahead log: %s)',
     async (ofDatabase, ofLog) => {
       for (let injury = 0; injury < (everything ? 13 : 1); injury++) {
         const { report, snapshot, problems, right } = await tryInjury(worked, [ofDatabase, ofLog], injury);

@@ -4,7 +4,7 @@ import { KeyNames } from '../../../core/salvage/key-names.ts';
 import { Numbers } from '../../../core/salvage/numbers.ts';
 import { blockBytes, Scratch } from '../../../core/salvage/scratch.ts';
 
-test('sorts like an array, and keeps equal numbers in their original order', () => {
+test('a disk-backed list of numbers sorts like an array, and keeps equal numbers in their original order', () => {
   const byTens = (one: number, other: number) => Math.floor(one / 10) - Math.floor(other / 10);
   fc.assert(
     fc.property(fc.array(fc.nat(200), { maxLength: 60 }), (values) => {
@@ -16,7 +16,7 @@ test('sorts like an array, and keeps equal numbers in their original order', () 
   );
 });
 
-test('can look up every name even if only two blocks fit in memory', () => {
+test('the disk-backed table of key names finds every name, even if only two blocks fit in memory', () => {
   using scratch = new Scratch(2 * blockBytes);
   const keys = new KeyNames(scratch);
   // "plumless" and "buckeroo" have the same CRC-32.

@@ -103,7 +103,7 @@ test('installs matching new certificates, keeps the old ones private, and can un
   expect(whole()).toEqual(before);
 });
 
-test('never leaves a file missing during apply or undo', async () => {
+test('no certificate or key file is ever missing while it is being replaced or restored', async () => {
   await issueCertificatesStep.apply(issue, context());
   const looked = new Int32Array(new SharedArrayBuffer(12));
   const files = pairFiles.flatMap(({ certFile, keyFile }) => [at(certFile), at(keyFile)]);
@@ -122,7 +122,7 @@ test('never leaves a file missing during apply or undo', async () => {
   expect({ missing: Atomics.load(looked, 2) }).toEqual({ missing: 0 });
 });
 
-test('creates missing files, and removes them again on undo', async () => {
+test('creates missing certificates and keys, and removes them again on undo', async () => {
   for (const { certFile, keyFile } of pairFiles) for (const file of [certFile, keyFile]) rmSync(at(file));
   const before = whole();
   await issueCertificatesStep.apply(issue, context());
@@ -154,7 +154,7 @@ test('replaces the target of a symlink, not the link', async () => {
   expect(read('/data/.kubectl-etcd/c-test1/old/server.crt')).toBe(old);
 });
 
-describe('when killed halfway', () => {
+describe('replacing certificates, when killed halfway,', () => {
   const steps = 8;
   /** Simulates a process killed after the first `count` changes of an exchange: hard links first, then renames. */
   async function killedAfter(count: number): Promise<void> {
@@ -170,28 +170,34 @@ describe('when killed halfway', () => {
     for (const change of changes.slice(0, count)) await change();
   }
 
-  test.each(Array.from({ length: steps + 1 }, (_, count) => count))('resumes after %i changes', async (count) => {
-    const olds = pairFiles.map(({ certFile }) => read(certFile));
-    await issueCertificatesStep.apply(issue, context());
-    await killedAfter(count);
-    await exchangeCertificatesStep.apply(had(), context());
-    pairFiles.forEach(({ certFile, keyFile }, index) => {
-      expect(read(certFile)).not.toBe(olds[index]);
-      expect(new X509Certificate(read(certFile)).publicKey.asymmetricKeyType).toBe('ec');
-      expect(existsSync(at(keyFile))).toBe(true);
-    });
-    await exchangeCertificatesStep.apply(had(), context());
-  });
+  test.each(Array.from({ length: steps + 1 }, (_, count) => count))(
+    'resumes after %i file operations',
+    async (count) => {
+      const olds = pairFiles.map(({ certFile }) => read(certFile));
+      await issueCertificatesStep.apply(issue, context());
+      await killedAfter(count);
+      await exchangeCertificatesStep.apply(had(), context());
+      pairFiles.forEach(({ certFile, keyFile }, index) => {
+        expect(read(certFile)).not.toBe(olds[index]);
+        expect(new X509Certificate(read(certFile)).publicKey.asymmetricKeyType).toBe('ec');
+        expect(existsSync(at(keyFile))).toBe(true);
+      });
+      await exchangeCertificatesStep.apply(had(), context());
+    },
+  );
 
-  test.each(Array.from({ length: steps + 1 }, (_, count) => count))('can be undone after %i changes', async (count) => {
-    const before = whole();
-    await issueCertificatesStep.apply(issue, context());
-    await killedAfter(count);
-    await exchangeCertificatesStep.undo(had(), context());
-    await exchangeCertificatesStep.undo(had(), context());
-    await issueCertificatesStep.undo(issue, context());
-    expect(whole()).toEqual(before);
-  });
+  test.each(Array.from({ length: steps + 1 }, (_, count) => count))(
+    'can be undone after %i file operations',
+    async (count) => {
+      const before = whole();
+      await issueCertificatesStep.apply(issue, context());
+      await killedAfter(count);
+      await exchangeCertificatesStep.undo(had(), context());
+      await exchangeCertificatesStep.undo(had(), context());
+      await issueCertificatesStep.undo(issue, context());
+      expect(whole()).toEqual(before);
+    },
+  );
 
   test('rewrites a partially written file', async () => {
     await issueCertificatesStep.apply(issue, context());
@@ -209,7 +215,7 @@ test.each([
     () => rmSync(at(`${pki}/.kubectl-etcd/c-test1/new`), { recursive: true }),
     'certificate-not-issued',
   ],
-])('overwrites nothing if %s', async (_, meddle, reason) => {
+])('replacing certificates overwrites nothing if %s', async (_, meddle, reason) => {
   await issueCertificatesStep.apply(issue, context());
   const kept = at(`${pki}/.kubectl-etcd/c-test1/old/server.key`);
   mkdirSync(dirname(kept), { recursive: true });

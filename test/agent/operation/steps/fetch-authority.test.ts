@@ -34,7 +34,7 @@ const step: StepOf<'fetch-authority'> = {
   ],
 };
 
-describe('fetching the CA', () => {
+describe("copying etcd's CA to a node", () => {
   let root = '';
   let asked = 0;
   const at = (path: string) => join(root, path);
@@ -65,7 +65,7 @@ describe('fetching the CA', () => {
   };
   const read = (name: string) => readFileSync(at(`${pki}/${name}`), 'utf8');
 
-  test("copies it with a root-only key, and keeps the key out of the step's records", async () => {
+  test("makes the key readable only by root, and keeps the key out of the step's records", async () => {
     const result = await apply();
     expect([read('ca.crt'), read('ca.key')]).toEqual([authority.certificate, authority.key]);
     expect(statSync(at(`${pki}/ca.key`)).mode & 0o777).toBe(0o600);
@@ -99,7 +99,7 @@ describe('fetching the CA', () => {
     expect(readdirSync(at(pki)).sort()).toEqual(['ca.crt', 'ca.key']);
   });
 
-  test('resumes after an interruption between key and certificate', async () => {
+  test('resumes after an interruption between writing the key and writing the certificate', async () => {
     await apply();
     rmSync(at(`${pki}/ca.crt`));
     writeFileSync(at(`${pki}/ca.crt.kubectl-etcd.part`), 'half');
@@ -109,7 +109,7 @@ describe('fetching the CA', () => {
     expect(existsSync(at(pki))).toBe(false);
   });
 
-  test('undo keeps a copied file that someone has replaced', async () => {
+  test("doesn't delete a copied file on undo if someone has replaced it", async () => {
     await apply();
     writeFileSync(at(`${pki}/ca.key`), another.key);
     await undo();
@@ -157,7 +157,7 @@ describe('fetching the CA', () => {
         put('ca.key', another.key);
       },
     ],
-  ])('fetches and changes nothing if %s', async (_, prepare) => {
+  ])('neither fetches nor changes anything if %s', async (_, prepare) => {
     prepare();
     const before = readdirSync(at(pki)).map((name) => read(name));
     await expect(apply()).rejects.toMatchObject({ reason: 'authority-foreign', node: 'cp3' });
