@@ -87,6 +87,18 @@ test(
 );
 
 test(
+  "doctor --fix renews everything else that has expired when the kubelets' certificates are still valid",
+  async () => {
+    await bootExpired(({ ca, subject }) => !ca && !subject.includes('system:node'));
+    const plain = done(await stage.plugin(['certs', 'renew', '--dry-run']));
+    expect(plain.stdout).toMatch(/not renewed by this command: apiserver expired .*certs renew --all/);
+    await stage.cure('exchange');
+    await expectCured();
+  },
+  storyTimeoutMs,
+);
+
+test(
   'doctor --fix on a node extends the three expired CAs, and the printed command brings back the worker',
   async () => {
     // The pods also have a copy of the CA. Stop the controller-manager first, or it would put the valid CA back.

@@ -97,7 +97,7 @@ export function renewLines(plan: Plan, before: CertificatesDocument, all: boolea
     ...phaseTable(plan).map((line) => `  ${line}`),
     '',
     '  The old certificates and keys stay on the nodes until kubectl etcd kept delete.',
-    ...(plan.aftermath ?? []).map(({ what, next }) => `  ${what}${next === undefined ? '' : `; ${next}`}`),
+    ...(plan.aftermath ?? []).map(({ what, next }) => `  ${what}${next === undefined ? '' : `: ${next}`}`),
     '',
   ]);
 }

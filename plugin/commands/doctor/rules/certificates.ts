@@ -21,7 +21,7 @@ interface Judged extends Judgement {
 }
 
 const called: readonly (readonly [Trouble, Severity, (count: string) => string])[] = [
-  ['expired', 'critical', (count) => `${count} expired: connections that use it are refused`],
+  ['expired', 'critical', (count) => `${count} expired, so connections are refused`],
   ['not-yet-valid', 'critical', (count) => `${count} not valid yet: is a clock wrong?`],
   ['missing', 'critical', (count) => `${count} missing: what needs it will not start again`],
   ['unreadable', 'critical', (count) => `${count} unreadable`],
