@@ -1,7 +1,4 @@
-/**
- * Disasters in which etcd's addresses change. Really moving machines, including a worker, needs the lab: see
- * test/e2e/readdress.test.ts.
- */
+/** Disasters in which etcd's addresses change. on-lab.ts covers machines that really move. */
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 

@@ -1,4 +1,4 @@
-/** Every disaster that `doctor --fix` is tested against, grouped by its heading in the docs. */
+/** Every disaster that `doctor --fix` is tested against on loopback, grouped by its heading in the docs. */
 import { addresses } from './addresses.ts';
 import { certificates } from './certificates.ts';
 import type { Disaster } from './disaster.ts';

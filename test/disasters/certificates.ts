@@ -1,7 +1,4 @@
-/**
- * Disasters in which etcd's certificates or CAs have expired. Testing the rest of the control plane needs the lab: see
- * test/e2e/everything-expired.test.ts.
- */
+/** Disasters in which etcd's certificates or CAs have expired. on-lab.ts covers the rest of the control plane. */
 import type { X509Certificate } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { expired } from '../local/expired-pki.ts';

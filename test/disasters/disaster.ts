@@ -1,6 +1,8 @@
 /** An entry of the catalogue. docs/disasters.md is generated from its texts. */
 import type { Scene } from './scene.ts';
 
+export type Described = Pick<Disaster, 'symptom' | 'error' | 'cure' | 'lost'>;
+
 export interface Disaster {
   /** What happened, as a user would say it: `The write-ahead log is damaged`. Unique for each cluster size. */
   readonly symptom: string;

@@ -1,7 +1,8 @@
 /** The text of docs/disasters.md. */
 import { join } from 'node:path';
 import { catalogue } from './catalogue.ts';
-import type { Disaster } from './disaster.ts';
+import type { Described } from './disaster.ts';
+import { onLab } from './on-lab.ts';
 
 export const pageFile = join(import.meta.dirname, '../../docs/disasters.md');
 
@@ -19,14 +20,19 @@ and a full quota, have also been repaired on a kubeadm node.
 export function page(): string {
   const sections = Object.entries(catalogue).map(([heading, disasters]) => {
     const alike = Map.groupBy(disasters, ({ symptom, cure, lost }) => [symptom, cure, lost].join());
-    const head = "| symptom | members | etcd's error | what happens | what is lost |\n|---|---|---|---|---|";
-    return `## ${heading}\n${head}\n${[...alike.values()].map(row).join('')}`;
+    const rows = [...alike.values()].map((same) => row(same[0], same.map(({ members }) => members).join(', ')));
+    return section(heading, rows);
   });
-  return [introduction, ...sections].join('\n');
+  const labRows = Object.values(onLab).map((disaster) => row(disaster, '1, 3'));
+  return [introduction, ...sections, section('Whole kubeadm clusters, with a worker', labRows)].join('\n');
 }
 
-function row(alike: readonly Disaster[]): string {
-  const { symptom, error, cure, lost = 'Nothing.' } = alike[0] ?? {};
-  const sizes = alike.map(({ members }) => members).join(', ');
+function section(heading: string, rows: readonly string[]): string {
+  const head = "| symptom | members | etcd's error | what happens | what is lost |\n|---|---|---|---|---|";
+  return `## ${heading}\n${head}\n${rows.join('')}`;
+}
+
+function row(disaster: Described | undefined, sizes: string): string {
+  const { symptom, error, cure, lost = 'Nothing.' } = disaster ?? {};
   return `| ${[symptom, sizes, error === undefined ? '' : `\`${error}\``, cure, lost].join(' | ')} |\n`;
 }

@@ -4,6 +4,7 @@ import type { X509Certificate } from 'node:crypto';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Credentials } from '../../core/access/certificates.ts';
+import { onLab } from '../disasters/on-lab.ts';
 import { until } from '../lab/command.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 import { expired } from '../local/expired-pki.ts';
@@ -69,7 +70,7 @@ async function expectCured(): Promise<void> {
 }
 
 test(
-  'doctor --fix over SSH repairs a cluster that was off for 14 months, even if it is killed halfway',
+  `${onLab.offFor14Months.symptom}: doctor --fix cures it over SSH, even if it is killed halfway`,
   async () => {
     await bootExpired(({ ca }) => !ca);
     expireAccessFile();
@@ -87,7 +88,7 @@ test(
 );
 
 test(
-  "doctor --fix renews everything else that has expired when the kubelets' certificates are still valid",
+  `${onLab.allButKubeletsExpired.symptom}: doctor --fix cures it, even if it is killed halfway`,
   async () => {
     await bootExpired(({ ca, subject }) => !ca && !subject.includes('system:node'));
     const plain = done(await stage.plugin(['certs', 'renew', '--dry-run']));
@@ -99,7 +100,7 @@ test(
 );
 
 test(
-  'doctor --fix on a node extends the three expired CAs, and the printed command brings back the worker',
+  `${onLab.authoritiesExpired.symptom}: doctor --fix cures it from a node, and its command brings back the worker`,
   async () => {
     // The pods also have a copy of the CA. Stop the controller-manager first, or it would put the valid CA back.
     for (const node of nodes) await stage.shell(node, 'kill -STOP $(pidof kube-controller-manager)');

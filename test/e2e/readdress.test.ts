@@ -1,5 +1,6 @@
 /** Gives the lab's machines new addresses, and then their old ones again. Works with one or three control-plane nodes. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
+import { onLab } from '../disasters/on-lab.ts';
 import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
 import { testAll } from './stage.ts';
@@ -65,7 +66,7 @@ async function expectMoved(): Promise<void> {
 }
 
 testAll(
-  'doctor --fix moves the cluster when every machine has a new address, even if it is killed halfway',
+  `${onLab.allMoved.symptom}: doctor --fix cures it, even if it is killed halfway`,
   async () => {
     await renumber(...addresses.keys());
     await stage.cure(isSingle ? 'update-member-cp1' : 'force-new-cluster');
@@ -75,7 +76,7 @@ testAll(
 );
 
 testAll(
-  'doctor --fix moves one control-plane node, and the worker that uses it',
+  `${onLab.firstNodeMoved.symptom}: doctor --fix cures it, even if it is killed halfway`,
   async () => {
     await renumber('cp1');
     await stage.cure('start-cp1');
