@@ -1,9 +1,8 @@
 /** Finds what a bundle lacks for a rebuild from scratch, so that we can warn while the cluster still has it. Pure. */
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
-import * as v from 'valibot';
-import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
 import { certificateIn, issuerOf } from './authorities.ts';
+import { bundledPod } from './bundled-pod.ts';
 import { contentsOf, unitOf } from './contents.ts';
 import { isConfigurationMount, namesFile, pathsIn } from './other-files.ts';
 
@@ -16,22 +15,6 @@ const manifestFolder = '/etc/kubernetes/manifests';
 const components = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'etcd'] as const;
 type Component = (typeof components)[number];
 
-const list = <Item extends v.GenericSchema>(item: Item) => v.nullish(v.array(item));
-const pod = v.object({
-  spec: v.object({
-    containers: v.array(
-      v.object({
-        command: list(v.string()),
-        args: list(v.string()),
-        volumeMounts: list(v.object({ name: v.string(), mountPath: v.string() })),
-      }),
-    ),
-    volumes: list(
-      v.object({ name: v.string(), hostPath: v.nullish(v.object({ path: v.string(), type: v.nullish(v.string()) })) }),
-    ),
-  }),
-});
-
 /**
  * The host files that a control-plane component's flags refer to, keyed by flag. Undefined if the bundle has no
  * manifest or unit for the component.
@@ -40,30 +23,11 @@ export function filesNamedBy(component: Component, files: BundleFiles): Readonly
   const flags = unitOf(component, files)?.flags;
   if (flags !== undefined)
     return new Map(Object.entries(flags).filter(([flag, path]) => namesFile(flag) && path.startsWith('/')));
-  const read = v.safeParse(pod, parsed(manifestOf(component, files)));
-  if (!read.success) return undefined;
-  const { containers, volumes } = read.output.spec;
-  const named = new Map<string, string>();
-  for (const { command, args, volumeMounts } of containers)
-    for (const word of [...(command ?? []), ...(args ?? [])]) {
-      const [, flag, path] = /^--([a-z-]+)=(\/.+)$/.exec(word) ?? [];
-      if (flag === undefined || path === undefined || !namesFile(flag)) continue;
-      const mount = (volumeMounts ?? [])
-        .filter(({ mountPath }) => path === mountPath || path.startsWith(`${mountPath}/`))
-        .sort((one, other) => other.mountPath.length - one.mountPath.length)[0];
-      const from = volumes?.find(({ name }) => name === mount?.name)?.hostPath?.path;
-      named.set(flag, from === undefined ? path : posix.join(from, path.slice(mount?.mountPath.length)));
-    }
-  return named;
-}
-
-/** Undefined for invalid YAML, which the kubelet wouldn't run either. */
-function parsed(text = ''): unknown {
-  try {
-    return parseBoundedYaml(text);
-  } catch {
-    return undefined;
-  }
+  const containers = bundledPod(manifestOf(component, files))?.containers;
+  if (containers === undefined) return undefined;
+  return new Map(
+    containers.flatMap(({ named, hostPath }) => named.map(({ flag, path }) => [flag, hostPath(path) ?? path] as const)),
+  );
 }
 
 /** kubeadm names each manifest after its component. */
@@ -89,10 +53,11 @@ export function lacksOf(files: BundleFiles, now = new Date()): readonly string[]
 
 const withoutAgents = "the agents' own keys, stores and schedules are missing: they would have to be set up again";
 const onlyOldAddresses = 'new machines could not get certificates from that CA, so they need the old addresses';
+export const supplyByHand = 'needs it: put it on the new machines yourself';
 
-/** Whether one of the sentences of `lacksOf` rules out a rebuild on any machines. */
+/** Whether a sentence about a missing item rules out a rebuild on any machines. */
 export function preventsRebuild(lack: string): boolean {
-  return lack !== withoutAgents && !lack.endsWith(onlyOldAddresses);
+  return lack !== withoutAgents && !lack.endsWith(onlyOldAddresses) && !lack.endsWith(supplyByHand);
 }
 
 export function usesKms(files: BundleFiles): boolean {
@@ -154,11 +119,8 @@ function admissionLacks(configuration: string | undefined, files: BundleFiles): 
  */
 function mountLacks(files: BundleFiles): string[] {
   return [...files].flatMap(([manifest, bytes]) => {
-    const read =
-      posix.dirname(manifest) === manifestFolder ? v.safeParse(pod, parsed(bytes.toString('utf8'))) : undefined;
-    if (read?.success !== true) return [];
-    return (read.output.spec.volumes ?? [])
-      .flatMap(({ hostPath }) => hostPath ?? [])
+    if (posix.dirname(manifest) !== manifestFolder) return [];
+    return (bundledPod(bytes.toString('utf8'))?.mounts ?? [])
       .filter(
         ({ path, type }) =>
           isConfigurationMount(path) && (type?.startsWith('File') === true || /\.(?:cfg|conf|sh)$/.test(path)),

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { posix } from 'node:path';
 import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
 import { contentsOf, contentsPath } from '../../../core/backup/bundle/contents.ts';
-import { accessFolder, issuedByKubeadm } from '../../../core/backup/bundle/lacks.ts';
+import { accessFolder, issuedByKubeadm, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { withMoves } from '../../../core/operation/address-moves.ts';
 import { holdOf } from '../../../core/operation/hold.ts';
 import { parkedFolder } from '../../../core/operation/paths.ts';
@@ -22,13 +22,10 @@ const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, 
 /** @returns the files to write, and a digest that is stable for the same input. */
 export function filesFor(machine: Place, target: Target) {
   const { files, old } = target;
-  const manifests = [...files].flatMap(([path, bytes]) => {
-    const name = posix.basename(path, '.yaml');
-    // The agent is installed separately.
-    if (posix.dirname(path) !== manifestFolder || name.startsWith('kubectl-etcd')) return [];
+  const manifests = manifestsIn(files).map(({ path, name, text }) => {
     // Park the control plane's manifests, so that the kubelet starts no API server on an empty etcd.
     const folder = controlPlane.includes(name) ? parkedFolder : manifestFolder;
-    return [file(posix.join(folder, posix.basename(path)), manifestFor(name, bytes.toString('utf8'), machine, target))];
+    return file(posix.join(folder, posix.basename(path)), manifestFor(name, text, machine, target));
   });
   // A unit can't be parked (moved aside) like a manifest, so a drop-in keeps it from starting. An empty file takes the
   // place of the parked manifest.
@@ -64,6 +61,13 @@ export function filesFor(machine: Place, target: Target) {
   const hash = createHash('sha256');
   for (const { path, bytes } of made) hash.update(`${path} ${bytes.length}\n`).update(bytes);
   return { files: [...made, ...registered], digest: hash.digest('hex') };
+}
+
+/** The static pod manifests that a new machine gets. The agent is installed separately. */
+export function manifestsIn(files: BundleFiles) {
+  return [...files]
+    .filter(([path]) => posix.dirname(path) === manifestFolder && !posix.basename(path).startsWith('kubectl-etcd'))
+    .map(([path, bytes]) => ({ path, name: posix.basename(path, '.yaml'), text: bytes.toString('utf8') }));
 }
 
 /** Files that kubeadm writes or its packages install. On a kubeadm node, an etcd unit can only be a leftover. */

@@ -2,7 +2,7 @@
 import { basename, dirname, join } from 'node:path';
 import { readBundle } from '../../../core/backup/bundle/bundle.ts';
 import { contentsOf } from '../../../core/backup/bundle/contents.ts';
-import { lacksOf, filesNamedBy, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
+import { lacksOf, filesNamedBy, preventsRebuild, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
 import { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
 import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
@@ -18,6 +18,7 @@ import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
 import type { StoreParts } from '../../snapshot-source/store/reach-store.ts';
 import { findBundle } from '../bundle/find-bundle.ts';
 import { readRecordedCluster, type RecordedCluster } from './recorded-cluster.ts';
+import { unwrittenFiles } from './unwritten-files.ts';
 
 export interface Backup extends AsyncDisposable {
   readonly local: LocalSnapshot;
@@ -61,9 +62,16 @@ export async function readBackup(
     missing.push('there is no recovery bundle (--with-pki): the PKI and the manifests are missing');
   }
   const cluster = await readRecordedCluster(local.file, signal, keysAtRest(files));
-  const lacks = [...missing, ...(files.size === 0 ? [] : lacksOf(files)), ...recordLacks(snapshot, files, cluster)];
+  const lacks = [...missing, ...fileLacks(files, cluster), ...recordLacks(snapshot, files, cluster)];
   const kept = undo.move();
   return { local, snapshot, files, cluster, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** Checks the bundle and, if a rebuild could start from it, the files that the rebuild would write. */
+function fileLacks(files: BundleFiles, cluster: RecordedCluster): readonly string[] {
+  if (files.size === 0) return [];
+  const lacks = lacksOf(files);
+  return lacks.some(preventsRebuild) ? lacks : [...lacks, ...unwrittenFiles(files, cluster)];
 }
 
 /** Undefined if the API server encrypts nothing. */

@@ -21,6 +21,9 @@ beforeAll(async () => {
   const providers = 'providers: [{secretbox: {keys: [{name: other, secret: x}]}}, {identity: {}}]';
   async function* files(): AsyncGenerator<BundleFile> {
     for (const [path, bytes] of bundleFiles()) yield await Promise.resolve({ path, mode: 0o600, bytes });
+    const mounts = 'spec: {containers: [], volumes: [{name: a, hostPath: {path: /var/lib/kubelet/vip.conf}}]}';
+    yield { path: '/etc/kubernetes/manifests/vip.yaml', mode: 0o600, bytes: Buffer.from(mounts) };
+    yield { path: '/var/lib/kubelet/vip.conf', mode: 0o600, bytes: Buffer.from('vip') };
     const text = `kind: EncryptionConfiguration\nresources: [{resources: [secrets], ${providers}}]`;
     yield { path: '/srv/enc/config.yaml', mode: 0o600, bytes: Buffer.from(text) };
   }
@@ -35,10 +38,11 @@ function drill(...words: string[]) {
   return spawnSync(pluginProgram, argv, { cwd: work, encoding: 'utf8', env: environment });
 }
 
-test('reports missing kubeadm records and missing encryption keys', () => {
+test('reports a file that would not be copied, missing kubeadm records and missing encryption keys', () => {
   const { status, stdout } = drill('./old.db');
   expect(stdout.split('\n')).toEqual([
     'The cluster could not be rebuilt from ./old.db:',
+    expect.stringContaining('/var/lib/kubelet/vip.conf would not be copied'),
     expect.stringMatching(/^ {2}the snapshot has no readable ConfigMap kubeadm-config/),
     '  /srv/enc/config.yaml has no key for 1 secrets, encrypted by aescbc key1',
     '',

@@ -16,6 +16,7 @@ import { movedText } from '../../../../plugin/commands/rebuild/moved-text.ts';
 import { oldNodeOf } from '../../../../plugin/commands/rebuild/old-node.ts';
 import { notIssuable, reissueFiles } from '../../../../plugin/commands/rebuild/reissue-files.ts';
 import type { Target } from '../../../../plugin/commands/rebuild/target.ts';
+import { unwrittenFiles } from '../../../../plugin/commands/rebuild/unwritten-files.ts';
 import { scratchRoot } from '../../../agent/host/fs/scratch-root.ts';
 
 const ssl = '/opt/kubernetes/ssl';
@@ -36,6 +37,12 @@ const host = {
 TLS="--client-ca-file=${ssl}/ca.pem --tls-cert-file=${ssl}/server.pem --service-account-key-file=${ssl}/server-key.pem"\n`,
   [`${units}/kube-controller-manager.service`]: '[Service]\nExecStart=/usr/bin/kube-controller-manager\n',
   [`${units}/kube-scheduler.service`]: '[Service]\nExecStart=/usr/bin/kube-scheduler --config=/opt/scheduler.yaml\n',
+  [`${units}/kubelet.service`]: `[Service]\nExecStart=/usr/bin/kubelet --config=/var/lib/kubelet/config.yaml \\
+  --kubeconfig=/etc/kubernetes/kubelet.conf --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf\n`,
+  '/var/lib/kubelet/config.yaml': `clientCAFile: ${ssl}/ca.pem\n`,
+  '/etc/kubernetes/kubelet.conf': 'client-key: /var/lib/kubelet/pki/kubelet.key\n',
+  '/etc/kubernetes/bootstrap-kubelet.conf': 'kind: Config\n',
+  '/var/lib/kubelet/pki/kubelet.key': 'key',
   '/opt/scheduler.yaml': 'clientConnection:\n  kubeconfig: /opt/scheduler.kubeconfig\n',
   '/opt/scheduler.kubeconfig': 'server: https://10.0.0.1:6443\n',
 };
@@ -62,6 +69,16 @@ test('the recovery bundle includes the systemd units and every file that they re
   ]);
 });
 
+test('reports a file that a unit needs only if a rebuild would not write it', () => {
+  expect(unwrittenFiles(target.files, target.cluster)).toEqual([]);
+  const configuration = Buffer.from('tlsPrivateKeyFile: pki/kubelet.key');
+  const files = without('/etc/kubernetes/apiserver').set('/var/lib/kubelet/config.yaml', configuration);
+  expect(unwrittenFiles(files, target.cluster)).toEqual([
+    expect.stringContaining('/etc/kubernetes/apiserver is missing, but kube-apiserver.service needs it'),
+    expect.stringContaining('/var/lib/kubelet/pki/kubelet.key would not be copied, but kubelet.service needs it'),
+  ]);
+});
+
 test('blocks the control plane from starting before writing its units, and starts only etcd', () => {
   const made = new Map(filesFor(place(2), target).files.map(({ path, bytes }) => [path, bytes.toString()]));
   expect([...made.keys()].slice(0, 2)).toEqual([
@@ -79,7 +96,11 @@ test('blocks the control plane from starting before writing its units, and start
 
 test('reissues a certificate for the new machine, keeping the key that also signs tokens', () => {
   const issued = reissueFiles(filesFor(place(2), target).files, place(2), target);
-  expect(issued.map(({ path }) => path)).toEqual([`${ssl}/server.pem`, '/etc/kubernetes/admin.conf']);
+  expect(issued.map(({ path }) => path)).toEqual([
+    `${ssl}/server.pem`,
+    '/etc/kubernetes/kubelet.conf',
+    '/etc/kubernetes/admin.conf',
+  ]);
   const certificate = new X509Certificate(issued[0]?.bytes ?? '');
   expect([certificate.checkIP('10.1.0.2'), certificate.checkHost('api.example')]).toEqual(['10.1.0.2', 'api.example']);
   expect(certificate.checkPrivateKey(createPrivateKey(server.key))).toBe(true);
@@ -89,7 +110,8 @@ test("without the CA's key, accepts only a machine that the old certificates are
   const keyless = { ...target, files: without(`${ssl}/ca-key.pem`), endpoint: target.old.endpoint };
   expect(lacksOf(keyless.files)).toContainEqual(expect.stringContaining('they need the old addresses'));
   expect(notIssuable(place(2), keyless)).toBe(`${ssl}/server.pem`);
-  expect(notIssuable({ name: 'm1', address: '10.0.0.1' }, keyless)).toBeUndefined();
+  const withoutKubelet = { ...keyless, old: { ...keyless.old, kubeletConf: undefined } };
+  expect(notIssuable({ name: 'm1', address: '10.0.0.1' }, withoutKubelet)).toBeUndefined();
 });
 
 test.each([
