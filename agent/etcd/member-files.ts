@@ -66,6 +66,18 @@ export async function readLog({ member, wal }: MemberFiles): Promise<WalFacts> {
   return await readWal({ name: wal, files, open }, { since, newest: fewSegments });
 }
 
+/**
+ * Checks every segment of the log, as etcd does when it starts (wal.ValidSnapshotEntries).
+ * @throws {Failure} `wal-damaged`, `wal-missing`; the signal's reason.
+ */
+export async function checkWholeLog({ wal }: MemberFiles, signal: AbortSignal): Promise<void> {
+  const open = async (file: string) => {
+    signal.throwIfAborted();
+    return await openFile(join(wal, file));
+  };
+  await readWal({ name: wal, files: await namesIn(wal), open });
+}
+
 /** The index of the newest raft snapshot: `TERM-INDEX.snap`, in hexadecimal. */
 function newestSnapshot(names: readonly string[]): number {
   const indexes = names.map((name) => /^[0-9a-f]{16}-([0-9a-f]{16})\.snap$/.exec(name)?.[1] ?? '0');

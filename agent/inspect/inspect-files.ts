@@ -7,10 +7,10 @@ import { openFile } from '../../core/files/source.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import { checkPages } from '../../core/snapshot/file/check-pages.ts';
-import { readLog, type MemberFiles } from '../etcd/member-files.ts';
+import { checkWholeLog, readLog, type MemberFiles } from '../etcd/member-files.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 
-/** The inspection must finish within 15 s. If checking the database takes longer than this, its state is unknown. */
+/** The inspection must finish within 15 s. If checking a file takes longer than this, its state is unknown. */
 const checkedWithinMs = 6_000;
 
 /** Checks every page of the database. @returns undefined if that was not possible. */
@@ -20,6 +20,16 @@ export async function checkStoppedDatabase({ member }: MemberFiles) {
     return await checkPages(source, AbortSignal.timeout(checkedWithinMs));
   } catch {
     return undefined;
+  }
+}
+
+/** Finds damage anywhere in the log. @returns undefined if there is none, or if the check was not possible. */
+export async function findLogDamage(files: MemberFiles): Promise<Failure | undefined> {
+  try {
+    await checkWholeLog(files, AbortSignal.timeout(checkedWithinMs));
+    return undefined;
+  } catch (thrown) {
+    return thrown instanceof Failure && thrown.reason === 'wal-damaged' ? thrown : undefined;
   }
 }
 

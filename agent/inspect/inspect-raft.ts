@@ -12,7 +12,7 @@ import { filesOfMember } from '../etcd/tools/copy-member.ts';
 import { isThere } from '../host/fs/durable.ts';
 import { lockHolder } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
-import { checkStoppedDatabase, databaseDamaged, findDenied, remainsOf } from './inspect-files.ts';
+import { checkStoppedDatabase, databaseDamaged, findDenied, findLogDamage, remainsOf } from './inspect-files.ts';
 
 /** Like `positionOf`, but reports a stopped member's position only if etcd could start on its files. */
 export async function raftOf(
@@ -24,9 +24,10 @@ export async function raftOf(
   if (status !== undefined || position.noRaft?.reason === 'data-in-use') return position;
   const files = await filesOfMember(etcd, on.root);
   const snap = posix.join(files.member, 'snap');
-  const verdict = await readUnchanged(snap, { isOpen: false }, async () => checkStoppedDatabase(files));
+  const check = async () => Promise.all([checkStoppedDatabase(files), findLogDamage(files)]);
+  const [verdict, logDamage] = (await readUnchanged(snap, { isOpen: false }, check)) ?? [];
   const denied = defined({ denied: await findDenied(etcd, on.root) });
-  const damage = verdict !== undefined && 'damage' in verdict ? databaseDamaged(verdict.damage) : undefined;
+  const damage = verdict !== undefined && 'damage' in verdict ? databaseDamaged(verdict.damage) : logDamage;
   const noRaft = position.noRaft ?? (damage && failureToRecord(damage, on.node));
   if (noRaft === undefined) return { ...position, ...denied };
   const remains = await remainsOf(files, etcd.dataDir, verdict);

@@ -2,8 +2,9 @@
 import { createHash } from 'node:crypto';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { pluginProgram, startLocalCluster } from '../local/local-cluster.ts';
+import { pluginProgram, startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { RawEtcd } from './fill.ts';
 import { peakBytes, processorSeconds } from './peak-memory.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
@@ -21,23 +22,36 @@ const aimSeconds = 120;
 const keysAtOnce = 125;
 
 export async function measureDeleteFlood(flood: Flood): Promise<Table> {
-  const runs = [await timed(flood, [], flood.keys), await timed(flood, ['--older-than', '1d'], flood.keys / 2)];
+  const older = { flags: ['--older-than', '1d'], expected: flood.keys / 2 };
+  const runs = [
+    await timed(flood, { flags: [], expected: flood.keys, isFull: true }),
+    await timed(flood, { ...older, isFull: false }),
+    await timed(flood, { ...older, isFull: true }),
+  ];
   const slowest = Math.max(...runs.map(({ tookSeconds }) => tookSeconds));
   return {
     title: `Deleting from a flood of ${flood.keys} objects, the snapshot included`,
-    columns: ['command', 'deleted', 'time', 'CPU: plugin', 'agent', 'etcd', 'memory: plugin', 'agent'],
+    columns: ['command', 'quota', 'deleted', 'time', 'CPU: plugin', 'agent', 'etcd', 'memory: plugin', 'agent'],
     rows: runs.map(({ row }) => row),
-    findings: [`The slower one takes ${seconds(slowest)}; the aim is ${aimSeconds} s for a million.`],
+    findings: [`The slowest takes ${seconds(slowest)}; the aim is ${aimSeconds} s for a million.`],
   };
 }
 
-async function timed(flood: Flood, flags: readonly string[], expected: number) {
+interface Case {
+  readonly flags: readonly string[];
+  readonly expected: number;
+  /** Whether the database is above its quota. etcd then rejects transactions, so `del` takes another path. */
+  readonly isFull: boolean;
+}
+
+async function timed(flood: Flood, { flags, expected, isFull }: Case) {
   const directory = join(flood.directory, 'flood');
   try {
     await using cluster = await startLocalCluster({ directory, etcdDirectory: await directoryOfEtcd(), members: 1 });
-    const { agent, etcd, clientUrl } = cluster.member('n1');
     flood.say(`writing ${flood.keys} objects`);
-    await fill(clientUrl, flood);
+    await fill(cluster.member('n1').clientUrl, flood);
+    if (isFull) await lowerQuota(cluster);
+    const { agent, etcd } = cluster.member('n1');
     const used = () => Promise.all([agent, etcd].map(async ({ pid = 0 }) => (await processorSeconds(pid)) ?? NaN));
     const before = await used();
     const words = ['del', 'reports.example.io', '-A', ...flags];
@@ -48,6 +62,7 @@ async function timed(flood: Flood, flags: readonly string[], expected: number) {
     const ofServers = (await used()).map((now, at) => now - (before[at] ?? NaN));
     const row = [
       `\`${words.join(' ')}\``,
+      isFull ? 'exceeded' : 'not reached',
       String(expected),
       ...[run.seconds, run.processorSeconds, ...ofServers].map(seconds),
       ...[run.peakBytes, (await peakBytes(agent.pid ?? 0)) ?? NaN].map(megabytes),
@@ -56,6 +71,13 @@ async function timed(flood: Flood, flags: readonly string[], expected: number) {
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
+}
+
+async function lowerQuota(cluster: LocalCluster): Promise<void> {
+  await cluster.killEtcd('n1');
+  await new Scene(cluster, '').configure('n1', (command) => [...command, '--quota-backend-bytes=1000000']);
+  await cluster.launchDescribed('n1');
+  await cluster.untilHealthy('n1');
 }
 
 /** Writes the custom resources. Their names are hashes, like generated names, so key order says nothing about age. */

@@ -21,6 +21,8 @@ export interface Disaster {
    * Set if there is no automatic fix. `--fix` may then only try to start etcd, and its output must match this pattern.
    */
   readonly person?: RegExp;
+  /** The command that the person is told to type. It must then lead to a healthy cluster. */
+  readonly advised?: readonly string[];
   /** The machines that the user declares dead. */
   readonly dead?: readonly string[];
   /** Matches a remedy that must have run. Set it if a healthy cluster at the end isn't proof enough. */

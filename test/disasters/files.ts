@@ -1,7 +1,9 @@
 /** Disasters in which a member's files are damaged, on one or on two of three members. */
-import { copyFile, cp, rm, stat, truncate } from 'node:fs/promises';
+import { copyFile, cp, rename, rm, stat, truncate } from 'node:fs/promises';
+import { readKnown, type KnownMember } from '../../agent/data-guard/known-member.ts';
+import { until } from '../lab/command.ts';
 import type { Disaster } from './disaster.ts';
-import { keyOf, type Scene } from './scene.ts';
+import { firstLogFile, keyOf, type Scene } from './scene.ts';
 
 interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual'> {
   /** Kills the node's etcd and damages its files. */
@@ -53,6 +55,15 @@ const damages: readonly Damage[] = [
   { symptom: 'The database was deleted', error: staleError, apply: remove('data/member/snap/db') },
   { symptom: 'The database is older than the last raft snapshot', error: staleError, apply: setDatabaseBack },
   { symptom: 'A record of the write-ahead log is damaged', error: 'walpb: crc mismatch', apply: spoilLog, usual: true },
+  {
+    symptom: 'An older file of the write-ahead log is damaged',
+    error: 'walpb: crc mismatch',
+    apply: async (scene, node) => {
+      await scene.outgrowFirstLogFile();
+      await scene.powerCut(node);
+      await scene.spoil(scene.path(node, firstLogFile), keyOf(25), 'bytes');
+    },
+  },
   {
     symptom: 'The write-ahead log is cut short',
     apply: whileOff(async (scene, node) => truncate(await scene.newest(node, 'wal'), 4096)),
@@ -138,19 +149,34 @@ const ofTwo: readonly Disaster[] = [
 
 export const damagedFiles: readonly Disaster[] = [...ofOne, ...ofTwo];
 
+/** Waits until n3's agent has recorded this about its member. */
+async function untilRemembered(scene: Scene, holds: (known: KnownMember) => boolean): Promise<void> {
+  const look = async () => {
+    const known = await readKnown(scene.path('n3', 'state'));
+    return (known !== undefined && holds(known)) || JSON.stringify(known);
+  };
+  await until("n3's agent to look at its member", look, { timeoutMs: 60_000 });
+}
+
 export const oddData: readonly Disaster[] = [
   {
     symptom: 'A disk was reset to an earlier copy',
     members: 3,
-    cure: 'Starts the member; if it cannot follow the leader, rejoins it.',
+    cure: 'Rejoins the member, whose agent remembers that it had more (`member rejoin`).',
+    runs: /^Ran: kubectl etcd member rejoin n3\n$/,
     error: 'tocommit is out of range. Was the raft log corrupted, truncated, or lost?',
     injure: async (scene) => {
       const [data, copy] = [scene.path('n3', 'data'), scene.path('n3', 'copy')];
       await cp(data, copy, { recursive: true, filter: (path) => !path.endsWith('.tmp') });
       await scene.write(5);
       await scene.flushed('n3');
-      await scene.cluster.loseData('n3');
-      await cp(copy, data, { recursive: true });
+      const [, index] = /"raftIndex":(\d+)/.exec(await scene.etcdctl('n3', ['endpoint', 'status', '-w', 'json'])) ?? [];
+      await untilRemembered(scene, ({ log }) => (log?.index ?? 0) >= Number(index));
+      await scene.powerCut('n3');
+      await rename(data, scene.path('n3', 'newer'));
+      await rename(copy, data);
+      await untilRemembered(scene, ({ setBack }) => setBack !== undefined);
+      await scene.cluster.untilHealthy('n1', 'n2');
     },
   },
   {
@@ -162,6 +188,21 @@ export const oddData: readonly Disaster[] = [
       await scene.spoil(scene.database('n3'), keyOf(25), 'bytes');
       await scene.start('n3');
       await scene.cluster.untilHealthy('n3');
+    },
+  },
+  {
+    symptom: 'A value has changed in one database, and etcd compares it with the others when it starts',
+    error: 'found data inconsistency with peers',
+    members: 3,
+    cure: 'Finds no fault in the files, tries a start, and leaves `member rejoin` to you.',
+    person: /etcd on n3 rejects its data/,
+    advised: ['member', 'rejoin', 'n3'],
+    injure: async (scene) => {
+      await scene.powerCut('n3');
+      await scene.cluster.untilHealthy('n1', 'n2');
+      await scene.spoil(scene.database('n3'), keyOf(25), 'bytes');
+      await scene.configure('n3', (command) => [...command, '--experimental-initial-corrupt-check=true']);
+      await scene.crash('n3');
     },
   },
   {

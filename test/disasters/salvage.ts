@@ -1,7 +1,7 @@
 /** Disasters in which the only node loses power and there is no backup. */
-import { writeFile } from 'node:fs/promises';
+import { readdir, rm, writeFile } from 'node:fs/promises';
 import type { Disaster } from './disaster.ts';
-import { keyOf, type Scene } from './scene.ts';
+import { firstLogFile, keyOf, type Scene } from './scene.ts';
 
 const afterPowerCut = (damage: (scene: Scene) => Promise<void>) => async (scene: Scene) => {
   await scene.flushed('n1');
@@ -37,6 +37,35 @@ export const salvaged: readonly Disaster[] = [
     injure: async (scene) => {
       const [key = ''] = await scene.write(3);
       await afterPowerCut(async () => scene.spoil(await scene.newest('n1', 'wal'), key, 'bytes'))(scene);
+    },
+  },
+  {
+    symptom: 'An older file in the log of the only member is damaged, and there is no backup',
+    error: 'walpb: crc mismatch',
+    members: 1,
+    cure,
+    injure: async (scene) => {
+      await scene.outgrowFirstLogFile();
+      await scene.powerCut();
+      await scene.spoil(scene.path('n1', firstLogFile), keyOf(25), 'bytes');
+    },
+  },
+  {
+    symptom: 'The raft snapshots of the only member were deleted',
+    error: 'wal: file not found',
+    members: 1,
+    cure: 'Finds no fault in the database or the log, tries a start, and leaves `salvage --restore` to you.',
+    person: /etcd on n1 rejects its data/,
+    advised: ['salvage', '--restore'],
+    injure: async (scene) => {
+      await scene.outgrowFirstLogFile();
+      await scene.powerCut();
+      // etcd deletes old log files too, once it has five newer ones.
+      await rm(scene.path('n1', firstLogFile));
+      const folder = 'data/member/snap';
+      for (const name of await readdir(scene.path('n1', folder)))
+        if (name.endsWith('.snap')) await rm(scene.path('n1', `${folder}/${name}`));
+      await scene.crash();
     },
   },
 ];

@@ -10,6 +10,7 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin, type Ran } from '../local/run-plugin.ts';
 
 export const prefix = '/registry/configmaps/default/';
+export const firstLogFile = 'data/member/wal/0000000000000000-0000000000000000.wal';
 export const keyOf = (number: number) => `${prefix}k${String(number).padStart(4, '0')}`;
 const pageBytes = 4096;
 
@@ -107,6 +108,13 @@ export class Scene {
     } catch (thrown) {
       if (!String(thrown).includes('database space exceeded')) throw thrown;
     }
+  }
+
+  /** Writes until every member has begun a new file of its write-ahead log, and has taken raft snapshots since. */
+  async outgrowFirstLogFile(): Promise<void> {
+    for (let count = 0; count < 48; count += 1) await this.#put('n1', '/history', 'x'.repeat(1_400_000));
+    await this.write(70);
+    for (const node of this.nodes) await this.flushed(node);
   }
 
   /** Runs a command, and kills it once it reports progress in this phase. */

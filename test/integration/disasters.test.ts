@@ -5,6 +5,7 @@ import { catalogue } from '../disasters/catalogue.ts';
 import type { Disaster } from '../disasters/disaster.ts';
 import { prefix, Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { done } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import { testAll } from '../local/tier.ts';
 
@@ -34,7 +35,7 @@ async function play(disaster: Disaster): Promise<void> {
   await cure(scene, disaster);
 }
 
-async function cure(scene: Scene, { lost, person, runs, dead = [] }: Disaster): Promise<void> {
+async function cure(scene: Scene, { lost, person, advised, runs, dead = [] }: Disaster): Promise<void> {
   const declared = dead.flatMap((node) => ['--dead', node]);
   const alive = scene.nodes.filter((node) => !dead.includes(node));
   const run = async (...more: string[]) => {
@@ -48,7 +49,10 @@ async function cure(scene: Scene, { lost, person, runs, dead = [] }: Disaster): 
     // fixed.
     expect(ran.said).not.toMatch(/^Ran: (?!kubectl etcd member start)/m);
     expect(ran.code).not.toBe(0);
-    return;
+    if (advised === undefined) return;
+    expect(ran.said).toContain(`kubectl etcd ${advised.join(' ')}`);
+    done(await scene.plugin(...advised, '--yes', '--cluster-name', 'local'));
+    ran = await run();
   }
   if (lost !== undefined) {
     expect(ran.said).toMatch(/loses .*\n(?:.*\n)*.*--allow-data-loss/);

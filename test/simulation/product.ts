@@ -150,6 +150,7 @@ standIn<typeof summary>('../../core/snapshot/file/summary.ts', { readSummary: to
 standIn<typeof hashSource>('../../core/snapshot/file/hash-source.ts', { hashSource: tools.verifySnapshot });
 standIn<typeof verify>('../../core/snapshot/file/verify.ts', { verifySnapshot: tools.verifySnapshot });
 standIn<typeof inspectFiles>('../../agent/inspect/inspect-files.ts', {
+  findLogDamage: () => Promise.resolve(undefined),
   checkStoppedDatabase: () => Promise.resolve(undefined),
   findDenied: () => Promise.resolve(undefined),
   remainsOf: () => Promise.resolve({}),

@@ -47,9 +47,9 @@ const removeDead: Proposer = ({ where }, { nodes }, dead) =>
 const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-lost': forQuorum,
   'quorum-unseen': forQuorum,
-  'quorum-unknown': ({ where }, inspection) => start(nodesAt(where, inspection)),
+  'quorum-unknown': ({ where }, inspection) => start(where, inspection),
   'member-down': (finding, inspection, dead) => [
-    ...start(nodesAt(finding.where, inspection)),
+    ...start(finding.where, inspection),
     ...rejoinAsAdvised(finding, inspection, dead),
     ...removeDead(finding, inspection, dead),
   ],
@@ -98,9 +98,9 @@ function nodesAt(where: readonly string[], inspection: Inspection): ReachedNode[
 }
 
 /** One remedy for each node, so that an obstacle on one doesn't hold up the others. */
-function start(nodes: readonly ReachedNode[]): Remedy[] {
-  return nodes
-    .filter((node) => whyDown(node)?.mayStart === true)
+function start(where: readonly string[], inspection: Inspection): Remedy[] {
+  return nodesAt(where, inspection)
+    .filter((node) => whyDown(node, inspection)?.mayStart === true)
     .toSorted((one, other) => Number(isRunning(one)) - Number(isRunning(other)))
     .map(({ name }) => ({ args: ['member', 'start', name] }));
 }
@@ -112,12 +112,10 @@ function isRunning({ details }: ReachedNode): boolean {
 function forQuorum({ where }: Finding, inspection: Inspection, dead: readonly string[]): readonly Remedy[] {
   const { alive, needed } = factsOf(inspection);
   const down = nodesAt(where, inspection);
-  const withData = down.filter((node) => returnsWithData(whyDown(node)?.ailment ?? 'not-a-member'));
-  if (alive + withData.length >= needed) return start(down);
+  const withData = down.filter((node) => returnsWithData(whyDown(node, inspection)?.ailment ?? 'not-a-member'));
+  if (alive + withData.length >= needed) return start(where, inspection);
   const isUndeclared = inspection.nodes.some(({ name, details }) => details instanceof Failure && !dead.includes(name));
-  // Damage reported in etcd's log may be out of date, so try once more to start members whose files look sound.
-  const starts = start(down);
-  return [...(alive + starts.length >= needed ? starts : []), ...(isUndeclared ? [] : newCluster(inspection, dead))];
+  return isUndeclared ? [] : newCluster(inspection, dead);
 }
 
 function forOperation({ where }: Finding, inspection: Inspection): readonly Remedy[] {

@@ -1,7 +1,8 @@
-/** Explains why a member is down. Evidence on its disk takes precedence over its log. Pure. */
+/** Explains why a member is down, from its node's report and its files. Its log only adds a hint. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { shell } from '../../../core/shell.ts';
-import type { ReachedNode } from '../../inspect/facts.ts';
+import { factsOf, type ReachedNode } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import { hintFromLog } from './log-hints.ts';
 import { repairsFor, whyStopped, type Ailment, type Stopped } from './why-stopped.ts';
 
 export interface Down extends Stopped {
@@ -21,64 +22,68 @@ const damage = new Set([
   'log-behind-database',
 ]);
 
-/** These diagnoses rest only on etcd's log or its silence, so they may be wrong or out of date. */
-const doubtful = new Set<Ailment>([
-  'stopped',
-  'silent',
-  'data-damaged',
-  'port',
-  'memory',
-  'disk-full',
-  'configuration',
-]);
+/** These may not be what keeps etcd down, so another start is worth a try. */
+const inconclusive = new Set<Ailment>(['stopped', 'silent', 'disk-full']);
 
 /** Returns undefined if the member responds. */
-export function whyDown({ name, details, state }: ReachedNode): Down | undefined {
-  const logged = whyStopped(details);
-  if (logged === undefined) return undefined;
-  const { ailment, text } = logged;
-  const isOpenToDoubt = doubtful.has(ailment);
-  if (isOpenToDoubt && state?.places?.hasMember === false) {
-    const found = { ailment: 'data-missing', text: `${text}; no data in ${state.places.dataDir}` } as const;
-    return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
-  }
-  const noRaft = state?.noRaft;
-  if (isOpenToDoubt && noRaft !== undefined && damage.has(noRaft.reason)) {
-    const found = { ailment: 'data-damaged', text: `${text}; ${noRaft.what}` } as const;
-    return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
-  }
-  const listed = state?.members?.find(({ id }) => id === state.raft?.memberId);
-  // The data is another member's copy only if this node's own member is also listed. Otherwise the member was just
-  // renamed.
-  const own = state?.members?.find((member) => member.name === details.etcd?.name);
-  if (isOpenToDoubt && listed !== undefined && own !== undefined && own.name !== listed.name) {
-    const found = { ailment: 'not-a-member', text: `${text}; its data is that of member ${listed.name}` } as const;
-    return { ...found, repairs: repairsFor(name, found, details), mayStart: false };
-  }
-  // Require an error from etcd: file modes alone prove nothing, because etcd may run as root.
-  if (isOpenToDoubt && /permission denied|operation not permitted/i.test(text))
-    return notAllowed(name, text, details.etcd?.dataDir ?? '', state);
-  const mayStart = isOpenToDoubt && state?.raft !== undefined;
-  return { ...logged, repairs: repairsFor(name, logged, details), mayStart };
+export function whyDown(node: ReachedNode, inspection: Inspection): Down | undefined {
+  const { name, details, state } = node;
+  const stopped = whyStopped(details);
+  if (stopped === undefined) return undefined;
+  const { ailment, text } = stopped;
+  const isInconclusive = inconclusive.has(ailment);
+  // New certificates don't help a member whose data is unusable.
+  const mayBeData = isInconclusive || (ailment === 'certificates' && details.process?.state !== 'running');
+  const fault = mayBeData ? (faultOfFiles(node) ?? lagBehindCluster(node, inspection)) : undefined;
+  if (fault !== undefined)
+    return {
+      ailment: fault.ailment,
+      text: `${text}; ${fault.text}`,
+      repairs: repairsFor(name, fault.ailment, details),
+      mayStart: false,
+    };
+  const hint = ailment === 'stopped' ? hintFromLog(node) : undefined;
+  return {
+    ailment,
+    text: [text, ...wrongOwner(state)].join('; '),
+    repairs: hint === undefined ? repairsFor(name, ailment, details) : [hint],
+    mayStart: isInconclusive && state?.raft !== undefined,
+  };
 }
 
-function notAllowed(node: string, logged: string, dataDir: string, state: NodeState | undefined): Down {
-  const denied = state?.denied;
-  const [file] = denied?.files ?? [];
-  if (denied === undefined || file === undefined)
-    return {
-      ailment: 'stopped',
-      text: `${logged}; it lacks a permission, which does not harm its data`,
-      repairs: [
-        `on ${node}: give etcd's user the file that it names; for its data: ${shell`chown -R USER ${dataDir}`}`,
-      ],
-      mayStart: state?.raft !== undefined,
-    };
-  const owner = `${denied.uid}:${denied.gid}`;
-  return {
-    ailment: 'stopped',
-    text: `${logged}; ${file.path} belongs to user ${file.uid} and has mode ${file.mode.toString(8)}, but etcd's directory belongs to user ${denied.uid}`,
-    repairs: [`on ${node}: ${shell`chown -R ${owner} ${dataDir} && chmod -R u+rwX ${dataDir}`}; the data is intact`],
-    mayStart: state?.raft !== undefined,
-  };
+function faultOfFiles({ details, state }: ReachedNode): Stopped | undefined {
+  const { places, noRaft, raft, members } = state ?? {};
+  if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
+  if (noRaft !== undefined && damage.has(noRaft.reason)) return { ailment: 'data-damaged', text: noRaft.what };
+  const listed = members?.find(({ id }) => id === raft?.memberId);
+  // The data is another member's copy only if this node's own member is also listed. Otherwise the member was just
+  // renamed.
+  const own = members?.find(({ name }) => name === details.etcd?.name);
+  if (listed === undefined || own === undefined || own.name === listed.name) return undefined;
+  return { ailment: 'not-a-member', text: `its data is that of member ${listed.name}` };
+}
+
+/**
+ * Finds sound files that the cluster has left behind, as on a disk that was reset to an earlier copy. Needs a quorum:
+ * without one, the others' member list may be out of date, and these files may be the best that are left.
+ */
+function lagBehindCluster({ details, state }: ReachedNode, inspection: Inspection): Stopped | undefined {
+  const { quorum, members } = factsOf(inspection);
+  if (quorum !== 'kept' || state?.raft === undefined) return undefined;
+  const { memberId, lastEntry } = state.raft;
+  if (!members.some(({ id }) => id === memberId))
+    return { ailment: 'not-a-member', text: `its data is that of member ${memberId}, which is not in the cluster` };
+  const had = details.setBack?.had.index ?? 0;
+  if (lastEntry === undefined || lastEntry.index >= had) return undefined;
+  return { ailment: 'data-damaged', text: `its log ends at entry ${lastEntry.index}, but it once had entry ${had}` };
+}
+
+function wrongOwner(state: NodeState | undefined): string[] {
+  const { uid, files = [] } = state?.denied ?? {};
+  return files
+    .slice(0, 1)
+    .map(
+      (file) =>
+        `${file.path} belongs to user ${file.uid} and has mode ${file.mode.toString(8)}, but etcd's directory belongs to user ${uid}`,
+    );
 }

@@ -1,15 +1,15 @@
-/** Works out from etcd's last log lines why it stopped, and what to do. Pure. */
+/** Works out from a node's report why its etcd stopped, and what to do. etcd's last error is only quoted. Pure. */
 import { counted } from '../../../core/counted.ts';
 import { whatAndWhy } from '../../../core/failure.ts';
 import { removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { howToLetIn } from '../../../core/protocol/wants-user.ts';
 import { shell } from '../../../core/shell.ts';
-import { otherVersion } from './other-version.ts';
+import { freeUpSpace } from './log-hints.ts';
 
 /**
- * `certificates`, `disk-full`, `operation`, `no-manifest`, `unread`, `port`, `locked`, `memory`, `version`,
- * `configuration`: the data is fine, and the member returns once the cause is fixed.
+ * `certificates`, `disk-full`, `operation`, `no-manifest`, `unread`, `locked`: the data is fine, and the member
+ * returns once the cause is fixed.
  * `data-damaged`, `data-missing`, `not-a-member`, `fenced`: the member's data is no longer usable.
  * `wants-user`: etcd runs but rejects the agent. `silent`: it runs but doesn't respond. `stopped`: the cause is
  * unknown.
@@ -21,11 +21,7 @@ export type Ailment =
   | 'fenced'
   | 'no-manifest'
   | 'unread'
-  | 'port'
   | 'locked'
-  | 'memory'
-  | 'version'
-  | 'configuration'
   | 'data-damaged'
   | 'data-missing'
   | 'not-a-member'
@@ -38,29 +34,6 @@ export interface Stopped {
   /** A clause to follow the node's name: `etcd exits: "walpb: crc mismatch" (6 restarts)`. */
   readonly text: string;
 }
-
-/** Error messages of etcd 3.4 to 3.7 and Go. The first match wins. */
-const words: readonly (readonly [RegExp, Ailment])[] = [
-  [/no space left on device|disk quota exceeded|read-only file system/i, 'disk-full'],
-  [
-    /certificate has expired|not yet valid|x509:|tls: (?:bad|failed)|failed to find any PEM data|private key does not match|open \S+\.(?:crt|key|pem): no such file/i,
-    'certificates',
-  ],
-  [/address already in use|already locked|flocked by another process|resource temporarily unavailable/i, 'port'],
-  [/out of memory|cannot allocate memory/i, 'memory'],
-  [
-    /flag provided but not defined|(?:error verifying|failed to verify) flags|invalid value .* for (?:flag|ETCD_)|conflicting environment variable/i,
-    'configuration',
-  ],
-  [
-    /permanently removed|not part of the cluster|member .* has already been bootstrapped|member count is unequal|error validating peerURLs|couldn't find local name|cluster ID mismatch|mismatch(?:ed)? (?:member|cluster)|cannot fetch cluster info from peer urls/i,
-    'not-a-member',
-  ],
-  [
-    /crc mismatch|walpb|wal: |(?:open|read) wal error|cannot (?:be repaired|open database)|file not found \(wal\)|snap(?:shot)? (?:file )?(?:doesn't exist|not found)|invalid (?:database|freelist|checksum)|checksum (?:mismatch|error)|failed to (?:open|recover|read|find) (?:database|WAL|v3 backend|snapshot)|database (?:snapshot )?file|(?:freepages|page \d+)\b.*(?:invalid|already freed|type|references|unreachable|reachable)|unexpected page|corrupt|data inconsistency|unexpected fault address|index out of range|assertion failed|slice bounds out of range|failed to unmarshal|unexpected smaller revision|failed to find revision pair/i,
-    'data-damaged',
-  ],
-];
 
 /** Returns undefined if the member responds. */
 export function whyStopped(details: NodeDetails): Stopped | undefined {
@@ -87,13 +60,12 @@ export function whyStopped(details: NodeDetails): Stopped | undefined {
   ].find(({ facts }) => facts !== undefined && facts.notAfter < details.answeredAt);
   if (!runs && disk?.hasMember === false)
     return { ailment: 'data-missing', text: `${said ?? 'etcd is not running'}; no data in ${disk.dataDir}` };
-  const matched = said === undefined ? undefined : classifyError(said);
-  if (expired !== undefined && (matched === undefined || matched === 'certificates'))
+  if (expired !== undefined)
     return {
       ailment: 'certificates',
       text: `${expired.file} expired${runs ? '' : `; ${said ?? 'etcd is not running'}`}`,
     };
-  if (disk !== undefined && !runs && disk.freeBytes < fullBytes && matched === undefined)
+  if (disk !== undefined && !runs && disk.freeBytes < fullBytes)
     return { ailment: 'disk-full', text: `${said ?? 'etcd is not running'}; the disk of ${disk.dataDir} is full` };
   if (silent?.reason.startsWith('certificate-') === true) return { ailment: 'certificates', text: whatAndWhy(silent) };
   if (silent?.reason === 'etcd-wants-user') return { ailment: 'wants-user', text: silent.what };
@@ -104,16 +76,12 @@ export function whyStopped(details: NodeDetails): Stopped | undefined {
     };
   if (runs)
     return { ailment: 'silent', text: `etcd is running but does not answer${inBrackets(silent?.why ?? silent?.what)}` };
-  if (said !== undefined) return { ailment: matched ?? 'stopped', text: said };
+  if (said !== undefined) return { ailment: 'stopped', text: said };
   if (process?.state === 'exited')
     return { ailment: 'stopped', text: `etcd exited${code === undefined ? '' : ` with ${code}`}${often}` };
   if (process?.state === 'unknown')
     return { ailment: 'stopped', text: `etcd does not answer${inBrackets(silent?.why)}` };
   return { ailment: 'stopped', text: 'etcd is not running' };
-}
-
-function classifyError(said: string): Ailment | undefined {
-  return otherVersion(said) === undefined ? words.find(([pattern]) => pattern.test(said))?.[1] : 'version';
 }
 
 const fullBytes = 16 * 1024 * 1024;
@@ -130,7 +98,7 @@ export function returnsWithData(ailment: Ailment): boolean {
 /** The fix for this node, assuming that the cluster has quorum. */
 export function repairsFor(
   node: string,
-  { ailment, text }: Stopped,
+  ailment: Ailment,
   { disk, openOperation, etcd, noEtcd, lockedBy, keptStopped }: NodeDetails,
 ): string[] {
   const rejoin = shell`kubectl etcd member rejoin ${node}`;
@@ -138,10 +106,7 @@ export function repairsFor(
     case 'certificates':
       return [shell`kubectl etcd certs renew ${node}`];
     case 'disk-full':
-      return [
-        ...(disk?.leftovers ?? []).map((each) => removeLeftover(each, node)),
-        `on ${node}: free up space on the file system of ${disk?.dataDir ?? "etcd's data"}; ${shell`df -h ${disk?.dataDir ?? '/var/lib/etcd'}`}`,
-      ];
+      return [...(disk?.leftovers ?? []).map((each) => removeLeftover(each, node)), freeUpSpace(node, disk?.dataDir)];
     case 'operation':
       return openOperation === undefined ? [] : operationCommands(openOperation);
     case 'no-manifest':
@@ -156,18 +121,6 @@ export function repairsFor(
         : [noEtcd.next];
     case 'locked':
       return [`on ${node}: ps -fp ${lockedBy?.pid ?? ''} shows what it is; etcd continues when it exits`];
-    case 'port':
-      return [
-        `on ${node}: ss -ltnp 'sport = :2379 or sport = :2380'; ps -ef | grep [e]tcd shows what uses etcd's ports or its data`,
-      ];
-    case 'memory':
-      return [`on ${node}: free -m; journalctl -k | grep -i oom shows what uses the memory`];
-    case 'version':
-      return [`on ${node}: ${otherVersion(text) ?? ''}; its data is intact`];
-    case 'configuration':
-      return [
-        `on ${node}: correct that setting in ${etcd?.configFile ?? etcd?.environmentFile ?? etcd?.source ?? "etcd's configuration"}; the data is intact`,
-      ];
     case 'data-missing':
       return [keptStopped?.next ?? rejoin];
     case 'data-damaged':

@@ -66,7 +66,7 @@ function ofMember(member: SeenMember, inspection: Inspection, facts: Facts): Fin
           : []),
       ],
     };
-  const stopped = whyDown({ ...node, details: node.details });
+  const stopped = whyDown({ ...node, details: node.details }, inspection);
   const own = node.details.member;
   // The node reuses the name or address of a dead member, and runs a healthy member itself.
   if (stopped === undefined && own !== undefined && facts.main?.nodes.includes(node.name) === true)

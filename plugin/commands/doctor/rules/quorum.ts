@@ -214,7 +214,7 @@ function lostNodes(inspection: Inspection, facts: Facts): Lost[] {
       return { node, stopped: undefined, text, mending: next?.split('\n') ?? [] };
     }
     // A member that responds but belongs to another cluster has left this one.
-    const stopped = whyDown({ ...found, details }) ?? {
+    const stopped = whyDown({ ...found, details }, inspection) ?? {
       repairs: [shell`kubectl etcd member rejoin ${node}`],
       ailment: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,

@@ -9,8 +9,10 @@ export const salvageable: Rule = (inspection) => {
   const nodes = reachedNodes(inspection).filter(({ details }) => details.noEtcd?.reason !== 'etcd-external');
   // Don't advise a salvage while a node is unreachable, because its member may be intact.
   if (reachedNodes(inspection).length < inspection.nodes.length || inspection.etcd !== undefined) return [];
-  const damaged = nodes.filter((node) => node.details.disk?.hasMember && whyDown(node)?.ailment === 'data-damaged');
-  const emptied = nodes.filter((node) => whyDown(node)?.ailment === 'data-missing');
+  const damaged = nodes.filter(
+    (node) => node.details.disk?.hasMember && whyDown(node, inspection)?.ailment === 'data-damaged',
+  );
+  const emptied = nodes.filter((node) => whyDown(node, inspection)?.ailment === 'data-missing');
   if (damaged.length === 0 || damaged.length + emptied.length < nodes.length) return [];
   const where = damaged.map(({ name }) => name);
   // If a quorum of logs is readable, the newest has every acknowledged write. For a single member, the salvage report

@@ -14,6 +14,7 @@ import {
   member,
   inspected,
   rulesIn,
+  withDamagedLog,
 } from './inspections.ts';
 import type { Change } from './inspections.ts';
 
@@ -30,7 +31,6 @@ test('reports nothing for a healthy cluster', () => {
 });
 
 describe('advice', () => {
-  const crc = 'walpb: crc mismatch';
   const alarm = (kind: string, memberId = 0xa003) => ({ errors: [`memberID:${memberId} alarm:${kind} `] });
   const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
   const cases: [string, (Change | undefined)[], string, string[], number][] = [
@@ -47,7 +47,7 @@ describe('advice', () => {
     ],
     [
       "one member's log is damaged, quorum is intact: rejoin the member",
-      [undefined, undefined, exits(crc)],
+      [undefined, undefined, withDamagedLog()],
       'critical member-down cp3',
       ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
       1,
@@ -65,7 +65,7 @@ describe('advice', () => {
     ],
     [
       'quorum is lost and a survivor answers: save a snapshot, then recover with --dead',
-      [leaderless(0), agentSilent, exits(crc)],
+      [leaderless(0), agentSilent, withDamagedLog()],
       'critical quorum-lost cp2,cp3',
       [
         'kubectl etcd snapshot save --node cp1',
@@ -95,7 +95,7 @@ describe('advice', () => {
     ],
     [
       "every member's log is damaged: try a salvage, then restore a snapshot",
-      [0, 1, 2].map(() => exits(crc, { snapshots: [] })),
+      [0, 1, 2].map(() => withDamagedLog({ snapshots: [] })),
       'critical quorum-lost cp1,cp2,cp3',
       [
         'kubectl etcd salvage --restore shows what the damaged files hold; only if that is too little, go on',
@@ -185,7 +185,7 @@ describe('advice', () => {
     ],
     [
       'a wiped first node runs alone with its old IDs: save the real survivor, then recover',
-      [{ member: member(0, ['cp1']) }, exits(crc), leaderless(2)],
+      [{ member: member(0, ['cp1']) }, withDamagedLog(), leaderless(2)],
       'critical quorum-lost cp1,cp2',
       ['kubectl etcd snapshot save --node cp3', 'kubectl etcd recover'],
       4,
@@ -228,29 +228,29 @@ describe('advice', () => {
     const five = [...names, 'cp4', 'cp5'];
     const of = (at: number) => ({ member: member(at, five, { version: '3.5.26' }) });
     // Older etcd versions refuse new members while another voter is down.
-    const twoDamaged = inspected([of(0), of(1), of(2), exits(crc), exits(crc)]);
+    const twoDamaged = inspected([of(0), of(1), of(2), withDamagedLog(), withDamagedLog()]);
     expect(found(twoDamaged, 'member-down').commands.slice(-2)).toEqual([
       'cp5 has to return first; if it cannot: kubectl etcd member remove cp5',
       'kubectl etcd member rejoin cp4',
     ]);
     const newer = [0, 1, 2].map((at) => ({ member: member(at, five, { version: '3.6.11' }) }));
-    expect(found(inspected([...newer, exits(crc), exits(crc)]), 'member-down').commands.slice(-2)).toEqual([
+    expect(found(inspected([...newer, withDamagedLog(), withDamagedLog()]), 'member-down').commands.slice(-2)).toEqual([
       'kubectl etcd snapshot save --node cp3',
       'kubectl etcd member rejoin cp4',
     ]);
     // Defragmentation is refused if it would break quorum.
     const full = [0, 1].map((at) => ({ member: member(at, names, alarm('NOSPACE', 0xa001)) }));
-    expect(found(inspected([...full, exits(crc)]), 'alarm-nospace').commands.slice(1)).toEqual([
+    expect(found(inspected([...full, withDamagedLog()]), 'alarm-nospace').commands.slice(1)).toEqual([
       'cp3 has to return first; if it cannot: kubectl etcd member remove cp3',
       'kubectl etcd defrag',
     ]);
     // A restore does not wait for a node that is off.
-    const noData = inspected([exits(crc, { snapshots: [] }), exits(crc, { snapshots: [] }), agentSilent]);
+    const noData = inspected([withDamagedLog({ snapshots: [] }), withDamagedLog({ snapshots: [] }), agentSilent]);
     expect(found(noData, 'quorum-lost').commands.at(-1)).toMatch(
       /^make sure that cp3 is off, then: kubectl etcd restore SNAPSHOT --dead cp3, with/,
     );
     // Member changes need quorum.
-    const learning = [leaderless(0), agentSilent, exits(crc)].map((change, at) =>
+    const learning = [leaderless(0), agentSilent, withDamagedLog()].map((change, at) =>
       at === 0 ? { member: { ...member(0, [...names, 'cp4'], { leader: '0' }) }, fencedBy: 'r-1' } : change,
     );
     expect(found(inspected(learning), 'fenced').commands.at(-1)).toBe(
@@ -278,14 +278,14 @@ describe('advice', () => {
 
   test('names the newest kept snapshot', () => {
     const kept = (days: number) => [{ path: `/kept-${-days}.db`, takenAt: inDays(days), sizeBytes: 1 }];
-    const inspection = inspected([0, 1, 2].map((at) => exits(crc, { snapshots: kept(-3 + at) })));
+    const inspection = inspected([0, 1, 2].map((at) => withDamagedLog({ snapshots: kept(-3 + at) })));
     expect(found(inspection, 'quorum-lost').commands[1]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
   });
 
   test('saves the most advanced survivor first, and lets recover choose the source', () => {
     const behind = { member: member(0, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 10, readMs: gone }) };
     const ahead = { member: member(1, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 99, readMs: gone }) };
-    const { commands } = found(inspected([behind, ahead, exits(crc), agentSilent, agentSilent]), 'quorum-lost');
+    const { commands } = found(inspected([behind, ahead, withDamagedLog(), agentSilent, agentSilent]), 'quorum-lost');
     expect(commands.slice(0, 2)).toEqual([
       'kubectl etcd snapshot save --node cp2',
       'kubectl etcd snapshot save --node cp1',
@@ -299,6 +299,7 @@ test('handles any mix of faults, and never exits with 0 if quorum is lost', () =
     undefined,
     agentSilent,
     exits('walpb: crc mismatch'),
+    withDamagedLog(),
     exits('x509: certificate has expired'),
     leaderless(0),
     { member: gone, etcd: gone, noEtcd: { reason: 'etcd-not-found', what: 'none' }, certificates: [] },

@@ -133,7 +133,7 @@ export function details(at: number, more: Partial<NodeDetails> = {}): NodeDetail
   };
 }
 
-export type Change = Partial<NodeDetails> | Failure;
+export type Change = (Partial<NodeDetails> & Pick<InspectedNode, 'state'>) | Failure;
 
 export const agentSilent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
 
@@ -145,6 +145,12 @@ export function exits(lastError: string, more: Partial<NodeDetails> = {}): Parti
     silent: { reason: 'etcd-silent', what: 'etcd does not answer', why: 'connect ECONNREFUSED' },
     ...more,
   };
+}
+
+/** A node whose etcd has exited, and whose agent has found damage in the write-ahead log. */
+export function withDamagedLog(more: Partial<NodeDetails> = {}): Change {
+  const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' };
+  return { ...exits('walpb: crc mismatch', more), state: { node: '', noRaft, workloads: [], obstacles: [] } };
 }
 
 /** Nodes `cp1` to `cp3`, each with its change applied. Fields set to undefined are removed. */
@@ -162,6 +168,7 @@ export function inspected(
       addresses: [addresses(at)],
       clock: { aheadMs: 0, withinMs: 20 },
       details: whole instanceof Failure ? whole : (JSON.parse(JSON.stringify(whole)) as NodeDetails),
+      state: change instanceof Failure ? undefined : change?.state,
       ...ofNodes[at],
     };
   });

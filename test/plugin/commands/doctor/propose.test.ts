@@ -1,12 +1,27 @@
 /** Tests which remedies doctor proposes, and the data loss that it predicts for each. */
 import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { NodeDetails } from '../../../../core/protocol/inspection.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
 import { withRemedies } from '../../../../plugin/commands/doctor/propose.ts';
 import { byLoss } from '../../../../plugin/commands/doctor/remedy.ts';
-import { agentSilent, details, exits, inspected, listed, member, type Change } from './inspections.ts';
+import {
+  agentSilent,
+  certificate,
+  certificates,
+  details,
+  exits,
+  inDays,
+  inspected,
+  listed,
+  member,
+  type Change,
+} from './inspections.ts';
+import { lastWords } from './last-words.ts';
 
-type Node = readonly [Change | undefined, NodeState?];
+type Node = readonly [Change | undefined, (NodeState | undefined)?];
 
 const members = listed(['cp1', 'cp2', 'cp3']);
 
@@ -24,10 +39,10 @@ function sound(at: number, log = 'stopped by a signal', more: Partial<NodeState>
 }
 
 /** A damaged member whose log doesn't mention the damage. */
-function damaged(at: number, logEnd?: number): Node {
+function damaged(at: number, logEnd?: number, more: Partial<NodeDetails> = {}): Node {
   const remains = logEnd === undefined ? {} : { log: { clusterId: 'c0ffee', last: { term: 7, index: logEnd } } };
   const noRaft = { reason: 'member-damaged', what: 'its database is damaged' };
-  return [exits('x'), stateOf(at, { noRaft, remains, places })];
+  return [exits('x', more), stateOf(at, { noRaft, remains, places })];
 }
 
 function findingsOf(nodes: readonly Node[], dead: readonly string[] = []) {
@@ -41,6 +56,18 @@ function wiped(at: number): Node {
   return [exits('x', { disk: undefined }), stateOf(at, { places: { ...places, hasMember: false } })];
 }
 
+/** A member with sound files, whose agent has seen it with a longer log. */
+function setBack(at: number): Node {
+  const had = { at: inDays(-1), term: 7, index: 101 };
+  return [exits('x', { setBack: { foundAt: inDays(0), had, missing: 'unknown' } }), sound(at)[1]];
+}
+
+/** A node with the sound files of a member that has since been replaced. */
+function replaced(at: number): Node {
+  const raft = sound(at)[1]?.raft;
+  return sound(at, 'x', { raft: raft && { ...raft, memberId: 'dead' } });
+}
+
 const well: Node = [undefined];
 const off: Node = [agentSilent];
 
@@ -49,6 +76,14 @@ test.each<[string, Node[], string[], string[]]>([
   ['proposes rejoining a damaged member, whatever its log says', [well, well, damaged(2)], [], ['member rejoin cp3']],
   ['proposes rejoining a member without a data directory', [well, well, wiped(2)], [], ['member rejoin cp3']],
   ['proposes nothing for a machine that is off', [well, well, off], [], []],
+  ['proposes rejoining a member whose disk was reset', [well, well, setBack(2)], [], ['member rejoin cp3']],
+  ['proposes rejoining a node with the files of a former member', [well, well, replaced(2)], [], ['member rejoin cp3']],
+  [
+    'proposes starting a member whose disk was reset if there is no quorum',
+    [sound(0), setBack(1), damaged(2)],
+    [],
+    ['member start cp1', 'member start cp2'],
+  ],
   [
     'proposes removing the member of a machine that is declared dead',
     [well, well, off],
@@ -87,12 +122,6 @@ test.each<[string, Node[], string[], string[]]>([
   ],
   ['never declares a node dead by itself', [damaged(0), off, sound(2)], [], []],
   [
-    'proposes starting members with undamaged files first, whatever their logs say',
-    [sound(0, 'walpb: crc mismatch'), sound(1), damaged(2)],
-    [],
-    ['member start cp1', 'member start cp2', 'recover'],
-  ],
-  [
     'proposes an exact salvage first if every member is damaged but a quorum of logs is readable',
     [damaged(0, 103), damaged(1, 100), wiped(2)],
     [],
@@ -111,6 +140,26 @@ test.each<[string, Node[], string[], string[]]>([
   expect(remedies.map(({ args, loses }) => args.join(' ') + (loses === undefined ? '' : ', with loss'))).toEqual(
     expected,
   );
+});
+
+test("proposes the same remedies whatever etcd's log says", () => {
+  const kinds: ((at: number) => Node)[] = [() => well, () => off, sound, damaged, wiped, setBack, replaced];
+  const anyNode = fc.tuple(fc.constantFrom(...kinds), fc.constantFrom(...lastWords.map(([said]) => said)));
+  const saying = ([change, state]: Node, lastError: string): Node =>
+    change === undefined || change instanceof Failure ? [change] : [{ ...change, ...exits(lastError) }, state];
+  const remediesOf = (nodes: readonly Node[]) => findingsOf(nodes).flatMap(({ remedies = [] }) => remedies);
+  fc.assert(
+    fc.property(fc.tuple(anyNode, anyNode, anyNode), (nodes) => {
+      const withLogs = nodes.map(([kind, said], at) => saying(kind(at), said));
+      expect(remediesOf(withLogs)).toEqual(remediesOf(nodes.map(([kind], at) => kind(at))));
+    }),
+  );
+});
+
+test('reports damaged data even if a certificate has expired too', () => {
+  const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
+  const down = findingsOf([well, well, damaged(2, 100, expired)]).find(({ rule }) => rule === 'member-down');
+  expect(down?.remedies).toEqual([{ args: ['member', 'rejoin', 'cp3'] }]);
 });
 
 test('treats "permission denied" as wrong file ownership, not as damage', () => {
