@@ -40,11 +40,17 @@ export function timeText(seconds: number): string {
 
 const bytesOf: Readonly<Record<string, number>> = { '': 1, K: 1024, M: 1024 ** 2, G: 1024 ** 3, T: 1024 ** 4 };
 
-/** Parses `50GiB`, `50Gi` or `50G`. All units are binary. @throws {Failure} `bad-size`, exit code 2. */
-export function sizeFlag(flag: string, text: string): number {
+/** Parses `50GiB`, `50Gi` or `50G`. All units are binary. @returns bytes, or undefined unless it is a positive size. */
+export function parseSize(text: string): number | undefined {
   const [, count = '', unit = ''] = /^(\d{1,15})([KMGT]?)(?:i?B?)$/.exec(text) ?? [];
   const bytes = Number(count) * (bytesOf[unit] ?? NaN);
-  if (count !== '' && Number.isSafeInteger(bytes) && bytes > 0) return bytes;
+  return Number.isSafeInteger(bytes) && bytes > 0 ? bytes : undefined;
+}
+
+/** Like `parseSize`. @throws {Failure} `bad-size`, exit code 2. */
+export function sizeFlag(flag: string, text: string): number {
+  const bytes = parseSize(text);
+  if (bytes !== undefined) return bytes;
   throw wrongUsage({ reason: 'bad-size', what: `${flag} takes a size, not "${text}"`, next: `${flag} 50GiB` });
 }
 

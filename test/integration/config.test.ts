@@ -30,7 +30,8 @@ async function valuesOf(name: string): Promise<string[] | undefined> {
 }
 
 test.each([
-  ['refuses a quota that the data would already fill', `quota=8 ${agreed}`, 5, /would fill this quota/],
+  ['asks for the unit of a tiny quota', `quota=8 ${agreed}`, 2, /has no unit.*config set quota=8GiB/s],
+  ['refuses a quota that the data would already fill', `quota=8KiB ${agreed}`, 5, /would fill this quota/],
   [
     'refuses a heartbeat interval that is too long for the election timeout',
     `heartbeat-interval=500 ${agreed}`,

@@ -100,10 +100,12 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
   const oldLease = keepsLease ? undefined : (before?.lease ?? (value && '0'));
   const how = inspected.isEncryptedHere ? ", encrypted with the API server's key" : '';
   const lines = [
-    `${value === undefined ? 'Delete' : before === undefined ? 'Create' : 'Replace'} ${title} in ${cluster}`,
-    ...(before && old ? [`  now    ${formatSize(old.value.length)}, revision ${before.modRevision}`] : []),
-    ...(value === undefined ? [] : [`  then   ${formatSize(value.length)}${how}`]),
-    ...(old === undefined ? [] : [`  the old value is saved to ${old.file}`]),
+    value === undefined
+      ? `Delete ${title} from ${cluster}`
+      : `${before === undefined ? 'Create' : 'Replace'} ${title} in ${cluster}`,
+    ...(before && old ? [`  current value: ${formatSize(old.value.length)}, written at revision ${before.modRevision}`] : []),
+    ...(value === undefined ? [] : [`  new value:     ${formatSize(value.length)}${how}`]),
+    ...(old === undefined ? [] : [`  so that you can undo this, the current value will be saved to ${old.file}`]),
     ...(oldLease === undefined || canSetLease ? [] : ['  warning: the agent is too old to restore the lease on undo']),
     ...dangers.map((danger) => `  warning: ${danger}`),
   ].join('\n');

@@ -1,3 +1,4 @@
+import { counted } from '../../../core/counted.ts';
 import { exitCode, Failure, messageOf, refusal, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { keyPrefixesOf } from '../../../core/kubernetes/key-name.ts';
 import { rangesDeleted, rangesPath } from '../../../core/protocol/key-changes.ts';
@@ -45,11 +46,12 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const { name: cluster } = reach.cluster;
   const file = `${cluster.replaceAll('/', '-')}-before-del-${formatStamp(new Date())}.db`;
   const lines = asText([
-    `Delete ${found.keys} keys (about ${formatSize(found.sizeBytes)}) ${describe(options)}, from ${cluster}`,
-    `  they include ${oneLine(found.resources.join(', '))}`,
-    ...(found.ageless === 0 ? [] : [`  ${found.ageless} keys stay, because their age is unknown`]),
-    `  a snapshot is saved to ${file} first`,
-    '  finalizers do not run; stop whatever creates these objects, or they will come back',
+    `Delete ${counted(found.keys, 'key')} (about ${formatSize(found.sizeBytes)}) from ${cluster}: ${describe(options)}`,
+    ...(flags.prefix === true ? [`  resources affected include: ${oneLine(found.resources.join(', '))}`] : []),
+    ...(found.ageless === 0 ? [] : [`  not deleted: ${counted(found.ageless, 'key')} whose age is unknown`]),
+    `  a snapshot of the whole database will be saved first, to ${file}`,
+    '  unlike kubectl delete, this runs no finalizers',
+    '  if a controller keeps creating these objects, stop it first',
     ...found.dangers.map((danger) => `  warning: ${oneLine(danger)}`),
   ]);
   if (flags.dryRun === true) {
@@ -62,7 +64,13 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const { mostRanges } = await send(reader, { ranges: [], revision: 0 });
   await save(reach, file, found, context);
   const deleted = await deleteAll(selection, { ...found, mostRanges }, { reader, file, context });
-  terminal.print(`Deleted ${deleted} keys. They are in ${file}: ${shell`kubectl etcd snapshot objects ${file}`}\n`);
+  terminal.print(
+    asText([
+      `Deleted ${counted(deleted, 'key')}. The snapshot ${file} still has them.`,
+      `  to get one back: ${shell`kubectl etcd snapshot put-back RESOURCE/NAME -n NAMESPACE --snapshot ${file}`}`,
+      `  to get all back: ${shell`kubectl etcd restore ${file}`} (this also undoes every later write)`,
+    ]),
+  );
   const left = found.keys - deleted;
   if (left > 0)
     terminal.note(`warning: ${left} keys were changed or deleted by others in the meantime; run this again`);
@@ -113,9 +121,9 @@ function assertOneGroup(typed: string, resources: readonly string[]): void {
 }
 
 function describe({ what, flags: { prefix, allNamespaces, namespace = 'default', olderThan } }: Options): string {
-  const place =
-    prefix === true ? `under ${what}` : `of ${what} in ${allNamespaces === true ? 'all namespaces' : namespace}`;
-  return oneLine(`${place}${olderThan === undefined ? '' : `, older than ${olderThan}`}`);
+  const namespaces = allNamespaces === true ? 'all namespaces' : `namespace ${namespace}`;
+  const place = prefix === true ? `keys that begin with ${what}` : `${what} in ${namespaces}`;
+  return oneLine(olderThan === undefined ? place : `${place}, older than ${olderThan}`);
 }
 
 function assertDeletable({ keys, ageless, dangers, resources }: Measured, options: Options): void {
@@ -130,7 +138,7 @@ function assertDeletable({ keys, ageless, dangers, resources }: Measured, option
   if (keys === 0)
     throw new Failure({
       reason: 'nothing-found',
-      what: `there are no keys ${describe(options)}`,
+      what: `there are no ${describe(options)}`,
       why: ageless === 0 ? undefined : `the age of ${ageless} keys is unknown`,
       next: 'kubectl etcd usage lists the resources; a resource without namespaces needs -A',
     });

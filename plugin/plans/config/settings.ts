@@ -1,8 +1,9 @@
 /** The valid values of each setting, and etcd's defaults. Pure. */
+import { counted } from '../../../core/counted.ts';
 import { etcdIs } from '../../../core/etcd-versions.ts';
 import { wrongUsage, type Failure } from '../../../core/failure.ts';
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
-import { sizeFlag } from '../../report/time-flag.ts';
+import { parseSize } from '../../report/time-flag.ts';
 import { formatSize } from '../../report/units.ts';
 
 /** Values as etcd reads them. Null removes a setting, so that etcd's default applies. */
@@ -21,7 +22,7 @@ const inMs = (value: string) => `${value} ms`;
 
 const settings: Readonly<Record<SettingName, Setting>> = {
   'quota-backend-bytes': {
-    parse: (text, name) => String(sizeFlag(name, text)),
+    parse: quotaBytes,
     defaultIn: () => String(2 * 1024 ** 3),
     show: (value) => (Number(value) < 0 ? 'no quota' : formatSize(Number(value))),
   },
@@ -88,6 +89,18 @@ export function valueInEffect(name: SettingName, written: string | null | undefi
 export function showSetting(name: SettingName, written: string | null | undefined, version: string): string {
   const value = valueInEffect(name, written, version);
   return `${settings[name].show?.(value) ?? value}${value === written ? '' : ' (default)'}`;
+}
+
+/** etcd's own flag takes bytes, so a plain number is valid. A small one must be a size whose unit was left out. */
+function quotaBytes(text: string, name: SettingName): string {
+  const bytes = parseSize(text);
+  if (bytes === undefined) throw badValue(name, text, 'a whole number with a unit, such as 8GiB or 2560MiB');
+  if (bytes >= 1024 ** 2 || !/^\d+$/.test(text)) return String(bytes);
+  throw wrongUsage({
+    reason: 'bad-setting',
+    what: `the quota ${text} has no unit, so it would mean ${counted(bytes, 'byte')}`,
+    next: `add the unit, for example: kubectl etcd config set quota=${text}${bytes < 100 ? 'GiB' : 'MiB'}`,
+  });
 }
 
 function milliseconds(mostMs: number): Setting['parse'] {

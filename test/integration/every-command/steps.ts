@@ -34,7 +34,7 @@ const keys: readonly Step[] = [
   ['ls /', 0, /\/colour\n\/shape/],
   ['usage', 0, /B live/],
   ['watch / --for 1s', 0, /0 writes/],
-  ['del /sha --prefix --dry-run', 0, /Delete 1 keys/],
+  ['del /sha --prefix --dry-run', 0, /Delete 1 key /],
   [`del /shape ${yes}`, 0, /Deleted \/shape/],
   ['history --deleted', 0, /No deletions/],
   ['undelete cm/none', 1, /found no deletion/],
