@@ -1,15 +1,12 @@
 import { Failure, messageOf } from '../../core/failure.ts';
 import type { RangeDeletion } from '../../core/protocol/key-changes.ts';
-import type { MemberEndpoint } from '../etcd/member-client.ts';
-import type { Etcd3 } from './etcd3-client.ts';
-
-interface Range {
-  readonly key: Buffer;
-  readonly range_end: Buffer;
-}
+import type { KeyRange, MemberEndpoint } from '../etcd/member-client.ts';
+import { RangeClient } from '../etcd/range-client.ts';
 
 /** etcd allows 128 operations in a transaction by default. */
 const rangesAtOnce = 100;
+/** Several ranges are read in one request only if it covers at most this many keys, because etcd loads their values. */
+const mostKeysRead = 1_000;
 
 const after = (key: Buffer) => Buffer.concat([key, Buffer.from([0])]);
 
@@ -18,64 +15,56 @@ const after = (key: Buffer) => Buffer.concat([key, Buffer.from([0])]);
  * @returns how many were deleted. @throws {Failure} `key-not-written`.
  */
 export async function deleteRanges(own: MemberEndpoint, node: string, { ranges, revision }: RangeDeletion) {
-  const { openEtcd3 } = await import('./etcd3-client.ts');
-  const etcd = openEtcd3(own);
-  const wanted = ranges.map(({ first, last }) => ({
-    key: Buffer.from(first, 'latin1'),
-    range_end: after(Buffer.from(last, 'latin1')),
-  }));
+  using etcd = new RangeClient(own);
+  const wanted = ranges
+    .map(({ first, last }) => ({ from: Buffer.from(first, 'latin1'), end: after(Buffer.from(last, 'latin1')) }))
+    .toSorted((one, other) => one.from.compare(other.from));
+  const groups = Array.from({ length: Math.ceil(wanted.length / rangesAtOnce) }, (_, at) =>
+    wanted.slice(at * rangesAtOnce, (at + 1) * rangesAtOnce),
+  );
   try {
-    // Send the transactions concurrently, so that etcd can batch its log writes.
-    const counts = await Promise.all(
-      Array.from({ length: Math.ceil(wanted.length / rangesAtOnce) }, async (_, at) =>
-        deleteSome(etcd, wanted.slice(at * rangesAtOnce, (at + 1) * rangesAtOnce), revision),
-      ),
-    );
-    return counts.reduce((sum, count) => sum + count, 0);
+    return await sumOf(groups, (group) => deleteSome(etcd, group, revision));
   } catch (thrown) {
     const what = 'etcd did not confirm the deletion';
     throw new Failure({ reason: 'key-not-written', what, node, why: messageOf(thrown), cause: thrown });
-  } finally {
-    etcd.close();
   }
 }
 
-async function deleteSome(etcd: Etcd3, ranges: readonly Range[], revision: number): Promise<number> {
-  const atOnce = await deleteIfUnchanged(etcd, ranges, revision);
-  if (typeof atOnce === 'number') return atOnce;
-  let deleted = 0;
-  for (const range of ranges) deleted += await deleteAroundNewer(etcd, range, revision);
-  return deleted;
+/** Sends the requests concurrently, so that etcd flushes its log once for many of them. */
+async function sumOf<Part>(parts: readonly Part[], count: (part: Part) => Promise<number>): Promise<number> {
+  return (await Promise.all(parts.map(count))).reduce((sum, each) => sum + each, 0);
 }
 
-/** @returns `full` if etcd rejects the transaction, as older versions do when the quota is reached. */
-async function deleteIfUnchanged({ kv }: Etcd3, ranges: readonly Range[], revision: number) {
-  try {
-    const { succeeded, responses } = await kv.txn({
-      compare: ranges.map((range) => ({ ...range, target: 'Mod', result: 'Less', mod_revision: revision + 1 })),
-      success: ranges.map((range) => ({ request_delete_range: range })),
-    });
-    if (!succeeded) return 'changed';
-    return responses.reduce((sum, each) => sum + Number(each.response_delete_range.deleted), 0);
-  } catch (thrown) {
-    if (messageOf(thrown).includes('database space exceeded')) return 'full';
-    throw thrown;
-  }
+async function deleteSome(etcd: RangeClient, ranges: readonly KeyRange[], revision: number): Promise<number> {
+  const outcome = await etcd.deleteIfUnchanged(ranges, revision);
+  if (typeof outcome === 'number') return outcome;
+  const unchanged = await withoutNewer(etcd, ranges, revision);
+  // An etcd above its quota accepts no writes, so the ranges can't have changed since we read them.
+  if (outcome === 'full') return await sumOf(unchanged, (range) => etcd.delete(range));
+  return await sumOf(unchanged, async (range) => {
+    const again = await etcd.deleteIfUnchanged([range], revision);
+    if (again === 'full') return await deleteSome(etcd, [range], revision);
+    // Someone keeps writing into this range, so leave it alone.
+    return again === 'changed' ? 0 : again;
+  });
 }
 
-/** Deletes the gaps between the newer keys. Leaves a gap alone if someone writes into it in the meantime. */
-async function deleteAroundNewer(etcd: Etcd3, range: Range, revision: number): Promise<number> {
-  const { kvs } = await etcd.kv.range({ ...range, keys_only: true, min_mod_revision: revision + 1 });
-  let deleted = 0;
-  let key = range.key;
-  for (const end of [...kvs.map((newer) => newer.key), range.range_end]) {
-    const gap = { key, range_end: end };
-    key = after(end);
-    if (gap.key.compare(end) >= 0) continue;
-    const outcome = await deleteIfUnchanged(etcd, [gap], revision);
-    // An etcd that has reached its quota accepts no writes, so the gap can't have changed since we read it.
-    if (outcome === 'full') deleted += Number((await etcd.kv.deleteRange(gap)).deleted);
-    else if (outcome !== 'changed') deleted += outcome;
+/** Cuts the keys that were written after `revision` out of the ranges, which must be in ascending order. */
+async function withoutNewer(etcd: RangeClient, ranges: readonly KeyRange[], revision: number): Promise<KeyRange[]> {
+  const [first] = ranges;
+  if (first === undefined) return [];
+  const end = ranges.reduce((last, range) => (range.end.compare(last) > 0 ? range.end : last), first.end);
+  const span = { from: first.from, end };
+  if (ranges.length > 1 && (await etcd.count(span)) > mostKeysRead) {
+    const half = Math.ceil(ranges.length / 2);
+    const lower = await withoutNewer(etcd, ranges.slice(0, half), revision);
+    return [...lower, ...(await withoutNewer(etcd, ranges.slice(half), revision))];
   }
-  return deleted;
+  const newer = await etcd.writtenAfter(span, revision);
+  return ranges.flatMap((range) => {
+    const inside = newer.filter((key) => key.compare(range.from) >= 0 && key.compare(range.end) < 0);
+    return [range.from, ...inside.map(after)]
+      .map((from, at) => ({ from, end: inside[at] ?? range.end }))
+      .filter((gap) => gap.from.compare(gap.end) < 0);
+  });
 }

@@ -4,7 +4,7 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { pluginProgram, startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { pluginProgram, startLocalCluster } from '../local/local-cluster.ts';
 import { RawEtcd } from './fill.ts';
 import { peakBytes, processorSeconds } from './peak-memory.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
@@ -47,10 +47,11 @@ interface Case {
 async function timed(flood: Flood, { flags, expected, isFull }: Case) {
   const directory = join(flood.directory, 'flood');
   try {
-    await using cluster = await startLocalCluster({ directory, etcdDirectory: await directoryOfEtcd(), members: 1 });
+    const etcdDirectory = await directoryOfEtcd();
+    await using cluster = await startLocalCluster({ directory, etcdDirectory, members: 1 });
     flood.say(`writing ${flood.keys} objects`);
     await fill(cluster.member('n1').clientUrl, flood);
-    if (isFull) await lowerQuota(cluster);
+    if (isFull) await new Scene(cluster, etcdDirectory).lowerQuota();
     const { agent, etcd } = cluster.member('n1');
     const used = () => Promise.all([agent, etcd].map(async ({ pid = 0 }) => (await processorSeconds(pid)) ?? NaN));
     const before = await used();
@@ -71,13 +72,6 @@ async function timed(flood: Flood, { flags, expected, isFull }: Case) {
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
-}
-
-async function lowerQuota(cluster: LocalCluster): Promise<void> {
-  await cluster.killEtcd('n1');
-  await new Scene(cluster, '').configure('n1', (command) => [...command, '--quota-backend-bytes=1000000']);
-  await cluster.launchDescribed('n1');
-  await cluster.untilHealthy('n1');
 }
 
 /** Writes the custom resources. Their names are hashes, like generated names, so key order says nothing about age. */

@@ -3,9 +3,11 @@ import { copyFile, cp, rename, rm, stat, truncate } from 'node:fs/promises';
 import { readKnown, type KnownMember } from '../../agent/data-guard/known-member.ts';
 import { until } from '../lab/command.ts';
 import type { Disaster } from './disaster.ts';
-import { firstLogFile, keyOf, type Scene } from './scene.ts';
+import { firstLogFile, keyOf, prefix, type Scene } from './scene.ts';
 
 interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual'> {
+  /** Set to also apply it to the only member of a cluster. salvage.ts has more such cases. */
+  readonly alone?: Pick<Disaster, 'lost'>;
   /** Kills the node's etcd and damages its files. */
   readonly apply: (scene: Scene, node: string) => Promise<void>;
 }
@@ -32,6 +34,8 @@ async function setDatabaseBack(scene: Scene, node: string): Promise<void> {
 const staleError =
   "failed to recover v3 backend from snapshot: failed to find database snapshot file (snap: snapshot file doesn't exist)";
 
+const afterDatabase = 'Writes that had not reached the database yet, usually those of the last 100 ms.';
+
 const damages: readonly Damage[] = [
   {
     symptom: 'A page of the database is zeroed',
@@ -45,6 +49,7 @@ const damages: readonly Damage[] = [
   },
   {
     symptom: 'The database is cut short',
+    alone: {},
     apply: whileOff(async (scene, node) => truncate(scene.database(node), 12_288)),
   },
   {
@@ -52,8 +57,13 @@ const damages: readonly Damage[] = [
     error: staleError,
     apply: whileOff(async (scene, node) => truncate(scene.database(node), 0)),
   },
-  { symptom: 'The database was deleted', error: staleError, apply: remove('data/member/snap/db') },
-  { symptom: 'The database is older than the last raft snapshot', error: staleError, apply: setDatabaseBack },
+  { symptom: 'The database was deleted', error: staleError, alone: {}, apply: remove('data/member/snap/db') },
+  {
+    symptom: 'The database is older than the last raft snapshot',
+    error: staleError,
+    alone: {},
+    apply: setDatabaseBack,
+  },
   { symptom: 'A record of the write-ahead log is damaged', error: 'walpb: crc mismatch', apply: spoilLog, usual: true },
   {
     symptom: 'An older file of the write-ahead log is damaged',
@@ -66,14 +76,16 @@ const damages: readonly Damage[] = [
   },
   {
     symptom: 'The write-ahead log is cut short',
+    alone: { lost: afterDatabase },
     apply: whileOff(async (scene, node) => truncate(await scene.newest(node, 'wal'), 4096)),
   },
   {
     symptom: 'The write-ahead log was deleted',
+    alone: { lost: afterDatabase },
     error: 'has already been bootstrapped',
     apply: remove('data/member/wal'),
   },
-  { symptom: 'The snap directory was deleted', apply: remove('data/member/snap') },
+  { symptom: 'The snap directory was deleted', alone: {}, apply: remove('data/member/snap') },
   { symptom: 'The data directory was deleted', error: 'has already been bootstrapped', apply: remove('data') },
 ];
 
@@ -88,6 +100,12 @@ const ofOne = damages.map(({ apply, ...texts }): Disaster => ({
     await scene.write(2);
   },
 }));
+
+const ofOnly = damages.flatMap(({ symptom, apply, alone }): Disaster[] => {
+  if (alone === undefined) return [];
+  const cure = 'Salvages a snapshot from the files that are left, and restores it (`salvage --restore`).';
+  return [{ ...alone, symptom, members: 1, cure, injure: (scene) => apply(scene, 'n1') }];
+});
 
 const recovers = 'Builds a new cluster from the sound member (`recover`), and rejoins the others.';
 const onlyTheirs = 'Writes that only the two damaged members had.';
@@ -147,7 +165,7 @@ const ofTwo: readonly Disaster[] = [
   },
 ];
 
-export const damagedFiles: readonly Disaster[] = [...ofOne, ...ofTwo];
+export const damagedFiles: readonly Disaster[] = [...ofOne, ...ofTwo, ...ofOnly];
 
 /** Waits until n3's agent has recorded this about its member. */
 async function untilRemembered(scene: Scene, holds: (known: KnownMember) => boolean): Promise<void> {
@@ -203,6 +221,18 @@ export const oddData: readonly Disaster[] = [
       await scene.spoil(scene.database('n3'), keyOf(25), 'bytes');
       await scene.configure('n3', (command) => [...command, '--experimental-initial-corrupt-check=true']);
       await scene.crash('n3');
+    },
+  },
+  {
+    symptom: 'The API server cannot decode an object, so it cannot list its resource',
+    members: 1,
+    cure: 'Names the object, and leaves `del` to you.',
+    person: /cannot list configmaps/,
+    advised: ['del', `${prefix}torn`],
+    injure: async (scene) => {
+      const namespace = '{"apiVersion":"v1","kind":"Namespace"}';
+      await scene.etcdctl('n1', ['put', '/registry/namespaces/kube-system', namespace]);
+      await scene.etcdctl('n1', ['put', `${prefix}torn`, '{"apiVersion":"v1","ki']);
     },
   },
   {

@@ -30,10 +30,7 @@ export const fullQuota: readonly Disaster[] = [
     members: 1,
     cure: 'Raises it (`config set`).',
     injure: async (scene) => {
-      await scene.powerCut();
-      await scene.configure('n1', (command) => [...command, '--quota-backend-bytes=8192']);
-      await scene.start();
-      await scene.cluster.untilHealthy('n1');
+      await scene.lowerQuota();
       await flood(scene);
     },
   },

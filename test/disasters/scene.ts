@@ -110,6 +110,14 @@ export class Scene {
     }
   }
 
+  /** Restarts the only member with a quota that its database already exceeds. */
+  async lowerQuota(): Promise<void> {
+    await this.powerCut();
+    await this.configure('n1', (command) => [...command, '--quota-backend-bytes=8192']);
+    await this.start();
+    await this.cluster.untilHealthy('n1');
+  }
+
   /** Writes until every member has begun a new file of its write-ahead log, and has taken raft snapshots since. */
   async outgrowFirstLogFile(): Promise<void> {
     for (let count = 0; count < 48; count += 1) await this.#put('n1', '/history', 'x'.repeat(1_400_000));

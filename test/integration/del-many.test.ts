@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { deleteRanges } from '../../agent/keys/delete-ranges.ts';
 import { openEtcd3, type Etcd3 } from '../../agent/keys/etcd3-client.ts';
+import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
@@ -89,4 +90,20 @@ test('doctor finds an object that cannot be decoded, and its advice removes it',
   expect(await doctor()).toContain(`kubectl etcd del ${reports}a/torn`);
   expect(await del(`${reports}a/torn`)).toMatchObject({ code: 0 });
   expect(await doctor()).not.toContain('cannot read');
+}, 60_000);
+
+test('above the quota, deletes scattered ranges and keeps the newer keys and those in between', async () => {
+  const names = Array.from({ length: 3_000 }, (_, at) => String(at).padStart(4, '0'));
+  const put = (name: string) => etcd.put(`/wide/${name}`).value('x');
+  const revision = Math.max(...(await Promise.all(names.map(put))).map(({ header }) => Number(header.revision)));
+  const newer = ['0000', '1501', '2982'];
+  for (const name of newer) await put(name);
+  await new Scene(cluster, await directoryOfEtcd()).lowerQuota();
+  const ranges = names.flatMap((name, at) =>
+    at % 20 === 0 ? { first: `/wide/${name}`, last: `/wide/${names[at + 2]}` } : [],
+  );
+  expect(await deleteRanges(endpoint(), 'n1', { ranges, revision })).toBe(3 * ranges.length - newer.length);
+  etcd.close();
+  etcd = openEtcd3(endpoint());
+  expect(await keysUnder('/wide/')).toEqual(names.filter((name, at) => at % 20 > 2 || newer.includes(name)));
 }, 60_000);

@@ -103,7 +103,9 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
     value === undefined
       ? `Delete ${title} from ${cluster}`
       : `${before === undefined ? 'Create' : 'Replace'} ${title} in ${cluster}`,
-    ...(before && old ? [`  current value: ${formatSize(old.value.length)}, written at revision ${before.modRevision}`] : []),
+    ...(before && old
+      ? [`  current value: ${formatSize(old.value.length)}, written at revision ${before.modRevision}`]
+      : []),
     ...(value === undefined ? [] : [`  new value:     ${formatSize(value.length)}${how}`]),
     ...(old === undefined ? [] : [`  so that you can undo this, the current value will be saved to ${old.file}`]),
     ...(oldLease === undefined || canSetLease ? [] : ['  warning: the agent is too old to restore the lease on undo']),

@@ -1,0 +1,87 @@
+/** The calls that delete ranges of keys. Decodes little of each reply, because a flood takes hundreds of thousands. */
+import * as v from 'valibot';
+import { decode } from '../../core/protocol/decode.ts';
+import { bool, bytes, definitionsOf, i64, list, message, service } from '../grpc/definitions.ts';
+import { GrpcError } from '../grpc/session.ts';
+import { GrpcEndpoint } from '../grpc/unary.ts';
+import type { KeyRange, MemberEndpoint } from './member-client.ts';
+
+const int = (id: number) => ({ type: 'int32', id });
+
+/** The field numbers are those of rpc.proto (3.4 to 3.7). */
+const definitions = definitionsOf({
+  etcdserverpb: {
+    nested: {
+      RangeRequest: {
+        fields: { from: bytes(1), end: bytes(2), keysOnly: bool(8), countOnly: bool(9), leastRevision: i64(10) },
+      },
+      KeyValue: { fields: { key: bytes(1) } },
+      RangeResponse: { fields: { kvs: list('KeyValue', 2), count: int(4) } },
+      DeleteRangeRequest: { fields: { from: bytes(1), end: bytes(2) } },
+      DeleteRangeResponse: { fields: { deleted: int(2) } },
+      Compare: { fields: { result: int(1), target: int(2), from: bytes(3), revision: i64(6), end: bytes(64) } },
+      RequestOp: { fields: { range: message('DeleteRangeRequest', 3) } },
+      ResponseOp: { fields: { range: message('DeleteRangeResponse', 3) } },
+      TxnRequest: { fields: { compare: list('Compare', 1), success: list('RequestOp', 2) } },
+      TxnResponse: { fields: { succeeded: bool(2), responses: list('ResponseOp', 3) } },
+      KV: service(['Range', 'DeleteRange', 'Txn']),
+    },
+  },
+});
+/** Compare.LESS and Compare.MOD. */
+const modifiedBefore = { result: 2, target: 2 };
+
+const rangeReply = v.object({ kvs: v.array(v.object({ key: v.instance(Buffer) })), count: v.number() });
+const deleteReply = v.object({ deleted: v.number() });
+const txnReply = v.object({ succeeded: v.boolean(), responses: v.array(v.object({ range: deleteReply })) });
+
+const answerWithinMs = 30_000;
+
+/** Every call needs a quorum, and none is retried. @throws {GrpcError}. */
+export class RangeClient implements Disposable {
+  readonly #endpoint: GrpcEndpoint;
+
+  constructor(endpoint: MemberEndpoint) {
+    this.#endpoint = new GrpcEndpoint({ ...endpoint, definitions });
+  }
+
+  /** Cheap for etcd, which needs only its index. */
+  async count(range: KeyRange): Promise<number> {
+    return (await this.#call(rangeReply, 'Range', { ...range, countOnly: true })).count;
+  }
+
+  /** The keys that were written after `revision`, ascending. etcd loads all of the range's values to find them. */
+  async writtenAfter(range: KeyRange, revision: number): Promise<Buffer[]> {
+    const { kvs } = await this.#call(rangeReply, 'Range', { ...range, keysOnly: true, leastRevision: revision + 1 });
+    return kvs.map(({ key }) => key);
+  }
+
+  /** Works even above the quota. @returns how many keys were deleted. */
+  async delete(range: KeyRange): Promise<number> {
+    return (await this.#call(deleteReply, 'DeleteRange', range)).deleted;
+  }
+
+  /**
+   * Deletes the ranges in one transaction, unless a key in them was written after `revision`.
+   * @returns how many keys were deleted; `full` if etcd is above its quota, and rejects every transaction.
+   */
+  async deleteIfUnchanged(ranges: readonly KeyRange[], revision: number): Promise<number | 'changed' | 'full'> {
+    const compare = ranges.map((range) => ({ ...range, ...modifiedBefore, revision: revision + 1 }));
+    try {
+      const reply = await this.#call(txnReply, 'Txn', { compare, success: ranges.map((range) => ({ range })) });
+      return reply.succeeded ? reply.responses.reduce((sum, { range }) => sum + range.deleted, 0) : 'changed';
+    } catch (thrown) {
+      if (thrown instanceof GrpcError && thrown.message.includes('database space exceeded')) return 'full';
+      throw thrown;
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#endpoint[Symbol.dispose]();
+  }
+
+  async #call<Schema extends Parameters<typeof decode>[0]>(schema: Schema, method: string, request: object) {
+    const reply = await this.#endpoint.call('etcdserverpb.KV', method, request, answerWithinMs);
+    return decode(schema, reply, { what: `etcd's reply to ${method}` });
+  }
+}
