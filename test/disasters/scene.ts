@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import type { ProcessDescription } from '../../agent/host/process.ts';
+import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin, type Ran } from '../local/run-plugin.ts';
@@ -115,7 +116,9 @@ export class Scene {
     await this.powerCut();
     await this.configure('n1', (command) => [...command, '--quota-backend-bytes=8192']);
     await this.start();
-    await this.cluster.untilHealthy('n1');
+    // The health check fails once etcd has raised its alarm.
+    const serves = () => this.etcdctl('n1', ['get', '/']).then(() => true as const, String);
+    await until('etcd to serve', serves, { timeoutMs: 120_000 });
   }
 
   /** Writes until every member has begun a new file of its write-ahead log, and has taken raft snapshots since. */
