@@ -142,19 +142,21 @@ class Listing {
       const whole = rangeOf(name, isPrefix);
       let page = this.#first ?? (await this.#page(whole));
       this.#first = undefined;
-      if (page.more && page.count > mostByPages && (yield* this.#fromFile(name))) continue;
-      for (let range: KeyRange | undefined = whole; range !== undefined;) {
+      let isLarge = page.more && page.count > mostByPages;
+      for (let range: KeyRange | undefined = whole; range !== undefined; isLarge = false) {
         const keys = page.kvs.map((keyValue) => this.#add(keyValue));
+        // Send the first page before scanning the file: a caller may only want to know whether there are any keys.
         yield this.#writer.take();
         this.#signal.throwIfAborted();
+        if (isLarge && (yield* this.#fromFile(name, keys.at(-1) ?? ''))) break;
         range = nextRange(range, listedPage(page, keys), whole.end);
         if (range !== undefined) page = await this.#page(range);
       }
     }
   }
 
-  /** @returns false if the file can't be used. */
-  async *#fromFile(prefix: string): AsyncGenerator<Buffer, boolean, undefined> {
+  /** Lists the keys after `lastSent`. @returns false if the file can't be used. */
+  async *#fromFile(prefix: string, lastSent: string): AsyncGenerator<Buffer, boolean, undefined> {
     const [signal, revision, writer] = [this.#signal, this.#revision, this.#writer];
     await using held = await HeldDatabase.of(this.#own, signal);
     if (held === undefined) return false;
@@ -162,7 +164,8 @@ class Listing {
     const source = held.source();
     const database = await openDatabase(source);
     for await (const record of readKeys({ database, prefixes: [prefix], revision, signal })) {
-      const { createdSeconds } = record;
+      const { key, createdSeconds } = record;
+      if (key <= lastSent) continue;
       if (values !== true) writer.add(record);
       else if (timesOnly === true && createdSeconds !== undefined)
         writer.addWithValue(record, onlyCreated(createdSeconds));

@@ -63,7 +63,7 @@ export class RangeClient implements Disposable {
 
   /**
    * Deletes the ranges in one transaction, unless a key in them was written after `revision`.
-   * @returns how many keys were deleted; `full` if etcd is above its quota, and rejects every transaction.
+   * @returns how many keys were deleted; `full` if etcd rejects the transaction, as older versions do above their quota.
    */
   async deleteIfUnchanged(ranges: readonly KeyRange[], revision: number): Promise<number | 'changed' | 'full'> {
     const compare = ranges.map((range) => ({ ...range, ...modifiedBefore, revision: revision + 1 }));

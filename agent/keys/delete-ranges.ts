@@ -3,8 +3,11 @@ import type { RangeDeletion } from '../../core/protocol/key-changes.ts';
 import type { KeyRange, MemberEndpoint } from '../etcd/member-client.ts';
 import { RangeClient } from '../etcd/range-client.ts';
 
-/** etcd allows 128 operations in a transaction by default. */
-const rangesAtOnce = 100;
+/**
+ * The number of ranges in a transaction, for each attempt; etcd allows 128 by default. The last attempt takes them one by
+ * one, so that a range that someone keeps writing into doesn't hold up the others.
+ */
+const rangesByAttempt = [100, 100, 1];
 /** Several ranges are read in one request only if it covers at most this many keys, because etcd loads their values. */
 const mostKeysRead = 1_000;
 
@@ -19,11 +22,8 @@ export async function deleteRanges(own: MemberEndpoint, node: string, { ranges, 
   const wanted = ranges
     .map(({ first, last }) => ({ from: Buffer.from(first, 'latin1'), end: after(Buffer.from(last, 'latin1')) }))
     .toSorted((one, other) => one.from.compare(other.from));
-  const groups = Array.from({ length: Math.ceil(wanted.length / rangesAtOnce) }, (_, at) =>
-    wanted.slice(at * rangesAtOnce, (at + 1) * rangesAtOnce),
-  );
   try {
-    return await sumOf(groups, (group) => deleteSome(etcd, group, revision));
+    return await deleteInGroups(etcd, { ranges: wanted, revision, attempt: 0 });
   } catch (thrown) {
     const what = 'etcd did not confirm the deletion';
     throw new Failure({ reason: 'key-not-written', what, node, why: messageOf(thrown), cause: thrown });
@@ -35,17 +35,26 @@ async function sumOf<Part>(parts: readonly Part[], count: (part: Part) => Promis
   return (await Promise.all(parts.map(count))).reduce((sum, each) => sum + each, 0);
 }
 
-async function deleteSome(etcd: RangeClient, ranges: readonly KeyRange[], revision: number): Promise<number> {
-  const outcome = await etcd.deleteIfUnchanged(ranges, revision);
-  if (typeof outcome === 'number') return outcome;
-  const unchanged = await withoutNewer(etcd, ranges, revision);
-  // An etcd above its quota accepts no writes, so the ranges can't have changed since we read them.
-  if (outcome === 'full') return await sumOf(unchanged, (range) => etcd.delete(range));
-  return await sumOf(unchanged, async (range) => {
-    const again = await etcd.deleteIfUnchanged([range], revision);
-    if (again === 'full') return await deleteSome(etcd, [range], revision);
-    // Someone keeps writing into this range, so leave it alone.
-    return again === 'changed' ? 0 : again;
+async function deleteInGroups(
+  etcd: RangeClient,
+  {
+    ranges,
+    revision,
+    attempt,
+  }: { readonly ranges: readonly KeyRange[]; readonly revision: number; readonly attempt: number },
+): Promise<number> {
+  const size = rangesByAttempt[attempt];
+  if (size === undefined) return 0;
+  const groups = Array.from({ length: Math.ceil(ranges.length / size) }, (_, at) =>
+    ranges.slice(at * size, (at + 1) * size),
+  );
+  return await sumOf(groups, async (group) => {
+    const outcome = await etcd.deleteIfUnchanged(group, revision);
+    if (typeof outcome === 'number') return outcome;
+    const unchanged = await withoutNewer(etcd, group, revision);
+    // An etcd above its quota accepts no writes, so the ranges can't have changed since we read them.
+    if (outcome === 'full') return await sumOf(unchanged, (range) => etcd.delete(range));
+    return await deleteInGroups(etcd, { ranges: unchanged, revision, attempt: attempt + 1 });
   });
 }
 

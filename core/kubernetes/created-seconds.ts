@@ -17,7 +17,7 @@ let at = 0;
  */
 export function createdSecondsOf(bytes: Buffer, start: number, end: number): number | undefined {
   if (bytes[start] === openBrace) return createdInJson(bytes, start, end);
-  for (const [index, byte] of magic.entries()) if (bytes[start + index] !== byte) return undefined;
+  if (!standsAt(bytes, start, magic)) return undefined;
   // runtime.Unknown holds the type, then the object, which starts with its metadata.
   const object = fieldIn(bytes, start + magic.length, end, (2 << 3) | 2);
   if (object < 0) return undefined;
@@ -57,14 +57,22 @@ function createdInJson(bytes: Buffer, start: number, end: number): number | unde
   return undefined;
 }
 
-function standsAt(bytes: Buffer, index: number, text: Buffer): boolean {
+function standsAt(bytes: Buffer, index: number, text: ArrayLike<number>): boolean {
   for (let offset = 0; offset < text.length; offset += 1) if (bytes[index + offset] !== text[offset]) return false;
   return true;
 }
 
-/** Builds a minimal object that holds only this creation time, in a form that `createdSecondsOf` can read. */
+/**
+ * Builds a minimal object that holds only this creation time, in latin1. Uses protobuf, because formatting and parsing a
+ * date would take much of a listing's time.
+ */
 export function onlyCreated(seconds: number): string {
-  return `{"metadata":{"creationTimestamp":"${new Date(seconds * 1000).toISOString().slice(0, -5)}Z"}}`;
+  const time = [1 << 3];
+  let rest = seconds;
+  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) time.push((rest % 0x80) | 0x80);
+  const length = time.push(rest);
+  const heads = [(2 << 3) | 2, length + 4, (1 << 3) | 2, length + 2, creationTimestamp, length];
+  return String.fromCharCode(...magic, ...heads, ...time);
 }
 
 /**

@@ -22,36 +22,24 @@ const aimSeconds = 120;
 const keysAtOnce = 125;
 
 export async function measureDeleteFlood(flood: Flood): Promise<Table> {
-  const older = { flags: ['--older-than', '1d'], expected: flood.keys / 2 };
-  const runs = [
-    await timed(flood, { flags: [], expected: flood.keys, isFull: true }),
-    await timed(flood, { ...older, isFull: false }),
-    await timed(flood, { ...older, isFull: true }),
-  ];
+  const runs = [await timed(flood, [], flood.keys), await timed(flood, ['--older-than', '1d'], flood.keys / 2)];
   const slowest = Math.max(...runs.map(({ tookSeconds }) => tookSeconds));
   return {
-    title: `Deleting from a flood of ${flood.keys} objects, the snapshot included`,
-    columns: ['command', 'quota', 'deleted', 'time', 'CPU: plugin', 'agent', 'etcd', 'memory: plugin', 'agent'],
+    title: `Deleting from a flood of ${flood.keys} objects under a NOSPACE alarm, the snapshot included`,
+    columns: ['command', 'deleted', 'time', 'CPU: plugin', 'agent', 'etcd', 'memory: plugin', 'agent'],
     rows: runs.map(({ row }) => row),
-    findings: [`The slowest takes ${seconds(slowest)}; the aim is ${aimSeconds} s for a million.`],
+    findings: [`The slower one takes ${seconds(slowest)}; the aim is ${aimSeconds} s for a million.`],
   };
 }
 
-interface Case {
-  readonly flags: readonly string[];
-  readonly expected: number;
-  /** Whether the database is above its quota. etcd then rejects transactions, so `del` takes another path. */
-  readonly isFull: boolean;
-}
-
-async function timed(flood: Flood, { flags, expected, isFull }: Case) {
+async function timed(flood: Flood, flags: readonly string[], expected: number) {
   const directory = join(flood.directory, 'flood');
   try {
     const etcdDirectory = await directoryOfEtcd();
     await using cluster = await startLocalCluster({ directory, etcdDirectory, members: 1 });
     flood.say(`writing ${flood.keys} objects`);
     await fill(cluster.member('n1').clientUrl, flood);
-    if (isFull) await new Scene(cluster, etcdDirectory).lowerQuota();
+    await new Scene(cluster, etcdDirectory).lowerQuota();
     const { agent, etcd } = cluster.member('n1');
     const used = () => Promise.all([agent, etcd].map(async ({ pid = 0 }) => (await processorSeconds(pid)) ?? NaN));
     const before = await used();
@@ -63,7 +51,6 @@ async function timed(flood: Flood, { flags, expected, isFull }: Case) {
     const ofServers = (await used()).map((now, at) => now - (before[at] ?? NaN));
     const row = [
       `\`${words.join(' ')}\``,
-      isFull ? 'exceeded' : 'not reached',
       String(expected),
       ...[run.seconds, run.processorSeconds, ...ofServers].map(seconds),
       ...[run.peakBytes, (await peakBytes(agent.pid ?? 0)) ?? NaN].map(megabytes),

@@ -1,12 +1,14 @@
 /** Deletes a flood of objects from a real etcd. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { MemberClient } from '../../agent/etcd/member-client.ts';
 import { deleteRanges } from '../../agent/keys/delete-ranges.ts';
 import { openEtcd3, type Etcd3 } from '../../agent/keys/etcd3-client.ts';
 import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 
 let cluster: LocalCluster;
 let etcd: Etcd3;
@@ -92,18 +94,23 @@ test('doctor finds an object that cannot be decoded, and its advice removes it',
   expect(await doctor()).not.toContain('cannot read');
 }, 60_000);
 
-test('above the quota, deletes scattered ranges and keeps the newer keys and those in between', async () => {
-  const names = Array.from({ length: 3_000 }, (_, at) => String(at).padStart(4, '0'));
-  const put = (name: string) => etcd.put(`/wide/${name}`).value('x');
-  const revision = Math.max(...(await Promise.all(names.map(put))).map(({ header }) => Number(header.revision)));
-  const newer = ['0000', '1501', '2982'];
-  for (const name of newer) await put(name);
-  await new Scene(cluster, await directoryOfEtcd()).lowerQuota();
-  const ranges = names.flatMap((name, at) =>
-    at % 20 === 0 ? { first: `/wide/${name}`, last: `/wide/${names[at + 2]}` } : [],
-  );
-  expect(await deleteRanges(endpoint(), 'n1', { ranges, revision })).toBe(3 * ranges.length - newer.length);
-  etcd.close();
-  etcd = openEtcd3(endpoint());
-  expect(await keysUnder('/wide/')).toEqual(names.filter((name, at) => at % 20 > 2 || newer.includes(name)));
-}, 60_000);
+// etcd 3.4 rejects every transaction above its quota, so the agent has to delete without one.
+testAll(
+  'above the quota of etcd 3.4, deletes scattered ranges and keeps the newer keys and those in between',
+  async () => {
+    const [directory, etcdDirectory] = [`${cluster.directory}/old`, await directoryOfEtcd('3.4')];
+    await using full = await startLocalCluster({ directory, etcdDirectory, members: 1 });
+    const scene = new Scene(full, etcdDirectory);
+    const own = { url: full.member('n1').clientUrl, credentials: {} };
+    const keys = Array.from({ length: 3_000 }, (_, at) => `/wide/${String(at).padStart(4, '0')}`);
+    const newer = ['/wide/0000', '/wide/1501', '/wide/2982'];
+    using client = new MemberClient(own);
+    for (const some of [keys, newer]) await Promise.all(some.map((key) => client.put(key, 'x', 30_000)));
+    await scene.lowerQuota();
+    const ranges = keys.flatMap((first, at) => (at % 20 === 0 ? { first, last: keys[at + 2] ?? '' } : []));
+    expect(await deleteRanges(own, 'n1', { ranges, revision: 1 + keys.length })).toBe(3 * ranges.length - newer.length);
+    const left = (await scene.etcdctl('n1', ['get', '/wide/', '--prefix', '--keys-only'])).trim().split(/\s+/);
+    expect(left).toEqual(keys.filter((key, at) => at % 20 > 2 || newer.includes(key)));
+  },
+  120_000,
+);

@@ -19,6 +19,8 @@ export class KeyRun {
   #endBytes = 0;
   #starts = new Uint32Array(1024);
   #count = 0;
+  /** How many bytes all keys have in common with the first. Sorting skips them. */
+  #sharedBytes = 0;
 
   /** @param fullBytes the size at which the run counts as full. */
   constructor(fullBytes: number) {
@@ -43,6 +45,11 @@ export class KeyRun {
     }
     this.#starts[this.#count++] = start;
     encode(record, this.#bytes, start);
+    const bytes = this.#bytes;
+    const most = Math.min(start === 0 ? Infinity : this.#sharedBytes, record.key.length);
+    let shared = 0;
+    while (shared < most && bytes[start + headBytes + shared] === bytes[headBytes + shared]) shared += 1;
+    this.#sharedBytes = shared;
   }
 
   clear(): void {
@@ -74,11 +81,10 @@ export class KeyRun {
 
   #order(): Uint32Array {
     const bytes = this.#bytes;
+    const skipped = headBytes + this.#sharedBytes;
     return this.#starts
       .subarray(0, this.#count)
-      .sort((a, b) =>
-        compareRanges(bytes, a + headBytes, entryEnd(bytes, a), bytes, b + headBytes, entryEnd(bytes, b)),
-      );
+      .sort((a, b) => compareRanges(bytes, a + skipped, entryEnd(bytes, a), bytes, b + skipped, entryEnd(bytes, b)));
   }
 }
 
@@ -111,8 +117,8 @@ function decode(bytes: Buffer, start: number): KeyRecord {
     sub: numberAt(2),
     version: numberAt(3),
     valueBytes: numberAt(4),
-    ...(createdSeconds === 0 ? {} : { createdSeconds }),
-    ...(lease === 0n ? {} : { lease: lease.toString(16) }),
+    lease: lease === 0n ? undefined : lease.toString(16),
+    createdSeconds: createdSeconds === 0 ? undefined : createdSeconds,
   };
 }
 

@@ -1,4 +1,3 @@
-import { defined } from '../../defined.ts';
 import type { From } from '../../protocol/decode.ts';
 import { readRecords, RecordReader, type LiveKey } from '../../protocol/key-records.ts';
 import { KeyValueParser } from './key-value.ts';
@@ -45,7 +44,7 @@ export function keyValueOf(
     createRevision,
     modRevision,
     version,
-    ...defined({ lease: parser.lease(bytes) }),
+    lease: parser.lease(bytes),
     value: Buffer.from(bytes.subarray(parser.valueStart, parser.valueEnd)),
   };
 }

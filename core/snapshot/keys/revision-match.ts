@@ -1,5 +1,4 @@
 import type { Page } from '../../bbolt/page.ts';
-import { defined } from '../../defined.ts';
 import { createdSecondsOf } from '../../kubernetes/created-seconds.ts';
 import { parseRevision, type Revision } from '../revision.ts';
 import type { KeySet } from './key-set.ts';
@@ -61,7 +60,6 @@ export class RevisionMatch {
     )
       return undefined;
     const { main, sub, tombstone } = this.#revision(page, index);
-    const lease = parser.lease(bytes);
     return {
       key: bytes.toString('latin1', keyStart, keyEnd),
       createRevision: parser.createRevision,
@@ -69,7 +67,8 @@ export class RevisionMatch {
       version: tombstone ? 0 : Math.max(1, parser.version),
       valueBytes: parser.valueEnd - parser.valueStart,
       sub,
-      ...defined({ lease, createdSeconds: createdSecondsOf(bytes, parser.valueStart, parser.valueEnd) }),
+      lease: parser.lease(bytes),
+      createdSeconds: createdSecondsOf(bytes, parser.valueStart, parser.valueEnd),
     };
   }
 

@@ -1,15 +1,10 @@
-import { open, rm, type FileHandle } from 'node:fs/promises';
-import { randomUUID } from 'node:crypto';
-import { tmpdir } from 'node:os';
-import * as path from 'node:path';
+import type { FileHandle } from 'node:fs/promises';
+import { openUnlinkedFile } from '../../files/unlinked-file.ts';
 import type { KeyRun } from './key-run.ts';
 import type { KeyRecord } from './revision-match.ts';
 import { readRun, writeRun, type StoredRun } from './run-file.ts';
 
-/**
- * Holds runs that don't fit in memory. The temporary file (0600) is unlinked at once, so nothing is left however the
- * process ends.
- */
+/** Holds runs that don't fit in memory, in a temporary file. */
 export class SpilledRuns implements AsyncDisposable {
   readonly #runs: StoredRun[] = [];
   #handle: FileHandle | undefined;
@@ -34,11 +29,4 @@ export class SpilledRuns implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#handle?.close();
   }
-}
-
-async function openUnlinkedFile(): Promise<FileHandle> {
-  const file = path.join(tmpdir(), `kubectl-etcd-keys-${randomUUID()}`);
-  const handle = await open(file, 'wx+', 0o600);
-  await rm(file);
-  return handle;
 }

@@ -60,20 +60,21 @@ export class LiveKeys implements KeyReader, Disposable {
     this.#begun = begun;
   }
 
-  async *keys(prefixes: readonly string[]): AsyncGenerator<ListedKey, void, undefined> {
-    yield* this.#read({ prefixes }, readKeyStream);
+  keys(prefixes: readonly string[]): AsyncIterable<ListedKey> {
+    return this.#read({ prefixes }, readKeyStream);
   }
 
-  async *keysWithValues(prefixes: readonly string[]): AsyncGenerator<KeyWithValue, void, undefined> {
-    yield* this.#read({ prefixes, values: true }, readKeyValueStream);
+  keysWithValues(prefixes: readonly string[]): AsyncIterable<KeyWithValue> {
+    return this.#read({ prefixes, values: true }, readKeyValueStream);
+  }
+
+  /** Like `keysWithValues`, but the agent may leave out everything except an object's creation time. */
+  timestamps(prefixes: readonly string[]) {
+    return this.#read({ prefixes, values: true, timesOnly: true }, readKeyValueStream);
   }
 
   async *keysWithTimes(prefixes: readonly string[]) {
-    const query = { prefixes, values: true, timesOnly: true };
-    for await (const { key, createRevision, modRevision, version, lease, value } of this.#read(
-      query,
-      readKeyValueStream,
-    ))
+    for await (const { key, createRevision, modRevision, version, lease, value } of this.timestamps(prefixes))
       yield { key, createRevision, modRevision, version, lease, created: createdText(value) };
   }
 

@@ -1,14 +1,12 @@
-/**
- * Selects the keys for a bulk `del`, measures them, and splits them into batches. Keeps at most one batch in memory.
- */
+/** Selects the keys for a bulk `del`, measures them, and splits them into batches. */
+import { createdSecondsOf } from '../../../core/kubernetes/created-seconds.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
-import type { RangeDeletion } from '../../../core/protocol/key-changes.ts';
 import { dangersOf } from './dangers.ts';
-import { keyText, type KeyReader, type ListedKey } from './reader.ts';
+import type { LiveKeys } from './live-keys.ts';
+import { createdText, keyText, type ListedKey } from './reader.ts';
+import type { SelectedKeys } from './selected-keys.ts';
 
-type Reader = Pick<KeyReader, 'keys' | 'keysWithTimes' | 'withValues' | 'find'>;
-
-type Found = ListedKey & { readonly created?: string };
+type Found = ListedKey & { readonly value?: Buffer };
 
 export interface Selection {
   readonly prefixes: readonly string[];
@@ -42,28 +40,38 @@ const batchBytes = 16 * 1024 ** 2;
  * The creation time, or NaN if unknown. Accepts only a real timestamp, since `Date.parse` finds dates in all sorts of
  * text.
  */
-function createdMs({ created = '' }: Found): number {
+function createdMs({ value = Buffer.alloc(0) }: Found): number {
+  const seconds = createdSecondsOf(value, 0, value.length);
+  if (seconds !== undefined) return 1000 * seconds;
+  const created = createdText(value);
   return /^\d{4}-\d\d-\d\dT/.test(created) ? Date.parse(created) : NaN;
 }
 
-function list({ prefixes, beforeMs }: Selection, reader: Reader): AsyncIterable<Found> {
-  return beforeMs === undefined ? reader.keys(prefixes) : reader.keysWithTimes(prefixes);
-}
-
-export async function measure(selection: Selection, reader: Reader): Promise<Measured> {
-  const { beforeMs, etcdPrefix } = selection;
+/** Lists the keys once, and adds those to delete to `selected`. */
+export async function measure(selection: Selection, reader: LiveKeys, selected: SelectedKeys): Promise<Measured> {
+  const { prefixes, beforeMs, etcdPrefix } = selection;
   const sum = { keys: 0, revision: 0, ageless: 0 };
   const resources = new Set<string>();
   const dangers: string[] = [];
   /** Every `stride`th key. */
   let samples: ListedKey[] = [];
   let stride = 1;
-  for await (const found of list(selection, reader)) {
+  /** The prefix of the previous key, if that key was selected. Keys that we didn't list lie between prefixes. */
+  let prefix: string | undefined;
+  const listed: AsyncIterable<Found> = beforeMs === undefined ? reader.keys(prefixes) : reader.timestamps(prefixes);
+  for await (const found of listed) {
     if (beforeMs !== undefined) {
       const atMs = createdMs(found);
       if (Number.isNaN(atMs)) sum.ageless += 1;
-      if (!(atMs < beforeMs)) continue;
+      if (!(atMs < beforeMs)) {
+        prefix = undefined;
+        continue;
+      }
     }
+    const isAdjacent = prefix !== undefined && found.key.startsWith(prefix);
+    if (!isAdjacent) prefix = prefixes.find((each) => found.key.startsWith(each));
+    selected.add(found.key, isAdjacent);
+    if (selected.isFull) await selected.flush();
     if (sum.keys % stride === 0) samples.push({ key: found.key, createRevision: 0, modRevision: 0 });
     if (samples.length > mostSamples) [samples, stride] = [samples.filter((_, at) => at % 2 === 0), 2 * stride];
     sum.keys += 1;
@@ -79,36 +87,7 @@ export async function measure(selection: Selection, reader: Reader): Promise<Mea
   return { ...sum, sizeBytes, resources: [...resources], dangers };
 }
 
-/** Yields ranges of adjacent keys that haven't changed since they were measured. */
-export async function* batchesOf(
-  selection: Selection,
-  { keys, sizeBytes, revision, mostRanges }: Measured & { readonly mostRanges: number },
-  reader: Reader,
-): AsyncGenerator<RangeDeletion, void, undefined> {
-  const mostKeys = Math.min(batchKeys, Math.ceil((batchBytes * keys) / sizeBytes));
-  const { prefixes, beforeMs } = selection;
-  let ranges: RangeDeletion['ranges'] = [];
-  let count = 0;
-  /**
-   * The current range. The next key extends it only if it has the same prefix, since unselected keys lie between
-   * prefixes.
-   */
-  let open: { readonly range: (typeof ranges)[number]; readonly prefix: string } | undefined;
-  for await (const found of list(selection, reader)) {
-    const { key, modRevision } = found;
-    if (modRevision > revision || (beforeMs !== undefined && !(createdMs(found) < beforeMs))) {
-      open = undefined;
-      continue;
-    }
-    if (open !== undefined && key.startsWith(open.prefix)) open.range.last = key;
-    else {
-      open = { range: { first: key, last: key }, prefix: prefixes.find((each) => key.startsWith(each)) ?? key };
-      ranges.push(open.range);
-    }
-    count += 1;
-    if (count < mostKeys && ranges.length < mostRanges) continue;
-    yield { ranges, revision };
-    [ranges, count, open] = [[], 0, undefined];
-  }
-  if (ranges.length > 0) yield { ranges, revision };
+/** Yields ranges of adjacent keys. @param mostRanges the agent's limit for one batch. */
+export function batchesOf(selected: SelectedKeys, { keys, sizeBytes }: Measured, mostRanges: number) {
+  return selected.batches({ mostKeys: Math.min(batchKeys, Math.ceil((batchBytes * keys) / sizeBytes)), mostRanges });
 }

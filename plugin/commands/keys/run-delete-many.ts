@@ -17,9 +17,10 @@ import { fromSoundMember } from '../snapshot/save/from-sound-member.ts';
 import { saveSnapshot } from '../snapshot/save/save.ts';
 import { customResourcesMeant, knownResource } from './custom-resources.ts';
 import { LiveKeys } from './live-keys.ts';
-import { batchesOf, measure, type Measured, type Selection } from './many-keys.ts';
+import { batchesOf, measure, type Measured } from './many-keys.ts';
 import { keyBytes } from './reader.ts';
 import type { ChangeFlags } from './run-change.ts';
+import { SelectedKeys } from './selected-keys.ts';
 
 export type DeleteFlags = ChangeFlags & {
   readonly prefix?: boolean;
@@ -41,7 +42,8 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const reach = await options.open();
   using reader = await LiveKeys.open({ context, flags: {}, open: () => Promise.resolve(reach), revision: undefined });
   const selection = { prefixes: await prefixesOf(options, reader), beforeMs, etcdPrefix };
-  const found = await measure(selection, reader);
+  await using selected = new SelectedKeys();
+  const found = await measure(selection, reader, selected);
   assertDeletable(found, options);
   const { name: cluster } = reach.cluster;
   const file = `${cluster.replaceAll('/', '-')}-before-del-${formatStamp(new Date())}.db`;
@@ -63,7 +65,7 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   // Send an empty request first, so that an agent that is too old fails before the slow snapshot.
   const { mostRanges } = await send(reader, { ranges: [], revision: 0 });
   await save(reach, file, found, context);
-  const deleted = await deleteAll(selection, { ...found, mostRanges }, { reader, file, context });
+  const deleted = await deleteAll(batchesOf(selected, found, mostRanges), found, { reader, file, context });
   terminal.print(
     asText([
       `Deleted ${counted(deleted, 'key')}. The snapshot ${file} still has them.`,
@@ -168,16 +170,16 @@ async function send({ session }: LiveKeys, json: object) {
 }
 
 async function deleteAll(
-  selection: Selection,
-  found: Measured & { readonly mostRanges: number },
+  batches: ReturnType<typeof batchesOf>,
+  found: Measured,
   { reader, file, context }: { readonly reader: LiveKeys; readonly file: string; readonly context: CommandContext },
 ): Promise<number> {
   using progress = new Progress(context.terminal, 'deleting');
   let deleted = 0;
   try {
-    for await (const batch of batchesOf(selection, found, reader)) {
+    for await (const ranges of batches) {
       context.signal.throwIfAborted();
-      deleted += (await send(reader, batch)).deleted;
+      deleted += (await send(reader, { ranges, revision: found.revision })).deleted;
       progress.bytes(Math.round((found.sizeBytes * deleted) / found.keys), found.sizeBytes);
     }
     return deleted;

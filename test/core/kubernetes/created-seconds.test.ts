@@ -24,10 +24,17 @@ test.each([
     undefined,
   ],
   ['returns undefined if the JSON is truncated', `{"metadata":{${own},"na`, undefined],
-  ['finds the timestamp in the output of onlyCreated()', onlyCreated(1_700_000_000), 1_700_000_000],
 ])('reading creationTimestamp from JSON %s', (_, text, seconds) => {
   expect(createdSecondsOf(Buffer.from(`ab${text}}`), 2, 2 + text.length)).toBe(seconds);
 });
+
+test.each([1, 127, 128, 1_700_000_000, 250_000_000_000])(
+  'reads %d back from the output of onlyCreated()',
+  (seconds) => {
+    const bytes = Buffer.from(onlyCreated(seconds), 'latin1');
+    expect(createdSecondsOf(bytes, 0, bytes.length)).toBe(seconds);
+  },
+);
 
 test('encodes a key with a replaced value as a valid KeyValue message', () => {
   const key = { key: '/ÿ', createRevision: 127, modRevision: 2 ** 40, version: 128 };

@@ -1,0 +1,68 @@
+/** Remembers the keys for a bulk `del` in a temporary file, because listing a million keys again takes too long. */
+import type { FileHandle } from 'node:fs/promises';
+import { openUnlinkedFile } from '../../../core/files/unlinked-file.ts';
+import type { RangeDeletion } from '../../../core/protocol/key-changes.ts';
+
+/** The file holds chunks of about this size. In each, keys are grouped into runs that have no other key in between. */
+const chunkBytes = 256 * 1024;
+
+export class SelectedKeys implements AsyncDisposable {
+  readonly #chunkLengths: number[] = [];
+  #file: FileHandle | undefined;
+  #runs: string[][] = [];
+  #runBytes = 0;
+
+  /** If true, call `flush` before adding more. */
+  get isFull(): boolean {
+    return this.#runBytes >= chunkBytes;
+  }
+
+  /** Adds keys in ascending order. @param isAdjacent whether etcd has no key between the previous one and this one. */
+  add(key: string, isAdjacent: boolean): void {
+    const run = isAdjacent ? this.#runs.at(-1) : undefined;
+    if (run === undefined) this.#runs.push([key]);
+    else run.push(key);
+    this.#runBytes += key.length;
+  }
+
+  async flush(): Promise<void> {
+    const bytes = Buffer.from(JSON.stringify(this.#runs), 'latin1');
+    this.#file ??= await openUnlinkedFile();
+    await this.#file.appendFile(bytes);
+    this.#chunkLengths.push(bytes.length);
+    [this.#runs, this.#runBytes] = [[], 0];
+  }
+
+  /** Yields ranges that cover all the keys and no others, in batches within both limits. */
+  async *batches({ mostKeys, mostRanges }: { readonly mostKeys: number; readonly mostRanges: number }) {
+    let ranges: RangeDeletion['ranges'] = [];
+    let count = 0;
+    for await (const runs of this.#chunks())
+      for (const run of runs)
+        for (let at = 0; at < run.length;) {
+          const keys = run.slice(at, at + mostKeys - count);
+          ranges.push({ first: keys[0] ?? '', last: keys.at(-1) ?? '' });
+          at += keys.length;
+          count += keys.length;
+          if (count < mostKeys && ranges.length < mostRanges) continue;
+          yield ranges;
+          [ranges, count] = [[], 0];
+        }
+    if (ranges.length > 0) yield ranges;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#file?.close();
+  }
+
+  async *#chunks(): AsyncGenerator<string[][], void, undefined> {
+    let offset = 0;
+    for (const lengthBytes of this.#chunkLengths) {
+      const bytes = Buffer.alloc(lengthBytes);
+      await this.#file?.read(bytes, 0, lengthBytes, offset);
+      offset += lengthBytes;
+      yield JSON.parse(bytes.toString('latin1')) as string[][];
+    }
+    yield this.#runs;
+  }
+}
