@@ -38,7 +38,7 @@ async function timed(flood: Flood, flags: readonly string[], expected: number) {
     const etcdDirectory = await directoryOfEtcd();
     await using cluster = await startLocalCluster({ directory, etcdDirectory, members: 1 });
     flood.say(`writing ${flood.keys} objects`);
-    await fill(cluster.member('n1').clientUrl, flood);
+    await writeFlood(cluster.member('n1').clientUrl, flood);
     await new Scene(cluster, etcdDirectory).lowerQuota();
     const { agent, etcd } = cluster.member('n1');
     const used = () => Promise.all([agent, etcd].map(async ({ pid = 0 }) => (await processorSeconds(pid)) ?? NaN));
@@ -61,8 +61,11 @@ async function timed(flood: Flood, flags: readonly string[], expected: number) {
   }
 }
 
-/** Writes the custom resources. Their names are hashes, like generated names, so key order says nothing about age. */
-async function fill(url: string, { keys, signal }: Flood): Promise<void> {
+/**
+ * Writes custom resources, of which half are old. Their names are hashes, like generated names, so key order says
+ * nothing about age.
+ */
+export async function writeFlood(url: string, { keys, signal }: Pick<Flood, 'keys' | 'signal'>): Promise<void> {
   using etcd = new RawEtcd({ url, credentials: {} });
   const body = new ProtobufWriter();
   const now = `${new Date().toISOString().slice(0, -5)}Z`;

@@ -4,8 +4,10 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { MemberClient } from '../../agent/etcd/member-client.ts';
 import { deleteRanges } from '../../agent/keys/delete-ranges.ts';
 import { openEtcd3, type Etcd3 } from '../../agent/keys/etcd3-client.ts';
+import { writeFlood } from '../bench/delete-flood.ts';
 import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { done } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { testAll } from '../local/tier.ts';
@@ -25,11 +27,8 @@ afterAll(async () => {
 });
 
 const reports = '/registry/example.io/reports/';
-const del = (words: string) =>
-  runPlugin(`del ${words} --yes --cluster-name local`.split(' '), {
-    environment: cluster.environment,
-    cwd: cluster.directory,
-  });
+const del = (words: string, { environment, directory } = cluster) =>
+  runPlugin(`del ${words} --yes --cluster-name local`.split(' '), { environment, cwd: directory });
 const keysUnder = async (prefix: string) =>
   (await etcd.getAll().prefix(prefix).keys()).map((key) => key.slice(prefix.length));
 const report = (creationTimestamp: string) =>
@@ -113,4 +112,17 @@ testAll(
     expect(left).toEqual(keys.filter((key, at) => at % 20 > 2 || newer.includes(key)));
   },
   120_000,
+);
+
+testAll(
+  "deletes the older half of a flood that is large enough to be listed from the member's file",
+  async () => {
+    const [directory, etcdDirectory] = [`${cluster.directory}/large`, await directoryOfEtcd()];
+    await using large = await startLocalCluster({ directory, etcdDirectory, members: 1 });
+    await writeFlood(large.member('n1').clientUrl, { keys: 21_000, signal: AbortSignal.timeout(120_000) });
+    expect(done(await del('reports -A --older-than 1d', large)).stdout).toMatch(/^Deleted 10500 keys/);
+    expect(await del('reports -A --older-than 1d', large)).toMatchObject({ code: 1 });
+    expect(done(await del(`${reports} --prefix`, large)).stdout).toMatch(/^Deleted 10500 keys/);
+  },
+  180_000,
 );
