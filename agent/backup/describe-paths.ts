@@ -2,17 +2,14 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { BundleEntry } from '../../core/backup/bundle/contents.ts';
+import { readAccounts } from '../host/accounts.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 
 /** Returns a function that describes a path on the host. Owners are names, because numbers differ between machines. */
 export async function pathDescriber(root: HostRoot): Promise<(path: string) => Promise<BundleEntry>> {
-  const namesIn = async (file: string) => {
-    const lines = ((await root.readTextIfThere(file).catch(() => undefined)) ?? '')
-      .split('\n')
-      .map((line) => line.split(':'));
-    return (id: number) => lines.find(([, , each]) => each === String(id))?.[0] ?? String(id);
-  };
-  const [user, group] = await Promise.all([namesIn('/etc/passwd'), namesIn('/etc/group')]);
+  const { users, groups } = await readAccounts(root);
+  const user = (id: number) => users.find(({ uid }) => uid === id)?.name ?? id;
+  const group = (id: number) => groups.find(({ gid }) => gid === id)?.name ?? id;
   return async (path) => {
     const { mode, uid, gid } = await stat(await root.here(path));
     const owned = uid === 0 && gid === 0 ? {} : { owner: `${user(uid)}:${group(gid)}` };

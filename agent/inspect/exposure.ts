@@ -2,24 +2,39 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { isLoopback } from '../../core/url.ts';
+import { readAccounts } from '../host/accounts.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import { isTrue } from '../host/options/options.ts';
+import { otherReaders } from './other-readers.ts';
 
 type Exposure = NonNullable<NodeDetails['exposure']>;
 
 /** Finds ways to access etcd's data without credentials. @param keyFiles host paths of private keys. */
 export async function exposureOf(
-  { etcd: { dataDir }, inEffect = new Map() }: EtcdOnHost,
+  { etcd: { dataDir, walDir }, inEffect = new Map() }: EtcdOnHost,
   keyFiles: readonly string[],
   root: HostRoot,
 ): Promise<Exposure> {
-  const files = [
-    ...[...new Set(keyFiles)].map((path) => ({ path, holds: 'key' as const })),
-    { path: posix.join(dataDir, 'member/snap/db'), holds: 'data' as const },
+  const log = walDir ?? posix.join(dataDir, 'member/wal');
+  const [accounts, logFiles, data] = await Promise.all([
+    readAccounts(root),
+    root.namesIn(log).catch(() => undefined),
+    root.here(dataDir).then((path) => stat(path)).catch(() => undefined),
+  ]);
+  const single = (path: string, holds: 'key' | 'data') => ({ path, holds, files: [path] });
+  const places = [
+    ...[...new Set(keyFiles)].map((path) => single(path, 'key')),
+    single(posix.join(dataDir, 'member/snap/db'), 'data'),
+    // Report the log's folder, because its files come and go.
+    { ...single(log, 'data'), files: (logFiles ?? []).map((name) => posix.join(log, name)) },
   ];
-  const isOpen = await Promise.all(files.map(({ path }) => anyoneReads(path, root)));
-  return { listeners: openListeners(inEffect), readable: files.filter((_, at) => isOpen[at]) };
+  const readable = places.map(async ({ files, ...place }) => {
+    const all = await Promise.all(files.map((file) => otherReaders(file, { root, accounts, etcdUid: data?.uid })));
+    const readers = all.find((each) => each !== undefined);
+    return readers === undefined ? [] : [{ ...place, ...readers }];
+  });
+  return { listeners: openListeners(inEffect), readable: (await Promise.all(readable)).flat() };
 }
 
 export function openListeners(options: ReadonlyMap<string, string>): Exposure['listeners'] {
@@ -37,17 +52,4 @@ export function openListeners(options: ReadonlyMap<string, string>): Exposure['l
       .filter((url) => url.startsWith('http:') || !demands)
       .map((url) => ({ url, serves, lacks: url.startsWith('http:') ? ('tls' as const) : ('certificate' as const) }));
   });
-}
-
-/** Whether every user can read the file, which also requires access to each directory above it. False if unknown. */
-async function anyoneReads(file: string, root: HostRoot): Promise<boolean> {
-  const allows = async (path: string, bit: number) => ((await stat(await root.here(path))).mode & bit) !== 0;
-  try {
-    let path = await root.canonical(file);
-    if (!(await allows(path, 0o004))) return false;
-    while ((path = posix.dirname(path)) !== '/') if (!(await allows(path, 0o001))) return false;
-    return true;
-  } catch {
-    return false;
-  }
 }

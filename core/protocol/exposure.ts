@@ -6,7 +6,7 @@ export const exposure = v.object({
   listeners: v.array(
     v.object({ url: v.string(), serves: v.picklist(['clients', 'peers']), lacks: v.picklist(['tls', 'certificate']) }),
   ),
-  /** Private keys and data that every user of the node can read. */
-  readable: v.array(v.object({ path: v.string(), holds: v.picklist(['key', 'data']) })),
+  /** Private keys and data that other users can read: the members of `group`, or else every user of the node. */
+  readable: v.array(v.object({ path: v.string(), holds: v.picklist(['key', 'data']), group: v.optional(v.string()) })),
 });
 export type Exposure = v.InferOutput<typeof exposure>;

@@ -37,7 +37,7 @@ import { pkiNotSaved } from './rules/pki.ts';
 import { noLeader, quorumLost, quorumUnknown, quorumUnseen } from './rules/quorum.ts';
 import { salvageable } from './rules/salvage.ts';
 import { hashesDiffer, revisionsDiffer } from './rules/same-data.ts';
-import { openToNetwork, readableByAll } from './rules/security.ts';
+import { openToNetwork, readableByOthers } from './rules/security.ts';
 import { memberSetBack } from './rules/set-back.ts';
 import { clocksDiffer, slowDisk } from './rules/speed.ts';
 import { access, agentSilent, agentWarnings, fenced, operationOpen, otherVersions } from './rules/upkeep.ts';
@@ -100,7 +100,7 @@ const rules: readonly Rule[] = [
   workersCutOff,
   objectsUnreadable,
   openToNetwork,
-  readableByAll,
+  readableByOthers,
   serversGone,
   copyLeft,
   unreadableManifest,

@@ -35,18 +35,22 @@ export const openToNetwork: Rule = (inspection) =>
     return { severity: 'warning', rule, what, where, evidence, commands };
   });
 
-export const readableByAll: Rule = (inspection) =>
-  reachedNodes(inspection).flatMap(({ name, details: { exposure } }): Findings => {
-    const readable = exposure?.readable ?? [];
-    if (readable.length === 0) return [];
-    return {
-      severity: 'warning',
-      rule: 'files-readable',
-      what: `every user on ${name} can read etcd's ${[...new Set(readable.map(({ holds }) => (holds === 'key' ? 'private keys' : 'data')))].join(' and ')}`,
-      where: [name],
-      evidence: readable.map(({ path }) => path),
-      commands: [
-        `on ${name}, check that etcd and the API server run as their owner or group, then: ${shell`chmod o-rwx ${readable.map(({ path }) => path)}`}`,
-      ],
-    };
-  });
+export const readableByOthers: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { exposure } }) =>
+    [...Map.groupBy(exposure?.readable ?? [], ({ group }) => group)].flatMap(([group, readable]): Findings => {
+      const paths = readable.map(({ path }) => path);
+      const held = new Set(readable.map(({ holds }) => (holds === 'key' ? 'private keys' : 'data')));
+      const [who, runAs, fix] =
+        group === undefined
+          ? ['every user', 'owner or group', shell`chmod o-rwx ${paths}`]
+          : [`the group ${group}`, 'owner', shell`chmod go-rwx ${paths}`];
+      return {
+        severity: 'warning',
+        rule: 'files-readable',
+        what: `${who} on ${name} can read etcd's ${[...held].join(' and ')}`,
+        where: [name],
+        evidence: paths,
+        commands: [`on ${name}, check that etcd and the API server run as their ${runAs}, then: ${fix}`],
+      };
+    }),
+  );

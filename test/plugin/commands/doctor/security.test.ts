@@ -5,7 +5,7 @@ import { HostRoot } from '../../../../agent/host/fs/root.ts';
 import { readFlags } from '../../../../agent/host/options/flags.ts';
 import { readMember } from '../../../../agent/host/options/options.ts';
 import { objectsUnreadable } from '../../../../plugin/commands/doctor/rules/objects.ts';
-import { openToNetwork } from '../../../../plugin/commands/doctor/rules/security.ts';
+import { openToNetwork, readableByOthers } from '../../../../plugin/commands/doctor/rules/security.ts';
 import { inspected } from './inspections.ts';
 
 test.each([
@@ -34,6 +34,20 @@ test.each([
   const { readable } = await exposureOf(found, [key], new HostRoot('/'));
   rmSync(folder, { recursive: true });
   expect(readable).toHaveLength(times);
+});
+
+test('says who can read which files, and how to stop them', () => {
+  const readable = [
+    { path: '/wal', holds: 'data' as const },
+    { path: '/a.key', holds: 'key' as const, group: 'staff' },
+  ];
+  expect(readableByOthers(inspected([{ exposure: { listeners: [], readable } }]))).toMatchObject([
+    { what: "every user on cp1 can read etcd's data", commands: [expect.stringContaining('chmod o-rwx /wal')] },
+    {
+      what: "the group staff on cp1 can read etcd's private keys",
+      commands: [expect.stringContaining('chmod go-rwx /a.key')],
+    },
+  ]);
 });
 
 test('suggests looking for a lost encryption key before deleting objects', () => {

@@ -1,0 +1,21 @@
+import type { HostRoot } from './fs/root.ts';
+
+export interface Accounts {
+  /** `gid` is the user's primary group. */
+  readonly users: readonly { readonly name: string; readonly uid: number; readonly gid: number }[];
+  readonly groups: readonly { readonly name: string; readonly gid: number }[];
+}
+
+/** The host's local users and groups. A file that can't be read counts as empty. */
+export async function readAccounts(root: HostRoot): Promise<Accounts> {
+  const rowsOf = async (file: string) =>
+    ((await root.readTextIfThere(file).catch(() => undefined)) ?? '')
+      .split('\n')
+      .map((line) => line.split(':'))
+      .filter(([, , id = '']) => /^\d+$/.test(id));
+  const [users, groups] = await Promise.all([rowsOf('/etc/passwd'), rowsOf('/etc/group')]);
+  return {
+    users: users.map(([name = '', , uid, gid]) => ({ name, uid: Number(uid), gid: Number(gid) })),
+    groups: groups.map(([name = '', , gid]) => ({ name, gid: Number(gid) })),
+  };
+}
