@@ -1,7 +1,7 @@
 /** Decides which members a schedule defragments, if any. Pure. */
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { etcdIs } from '../../core/etcd-versions.ts';
-import { defragPhases, isWorthDefragmenting, leaderLast } from '../../core/operation/defrag.ts';
+import { defragPhases, isWorthDefragmenting, leaderLast, whyTooDamaged, type NodeDamage } from '../../core/operation/defrag.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 
@@ -15,17 +15,20 @@ export interface DefragWish {
   /** The node that runs the steps. */
   readonly node: string;
   readonly memberList: MembersReply;
+  /** The result of each node's last page check, including this node's. */
+  readonly checked: readonly NodeDamage[];
 }
 
 /** Prefix of the plan's `by`, which lets an agent recognise its own operation after a restart. */
 export const byPrefix = 'schedule ';
 
 /**
- * Plans one member at a time, the leader last.
+ * Plans one member at a time, the leader last. Stricter than `kubectl etcd defrag`, because nobody is there to confirm
+ * a risk: every member must be healthy and undamaged, and no alarm may be raised.
  * @returns a reason if it isn't safe now; undefined if there is too little to reclaim.
  */
 export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined {
-  const { id, now, schedule, cluster, nodes, node, memberList } = wish;
+  const { id, now, schedule, cluster, nodes, node, memberList, checked } = wish;
   const { members, alarms } = memberList;
   const ailing = members.find(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined));
   if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;
@@ -40,6 +43,8 @@ export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined
     known.filter(({ status }) => isWorthDefragmenting(status.dbSizeBytes, status.dbInUseBytes, least)),
   );
   if (worthwhile.length === 0) return undefined;
+  const damage = whyTooDamaged(checked);
+  if (damage !== undefined) return damage;
   const risky = worthwhile.find(({ status }) => etcdIs(status.version, 'appliesTwiceAfterDefrag'));
   if (risky !== undefined)
     return `etcd ${risky.status.version} may corrupt its data if it stops during the defragmentation`;

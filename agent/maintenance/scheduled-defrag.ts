@@ -29,21 +29,21 @@ export class ScheduledDefrag {
   async afterBackup(schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {
     const { node, parts } = this.#backups;
     try {
-      const [view, memberList] = await Promise.all([
+      const [view, memberList, damage, others] = await Promise.all([
         viewCluster(parts, signal),
         parts.etcd.endpoint().then((endpoint) => inspectMembers(endpoint, node)),
+        parts.etcd.damage?.current(),
+        askOthers(parts.installation, signal),
       ]);
+      const checked = [{ node, damage }, ...others.map((other) => ({ node: other.node, damage: other.state.damage }))];
       const id = `d-${randomBytes(3).toString('hex')}`;
       const nodes = parts.installation.nodes();
       const cluster = this.#backups.cluster();
       const plan =
         whyOutside(view, node) ??
-        planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, memberList });
+        planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, memberList, checked });
       if (typeof plan === 'string') throw new Error(plan);
       if (plan === undefined) return;
-      // etcd reads every page to defragment, and crashes on a bad one.
-      const damaged = (await askOthers(parts.installation, signal)).find(({ state }) => state.damage !== undefined);
-      if (damaged !== undefined) throw new Error(`the database on ${damaged.node} is damaged`);
       await requireNeeds(parts.operations, plan, { steps: allSteps(plan), nodes });
       await this.#takeUp(plan, signal);
       await this.#carryOut(plan, signal);

@@ -1,8 +1,14 @@
 /** Planning code shared by `kubectl etcd defrag` and scheduled defragmentation. Pure. */
+import type { MemberDamage } from '../protocol/messages.ts';
 import type { Phase } from './plan.ts';
 import type { StepOf } from './steps.ts';
 
 type Endpoint = StepOf<'defragment'>['endpoints'][number];
+
+export interface NodeDamage {
+  readonly node: string;
+  readonly damage: MemberDamage | undefined;
+}
 
 /** Freeing fewer bytes than this is not worth interrupting a member, even if they make up most of the file. */
 export const worthwhileBytes = 16 * 1024 ** 2;
@@ -11,6 +17,12 @@ export const worthwhileBytes = 16 * 1024 ** 2;
 export function isWorthDefragmenting(sizeBytes: number, inUseBytes: number, leastShare: number): boolean {
   const freeBytes = sizeBytes - inUseBytes;
   return freeBytes >= worthwhileBytes && freeBytes >= leastShare * sizeBytes;
+}
+
+/** Names the first damaged database, if there is one. etcd reads every page to defragment, and crashes on a bad one. */
+export function whyTooDamaged(nodes: readonly NodeDamage[]): string | undefined {
+  const damaged = nodes.find(({ damage }) => damage !== undefined);
+  return damaged && `the database on ${damaged.node} is damaged: etcd would crash while it rewrites it`;
 }
 
 export interface DefragTurn {

@@ -1,7 +1,7 @@
 /** Plans a defragmentation from the inspection, or explains why it is refused. Pure. */
 import { defined } from '../../core/defined.ts';
 import { refusal, wrongUsage, type Failure } from '../../core/failure.ts';
-import { defragPhases, isWorthDefragmenting, leaderLast } from '../../core/operation/defrag.ts';
+import { defragPhases, isWorthDefragmenting, leaderLast, whyTooDamaged } from '../../core/operation/defrag.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { StepOf } from '../../core/operation/steps.ts';
 import { shell } from '../../core/shell.ts';
@@ -142,15 +142,12 @@ function membersOf({ inspection, named }: DefragFacts, seen: Facts, alarmed: boo
       ({ sizeBytes, inUseBytes }) =>
         named.length > 0 || alarmed || isWorthDefragmenting(sizeBytes, inUseBytes, worthwhileShare),
     );
-  const damaged = inspection.nodes.find(
-    ({ name, backups }) => backups?.damage !== undefined && members.some(({ node }) => node === name),
+  const damage = whyTooDamaged(
+    inspection.nodes
+      .filter(({ name }) => members.some(({ node }) => node === name))
+      .map(({ name, backups }) => ({ node: name, damage: backups?.damage })),
   );
-  if (damaged !== undefined)
-    throw refused(
-      'member-damaged',
-      `the database on ${damaged.name} is damaged: etcd would crash while it rewrites it`,
-      'kubectl etcd doctor',
-    );
+  if (damage !== undefined) throw refused('member-damaged', damage, 'kubectl etcd doctor');
   return leaderLast(members);
 }
 

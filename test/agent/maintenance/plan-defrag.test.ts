@@ -12,7 +12,7 @@ const freeing = (dbSizeMib: number, freeMib: number): Change => ({
   dbSizeBytes: dbSizeMib * mib,
   dbInUseBytes: (dbSizeMib - freeMib) * mib,
 });
-const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['alarms'] = []) => {
+const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['alarms'] = [], damaged = '') => {
   const members = listed(names).map((each, at) => {
     const change = changes[at] ?? {};
     if (change === 'silent') return { ...each, error: 'no answer' };
@@ -32,6 +32,7 @@ const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['
     nodes: names,
     node: 'cp2',
     memberList,
+    checked: names.map((node) => ({ node, damage: node === damaged ? { foundAt: '', why: 'bad page' } : undefined })),
   });
 };
 
@@ -66,6 +67,11 @@ test.each<[string, ReturnType<typeof planned>, string | undefined]>([
     'an alarm is raised',
     planned([freeing(100, 90)], [{ memberId: 'a001', alarm: 'NOSPACE' }]),
     'alarm NOSPACE is raised',
+  ],
+  [
+    'a database is damaged',
+    planned([freeing(100, 90)], [], 'cp2'),
+    'the database on cp2 is damaged: etcd would crash while it rewrites it',
   ],
   [
     'the etcd version may corrupt its data when it crashes during a defrag',
