@@ -120,12 +120,12 @@ export class Page {
     return this.isWhole || this.keyEnd(index) + valueBytes <= this.bytes.length;
   }
 
-  /** A Damage at `at` bytes into this page. */
+  /** Creates a `Damage` error that points to byte `at` of this page. */
   damage(at: number, why: string): Damage {
     return new Damage(this.place.file, { page: this.place.page, offset: this.place.offset + at }, why);
   }
 
-  /** A Damage at an element's entry in the table. */
+  /** Creates a `Damage` error that points to an element's entry in the page's element table. */
   damageAt(index: number, why: string): Damage {
     return this.damage(pageHeadBytes + index * elementBytes, `element ${index}: ${why}`);
   }

@@ -1,6 +1,7 @@
 import { wrongUsage } from '../../core/failure.ts';
 
 const secondsOf: Readonly<Record<string, number>> = {
+  ms: 0.001,
   s: 1,
   m: 60,
   min: 60,
@@ -11,11 +12,11 @@ const secondsOf: Readonly<Record<string, number>> = {
 };
 
 /**
- * Parses the duration syntax that all flags share: `90s`, `1.5h`, `1h30m`, `15d`, `2w`, `1y`.
+ * Parses the duration syntax that all flags and settings share: `250ms`, `90s`, `1.5h`, `1h30m`, `15d`, `2w`, `1y`.
  * @returns seconds, or undefined if the text isn't a duration.
  */
 export function parseDuration(text: string): number | undefined {
-  const parts = [...text.matchAll(/(\d{1,6}(?:\.\d{1,3})?)(min|[smhdwy])/g)];
+  const parts = [...text.matchAll(/(\d{1,6}(?:\.\d{1,3})?)(ms|min|[smhdwy])/g)];
   if (text === '' || parts.map(([part]) => part).join('') !== text) return undefined;
   const seconds = parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (secondsOf[unit] ?? NaN), 0);
   // In floating point, 1.1h would be 3960.0000000000005 seconds.

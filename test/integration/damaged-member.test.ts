@@ -173,7 +173,7 @@ describe('a member selected with --from', () => {
   );
 
   test(
-    'is saved with --allow-damaged, but that file is neither imported nor copied',
+    'can be saved with --allow-damaged, but import and copy refuse the damaged snapshot',
     async () => {
       const repair = await spoil('n2');
       expectCode(await plugin('snapshot', 'save', 'damaged.db', '--from', 'n2', '--allow-damaged'), 3);

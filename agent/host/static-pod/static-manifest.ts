@@ -98,7 +98,9 @@ function parseFirstDocument(bytes: Buffer, file: string): unknown {
   }
 }
 
-/** The container of this pod that runs an etcd member, if one does. `node` is the node's name, which the kubelet appends to the pod's. */
+/**
+ * Returns the pod's etcd container, if it has one. `node` is the node name, which the kubelet appends to the pod name.
+ */
 export function etcdContainer(manifest: Pod, node: string): EtcdContainer | undefined {
   const labels = manifest.metadata.labels ?? {};
   const labelled = labels['component'] === 'etcd';

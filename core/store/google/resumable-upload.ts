@@ -35,6 +35,7 @@ export class ResumableUpload implements ObjectUpload {
   }
 
   send(part: Part, signal: AbortSignal): Promise<void> {
+    // Unlike in a SerialQueue, a failed part must fail all later ones: they would leave a gap in the object.
     this.#before = this.#before.then(() => this.#sendNow(part, signal));
     return this.#before;
   }

@@ -3,7 +3,7 @@ import { counted } from '../../../core/counted.ts';
 import { etcdIs } from '../../../core/etcd-versions.ts';
 import { wrongUsage, type Failure } from '../../../core/failure.ts';
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
-import { parseSize } from '../../report/time-flag.ts';
+import { parseDuration, parseSize } from '../../report/time-flag.ts';
 import { formatSize } from '../../report/units.ts';
 
 /** Values as etcd reads them. Null removes a setting, so that etcd's default applies. */
@@ -105,10 +105,9 @@ function quotaBytes(text: string, name: SettingName): string {
 
 function milliseconds(mostMs: number): Setting['parse'] {
   return (text, name) => {
-    const [, count, unit] = /^(\d{1,6}(?:\.\d{1,3})?)(ms|s)?$/.exec(text) ?? [];
-    const ms = unit === 's' ? Math.round(Number(count) * 1000) : Number(count);
+    const ms = Math.round((parseDuration(/^\d+$/.test(text) ? `${text}ms` : text) ?? 0) * 1000);
     // A smaller number was most likely meant as seconds.
-    if (Number.isInteger(ms) && ms >= 10 && ms <= mostMs) return String(ms);
+    if (ms >= 10 && ms <= mostMs) return String(ms);
     throw badValue(name, text, `a time from 10ms to ${mostMs / 1000}s; a plain number means milliseconds`);
   };
 }

@@ -37,7 +37,7 @@ test('quotes strings that a YAML 1.1 parser would misread', () => {
   );
 });
 
-test('writes YAML that parses to the same value as 1.1 and as 1.2', () => {
+test('writes YAML that YAML 1.1 and YAML 1.2 parsers both read back unchanged', () => {
   fc.assert(
     fc.property(fc.array(fc.record({ id: fc.stringMatching(/^[0-9a-f]{1,16}$/), text: fc.string() })), (members) => {
       const text = formatValue({ members }, 'yaml');
