@@ -27,18 +27,18 @@ export async function keepAccess(options: {
   readonly peers: Peers;
   /** Adds this node to the register, and returns whether that changed anything. */
   readonly announce: () => Promise<boolean>;
-  readonly onLook: (nowMs: number) => void;
+  readonly onRound: (nowMs: number) => void;
   /** Called after each sync attempt, with whether any agent replied. */
   readonly onAsked: (hasAnswer: boolean) => void;
   readonly signal: AbortSignal;
 }): Promise<void> {
-  const { access, peers, onLook, signal } = options;
+  const { access, peers, onRound, signal } = options;
   let toldAllAtMs = -Infinity;
   /** The register last sent to each node. */
   let told = new Map<string, string>();
   while (!signal.aborted) {
     access.renewIfDue(Date.now());
-    onLook(Date.now());
+    onRound(Date.now());
     if (access.isEnrolled) {
       await options.announce().catch(() => false);
       if (performance.now() - toldAllAtMs > tellAllEveryMs) {
@@ -58,7 +58,7 @@ export async function keepAccess(options: {
     const againMs = isUrgent ? soonAgainAfterMs : againAfterMs;
     const missing = access.isEnrolled && untoldOf(peers, told, access).length > 0;
     const nextMs = Math.min(missing ? againMs : pollEveryMs, access.renewsInMs(Date.now()));
-    await timeToLook(access, nextMs, signal);
+    await waitForNextRound(access, nextMs, signal);
   }
 }
 
@@ -74,7 +74,7 @@ function untoldOf(peers: Peers, told: ReadonlyMap<string, string>, { register }:
  * Waits for `afterMs` or for a change. An unenrolled agent wakes immediately, since the change may be its first CA; an
  * enrolled agent waits for changes to settle.
  */
-async function timeToLook(access: AgentAccess, afterMs: number, signal: AbortSignal): Promise<void> {
+async function waitForNextRound(access: AgentAccess, afterMs: number, signal: AbortSignal): Promise<void> {
   const wasEnrolled = access.isEnrolled;
   const passed = new AbortController();
   const either = AbortSignal.any([signal, passed.signal]);

@@ -86,7 +86,7 @@ export async function openAccess(
     access,
     peers,
     announce,
-    onLook: (nowMs) => listener.dropUntrusted(nowMs),
+    onRound: (nowMs) => listener.dropUntrusted(nowMs),
     onAsked: (hasAnswer) => missed.onAsked(hasAnswer),
     signal: ended.signal,
   });

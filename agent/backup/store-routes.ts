@@ -17,7 +17,7 @@ import {
 import { refusal, type Failure } from '../../core/failure.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
-import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
+import { DigestHash, tapChunks } from '../../core/seal/seal.ts';
 import { eachSnapshot, readStoredManifest, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { tryStore } from '../../core/store/try-store.ts';
 import { jsonLinesReply, type Routes } from '../serve/server.ts';
@@ -62,7 +62,7 @@ export function storeRoutes(backups: Backups): Routes {
         await using open = opened;
         using _held = stores.hold(open.store.url, name);
         const range = { offsetBytes, ...(lengthBytes === undefined ? {} : { lengthBytes }) };
-        yield* observeChunks(open.store.read(name, range, asked.signal), (piece) => hash.update(piece));
+        yield* tapChunks(open.store.read(name, range, asked.signal), (piece) => hash.update(piece));
       }
       return {
         headers: {},

@@ -52,7 +52,7 @@ export class EmptyGuard {
   }
 
   /** @returns true if the node has no member data to remember. */
-  async look(found: Found, remembered: KnownMember | undefined, { log, now }: Log): Promise<boolean> {
+  async inspect(found: Found, remembered: KnownMember | undefined, { log, now }: Log): Promise<boolean> {
     const dataDir = await this.#parts.root.here(found.etcd.dataDir);
     const isHeld = await isStartBlocked(dataDir);
     const known = remembered ?? (isHeld ? await memberWhenBlocked(dataDir) : undefined);

@@ -13,7 +13,7 @@ import type { MemoryParts } from './memory-parts.ts';
 
 const pollEveryMs = 5_000;
 /** Shorter interval while the data is missing, since etcd may be about to start. */
-const lookAgainMs = 1_000;
+const inspectAgainMs = 1_000;
 const askEveryMs = 60_000;
 const answerWithinMs = 2_000;
 const tellForMs = 7 * 24 * 3_600_000;
@@ -45,8 +45,8 @@ export class MemberMemory {
   /** Runs until `signal`. Never fails: read errors are retried. */
   async keep(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      await this.look();
-      const afterMs = this.#guard.isWatching ? lookAgainMs : pollEveryMs;
+      await this.inspect();
+      const afterMs = this.#guard.isWatching ? inspectAgainMs : pollEveryMs;
       await sleep(afterMs, undefined, { signal, ref: false }).catch(() => undefined);
     }
   }
@@ -61,9 +61,9 @@ export class MemberMemory {
     return this.#guard.keptStopped();
   }
 
-  async look(): Promise<void> {
+  async inspect(): Promise<void> {
     try {
-      await serially(this.#parts.stateDirectory, () => this.#look());
+      await serially(this.#parts.stateDirectory, () => this.#inspect());
       this.#problem = undefined;
     } catch (thrown) {
       // A node without etcd is reported elsewhere.
@@ -76,7 +76,7 @@ export class MemberMemory {
     }
   }
 
-  async #look(): Promise<void> {
+  async #inspect(): Promise<void> {
     const { root, stateDirectory, etcd } = this.#parts;
     const found = await etcd.find();
     const known = await readKnown(stateDirectory);
@@ -85,7 +85,7 @@ export class MemberMemory {
     const seen = this.#seen && (await findMark(log, this.#seen.mark)) === 'there' ? this.#seen : undefined;
     const now = await readNewEntries(log, seen);
     this.#seen = now && { ...now, at: new Date().toISOString() };
-    if (await this.#guard.look(found, known, { log, now })) return;
+    if (await this.#guard.inspect(found, known, { log, now })) return;
     // Every new log starts with the same records, so a log that has only those can't be identified yet.
     if (now === undefined || now.last.term < 2) return;
     const isSame = known?.memberId === now.memberId && known.clusterId === now.clusterId;

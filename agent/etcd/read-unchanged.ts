@@ -50,9 +50,9 @@ async function fingerprint(folder: string): Promise<{ readonly text: string; rea
   };
 }
 
-async function unlessGone<Value>(looking: Promise<Value>): Promise<Value | undefined> {
+async function unlessGone<Value>(reading: Promise<Value>): Promise<Value | undefined> {
   try {
-    return await looking;
+    return await reading;
   } catch (thrown) {
     if (systemCode(thrown) === 'ENOENT' || systemCode(thrown) === 'ENOTDIR') return undefined;
     throw thrown;

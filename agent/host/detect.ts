@@ -49,7 +49,7 @@ async function candidatesOn(
   const pods = manifests === undefined ? [] : staticPodEtcds(manifests, on);
   // If there is a static pod, consider only running units: many systems ship an unused one.
   let found: readonly EtcdSetUp[] = [...pods, ...units.filter(({ isRunning }) => pods.length === 0 || isRunning)];
-  for (const look of [dockerEtcds, k3sEtcd, k0sEtcd]) if (found.length === 0) found = await look(on);
+  for (const find of [dockerEtcds, k3sEtcd, k0sEtcd]) if (found.length === 0) found = await find(on);
   return Promise.all(
     found.map(async (each) => {
       return { ...each, found: await orFailure(each.host.find()) };
@@ -86,7 +86,7 @@ function foundOf({ chosen, doubt, copies, others }: Choice, manifests: Manifests
 }
 
 function notFound(manifests: Manifests | undefined, servers: readonly string[], node: string): Failure {
-  const looked = [
+  const searched = [
     manifests === undefined
       ? 'there is no static manifest directory'
       : `no static manifest in ${manifests.folder} runs etcd`,
@@ -98,17 +98,17 @@ function notFound(manifests: Manifests | undefined, servers: readonly string[], 
       reason: 'etcd-external',
       what: 'etcd is not running on this node',
       node,
-      why: `the API server's --etcd-servers point to ${servers.join(', ')}, but ${looked}`,
+      why: `the API server's --etcd-servers point to ${servers.join(', ')}, but ${searched}`,
       next: 'name a node that runs etcd; kubectl etcd status lists them, and says how to install agents there',
     });
   const told =
     servers.length === 0
       ? {
-          why: looked,
+          why: searched,
           next: 'run the agent on the nodes that run etcd: kubectl get nodes -l node-role.kubernetes.io/control-plane',
         }
       : {
-          why: `its API server expects one at ${servers.join(', ')}, but ${looked}`,
+          why: `its API server expects one at ${servers.join(', ')}, but ${searched}`,
           next: "put the manifest back if it was moved; kubectl etcd logs shows the last container's log",
         };
   return new Failure({ reason: 'etcd-not-found', what: 'there is no etcd on this node', node, ...told });

@@ -18,7 +18,7 @@ import { takeOver, whyNotTakenOver } from './take-over.ts';
 const answersWithinMs = 30_000;
 const pollEveryMs = 5_000;
 /** Restart the agent after this many failed checks in a row. */
-const silentLooks = 3;
+const silentPolls = 3;
 /**
  * How long to wait before reinstalling an agent that was uninstalled. The uninstall is about to delete this pod too.
  */
@@ -151,8 +151,8 @@ async function watch(
     if (await isLeaving(socketPath)) silentFor = 0;
     // The uploaded program was deleted. Exit, so that a new container waits for it again.
     else if ((await stat(own.folder).catch(() => undefined)) === undefined) return;
-    else if (silentFor >= silentLooks || mayFollow) {
-      const silent = silentFor >= silentLooks;
+    else if (silentFor >= silentPolls || mayFollow) {
+      const silent = silentFor >= silentPolls;
       if (silent) say('the agent does not answer; restarting it');
       try {
         stays = await bring(configuration, residence, silent);
@@ -181,14 +181,14 @@ async function bridgesDone(): Promise<void> {
 /** Identifies this container's exec processes by their mount namespace. */
 async function countBridges(): Promise<number> {
   const own = await readlink('/proc/self/ns/mnt');
-  const looks = (await readdir('/proc'))
+  const checks = (await readdir('/proc'))
     .filter((name) => /^\d+$/.test(name))
     .map(async (pid) => {
       const argv = (await readFile(`/proc/${pid}/cmdline`, 'utf8')).split('\0');
       return argv.at(-2) === 'bridge' && (await readlink(`/proc/${pid}/ns/mnt`)) === own;
     });
   // Processes may exit during the scan.
-  return (await Promise.allSettled(looks)).filter((look) => look.status === 'fulfilled' && look.value).length;
+  return (await Promise.allSettled(checks)).filter((check) => check.status === 'fulfilled' && check.value).length;
 }
 
 async function waitForAgent(socketPath: string): Promise<void> {

@@ -71,7 +71,7 @@ export class FenceKeeper {
     while (!signal.aborted) {
       this.#woken = Promise.withResolvers();
       try {
-        await this.#look();
+        await this.#inspect();
         this.#problem = undefined;
       } catch (thrown) {
         if (this.#problem !== messageOf(thrown)) this.#parts.say(`fence: ${messageOf(thrown)}`);
@@ -139,7 +139,7 @@ export class FenceKeeper {
     return found.flat();
   }
 
-  async #look(): Promise<void> {
+  async #inspect(): Promise<void> {
     this.#kept ??= await this.#read();
     const { fence } = this;
     if (fence !== undefined) {

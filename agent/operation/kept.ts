@@ -62,10 +62,10 @@ async function keptByOperations({ store, root, node }: NodeOperations, ids?: rea
 /** Returns a cached check for whether a directory exists, because thousands of operations may have left nothing. */
 function foldersOn(root: HostRoot): (path: string) => Promise<boolean> {
   const asked = new Map<string, Promise<boolean>>();
-  const look = async (path: string): Promise<boolean> =>
+  const inspect = async (path: string): Promise<boolean> =>
     path === '/' || ((await isFolderThere(posix.dirname(path))) && (await isThere(await root.here(path))));
   const isFolderThere = (path: string): Promise<boolean> => {
-    const answer = asked.get(path) ?? look(path);
+    const answer = asked.get(path) ?? inspect(path);
     asked.set(path, answer);
     return answer;
   };

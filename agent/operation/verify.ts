@@ -33,42 +33,42 @@ export interface Verifying extends Pick<StepContext, 'node' | 'root' | 'etcd' | 
 }
 
 /** @throws {Failure} `cluster-changed` (exit code 5), listing the differences. */
-export async function assertHolds(assumptions: readonly Assumption[], looking: Verifying): Promise<void> {
-  const reasons = await Promise.all(assumptions.map(async (each) => findChange(each, looking)));
+export async function assertHolds(assumptions: readonly Assumption[], verifying: Verifying): Promise<void> {
+  const reasons = await Promise.all(assumptions.map(async (each) => findChange(each, verifying)));
   const why = reasons.filter((reason) => reason !== undefined);
-  if (why.length > 0) throw clusterChanged(why.join('\n'), looking.node);
+  if (why.length > 0) throw clusterChanged(why.join('\n'), verifying.node);
 }
 
-async function findChange(assumption: Assumption, looking: Verifying): Promise<string | undefined> {
+async function findChange(assumption: Assumption, verifying: Verifying): Promise<string | undefined> {
   switch (assumption.that) {
     case 'silent':
-      return await findAnswering(assumption.nodes, looking);
+      return await findAnswering(assumption.nodes, verifying);
     case 'members':
-      return await otherMembers(assumption, looking);
+      return await otherMembers(assumption, verifying);
     case 'serving': {
-      const context = { ...looking, progress: () => undefined };
+      const context = { ...verifying, progress: () => undefined };
       const why = await waitUntilServing(assumption.endpoints, context, servingWithinMs);
       return why === undefined ? undefined : `${why}; without it quorum would be lost`;
     }
     case 'no-quorum':
-      return await hasQuorum(assumption, looking);
+      return await hasQuorum(assumption, verifying);
     case 'data':
-      return await otherData(assumption, looking);
+      return await otherData(assumption, verifying);
     case 'configuration':
-      return looking.hasTouched ? undefined : await otherConfiguration(assumption, looking);
+      return verifying.hasTouched ? undefined : await otherConfiguration(assumption, verifying);
     case 'fence':
-      return looking.hasTouched ? undefined : otherFence(assumption, looking);
+      return verifying.hasTouched ? undefined : otherFence(assumption, verifying);
   }
 }
 
 async function otherMembers(
   { clusterId, members, leaving = [] }: AssumptionOf<'members'>,
-  looking: Verifying,
+  verifying: Verifying,
 ): Promise<string | undefined> {
-  using client = new MemberClient(await looking.etcd());
-  const now = await awaitMembers(client, { ...looking, progress: () => undefined });
+  using client = new MemberClient(await verifying.etcd());
+  const now = await awaitMembers(client, { ...verifying, progress: () => undefined });
   const { header } = await client.status(answerWithinMs);
-  if (header.clusterId !== clusterId) return `${looking.node} is in cluster ${header.clusterId}, not ${clusterId}`;
+  if (header.clusterId !== clusterId) return `${verifying.node} is in cluster ${header.clusterId}, not ${clusterId}`;
   const words = (list: readonly { readonly id: string; readonly name: string; readonly learner: boolean }[]) =>
     list.map(({ id, name, learner }) => `${name || 'never started'} (${id})${learner ? ', a learner' : ''}`).sort();
   const is = words(now);
@@ -94,10 +94,10 @@ async function hasQuorum(
  * Describes how this node's data differs from what the plan assumes, if it does. Unreadable data doesn't count as a
  * change: it stays on the node, and the operation must be able to continue after a disk is lost.
  */
-async function otherData(wanted: AssumptionOf<'data'>, looking: Verifying): Promise<string | undefined> {
-  const { node } = looking;
-  const { status, members } = await ownMember(looking);
-  const raft = await readableRaft(wanted, status, looking);
+async function otherData(wanted: AssumptionOf<'data'>, verifying: Verifying): Promise<string | undefined> {
+  const { node } = verifying;
+  const { status, members } = await ownMember(verifying);
+  const raft = await readableRaft(wanted, status, verifying);
   if (raft === undefined) return undefined;
   const { clusterId, memberId, revisionAtMost, newestAtMost } = wanted;
   if (raft.clusterId !== clusterId || raft.memberId !== memberId)
@@ -116,9 +116,9 @@ async function otherData(wanted: AssumptionOf<'data'>, looking: Verifying): Prom
     : undefined;
 }
 
-async function ownMember(looking: Verifying) {
+async function ownMember(verifying: Verifying) {
   try {
-    using client = new MemberClient(await looking.etcd());
+    using client = new MemberClient(await verifying.etcd());
     const [status, { members }] = await Promise.all([client.status(answerWithinMs), client.members(answerWithinMs)]);
     return { status, members };
   } catch {
@@ -129,12 +129,12 @@ async function ownMember(looking: Verifying) {
 async function readableRaft(
   files: Pick<AssumptionOf<'data'>, 'dataDir' | 'walDir'>,
   status: StatusReply | undefined,
-  looking: Verifying,
+  verifying: Verifying,
 ) {
   for (const endMs = performance.now() + readableWithinMs; ;) {
-    const { raft, noRaft } = await positionOf(files, status, looking);
+    const { raft, noRaft } = await positionOf(files, status, verifying);
     if (raft !== undefined || noRaft?.reason !== 'data-in-use' || performance.now() > endMs) return raft;
-    await sleep(pollEveryMs, undefined, { signal: looking.signal });
+    await sleep(pollEveryMs, undefined, { signal: verifying.signal });
   }
 }
 

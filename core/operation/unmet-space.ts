@@ -27,13 +27,13 @@ export function unmetSpace(
     if (why === undefined) return [];
     const folder = shared.find((use) => use.folder !== undefined)?.folder;
     const explain = shared.find((use) => use.explain !== undefined)?.explain;
-    const look = folder === undefined ? '' : ` (${shell`df -h ${folder}; df -i ${folder}`})`;
+    const hint = folder === undefined ? '' : ` (${shell`df -h ${folder}; df -i ${folder}`})`;
     return refusal({
       reason: 'no-room',
       what: `not enough space for ${purpose} on the file system of ${folder ?? "the agent's state"}`,
       node,
       why: [why, explain?.why].filter(Boolean).join('\n'),
-      next: [explain?.next, `free up space on ${node}${look}; kubectl etcd kept list shows old data that can go`]
+      next: [explain?.next, `free up space on ${node}${hint}; kubectl etcd kept list shows old data that can go`]
         .filter(Boolean)
         .join('\n'),
     });

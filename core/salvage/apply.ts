@@ -40,7 +40,7 @@ export class Applier {
   }
 
   /** Tracks leases, alarms and authentication, which don't depend on the keys. */
-  observe(request: Request): void {
+  track(request: Request): void {
     const { leases, alarms } = this.#state;
     if (request.kind === 'authentication') this.isAuthEnabled = request.isEnabled;
     else if (request.kind === 'alarm')
@@ -61,7 +61,7 @@ export class Applier {
     const state = this.#state;
     [this.guessed, this.#changes] = [false, 0];
     if (this.#isRaised(alarmType.corrupt)) {
-      this.observe(request);
+      this.track(request);
       return;
     }
     if (request.kind === 'compact') {
@@ -86,7 +86,7 @@ export class Applier {
       const change = state.records.get(last);
       state.records.set(last, { ...change, flags: change.flags | flag.endsRevision });
     }
-    this.observe(request);
+    this.track(request);
   }
 
   /** The keys that a request could change, regardless of how its comparisons turn out. */

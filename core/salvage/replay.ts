@@ -248,7 +248,7 @@ export class Replay {
    * belongs to a log index.
    */
   #search(request: Request): void {
-    this.#applier.observe(request);
+    this.#applier.track(request);
     // A compaction commits the database, so earlier writes can't be part of its last commit.
     if (request.kind === 'compact') this.#unexplained = [];
     const writes = possibleWrites(request);

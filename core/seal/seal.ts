@@ -51,10 +51,10 @@ export function seal(plain: AsyncIterable<Buffer>, options: SealOptions, plainHa
     const hashPlain = (piece: Buffer) => plainHash.update(piece);
     const compressed =
       options.compress === 'none'
-        ? observeChunks(plain, hashPlain)
+        ? tapChunks(plain, hashPlain)
         : compress(plain, { kind: options.compress, meanwhile: hashPlain });
     const encrypted = key === undefined ? compressed : encryptWith(compressed, key);
-    yield* untouched ? encrypted : observeChunks(encrypted, (piece) => storedHash.update(piece));
+    yield* untouched ? encrypted : tapChunks(encrypted, (piece) => storedHash.update(piece));
     ended = true;
   }
 
@@ -82,13 +82,13 @@ export function sealedSuffix({ compress: kind, encryptTo }: SealOptions): string
   return `${{ zstd: '.zst', gzip: '.gz', none: '' }[kind]}${encryptTo.length === 0 ? '' : '.age'}`;
 }
 
-/** Calls `look` on each chunk before passing it on. */
-export async function* observeChunks(
+/** Calls `onChunk` on each chunk before passing it on. */
+export async function* tapChunks(
   bytes: AsyncIterable<Buffer>,
-  look: (piece: Buffer) => void,
+  onChunk: (piece: Buffer) => void,
 ): AsyncGenerator<Buffer, void, undefined> {
   for await (const piece of bytes) {
-    look(piece);
+    onChunk(piece);
     yield piece;
   }
 }

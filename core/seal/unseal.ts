@@ -6,7 +6,7 @@ import { ByteReader } from './byte-reader.ts';
 import { decompress } from './compress.ts';
 import { sealDamaged } from './damage.ts';
 import { layerOf, magicBytes, type Layer } from './magic.ts';
-import { DigestHash, observeChunks, type Digest } from './seal.ts';
+import { DigestHash, tapChunks, type Digest } from './seal.ts';
 
 export type { Layer } from './magic.ts';
 
@@ -36,7 +36,7 @@ export function unseal(stored: AsyncIterable<Buffer>, { identities }: { readonly
   async function* unsealed(): AsyncGenerator<Buffer, void, undefined> {
     // Each reader reads from the previous one, so they are closed in reverse order.
     await using readers = new AsyncDisposableStack();
-    let bytes: AsyncIterable<Buffer> = observeChunks(stored, (piece) => hash.update(piece));
+    let bytes: AsyncIterable<Buffer> = tapChunks(stored, (piece) => hash.update(piece));
     for (;;) {
       const reader = readers.use(new ByteReader(bytes));
       const layer = layerOf(await reader.peek(magicBytes));

@@ -18,7 +18,7 @@ import { isExpired, isSilence } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { Cluster, type Discovered } from './kubeconfig/cluster.ts';
 import { hintOf, kubeConfigOrNone, onlyAccess } from './kubeconfig/without-kubeconfig.ts';
-import { isOfThisCluster, lookForOwnNode, type OwnNodeLookup } from './own-node.ts';
+import { isOfThisCluster, findOwnNode, type OwnNodeLookup } from './own-node.ts';
 import { reachOf } from './reach-through-api.ts';
 
 /** How long to wait for the API server when a fallback exists. Without a fallback, the normal timeout applies. */
@@ -38,8 +38,8 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
   const apiServer = apiServerOf(config);
   const files = await accessFiles();
   const access = accessFor(apiServer, files.found);
-  const looked = access === undefined ? await lookForOwnNode(environment, signal) : notLookedFor;
-  const own = await ownOfThisCluster(looked, apiServer);
+  const lookup = access === undefined ? await findOwnNode(environment, signal) : noLookup;
+  const own = await ownOfThisCluster(lookup, apiServer);
   const gaveUp = new AbortController();
   const answered = new AbortController();
   const cluster = new Cluster(config, AbortSignal.any([signal, gaveUp.signal]));
@@ -75,7 +75,7 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
       return { ...reach, apiServer };
     }
     if (own !== undefined) return { ...(await throughOwn(own, silent, context)), apiServer };
-    throw unreachable(thrown, files, looked);
+    throw unreachable(thrown, files, lookup);
   }
 }
 
@@ -93,7 +93,7 @@ async function reachDespiteRefusal(
 ): Promise<Reach> {
   const { environment, signal } = context;
   signal.throwIfAborted();
-  const own = await ownOfThisCluster(await lookForOwnNode(environment, signal), apiServer);
+  const own = await ownOfThisCluster(await findOwnNode(environment, signal), apiServer);
   if (own === undefined || !(refused instanceof Failure)) throw refused;
   return await throughOwn(own, `cannot use ${path}: ${refused.what}`, context);
 }
@@ -102,12 +102,12 @@ async function ownOfThisCluster({ own }: OwnNodeLookup, apiServer: ApiServer): P
   return own !== undefined && (await isOfThisCluster(apiServer, own.state.register)) ? own : undefined;
 }
 
-const notLookedFor: OwnNodeLookup = { own: undefined, problem: undefined };
+const noLookup: OwnNodeLookup = { own: undefined, problem: undefined };
 
 /** On a node, uses that node's cluster. Elsewhere, uses the only cluster that has an access file. */
 async function withoutKubeconfig(none: Failure, context: CommandContext): Promise<Reach> {
   const { environment, signal, terminal } = context;
-  const { own, problem } = await lookForOwnNode(environment, signal);
+  const { own, problem } = await findOwnNode(environment, signal);
   if (own !== undefined) return throughOwn(own, noKubeconfig, context);
   const access = await onlyAccess(none, problem);
   noteOnce(terminal, `${noKubeconfig}; reaching the agents directly (${inWords(access)})`);

@@ -27,9 +27,9 @@ export async function memberFrom(
   withPki = false,
 ): Promise<NodeView> {
   if (from !== undefined) return nodeNamed(reach, from);
-  const look = await inspectCluster(preferDirect(reach), signal);
-  const memberList = memberListOf(look);
-  if (memberList === undefined) throw unclear(look.view);
+  const inspection = await inspectCluster(preferDirect(reach), signal);
+  const memberList = memberListOf(inspection);
+  if (memberList === undefined) throw unclear(inspection.view);
   const client = withPki ? await apiServerNode(reach, memberList, without, signal) : undefined;
   return client ?? chooseMember(memberList, reach.nodes, without);
 }

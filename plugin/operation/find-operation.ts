@@ -13,12 +13,12 @@ export type OfOne<Flags extends object = { readonly output?: string }> = Command
 export async function connectAndRead<Found>(
   { terminal }: CommandContext,
   open: () => Promise<Reach>,
-  look: (reach: Reach) => Promise<Found>,
+  inspect: (reach: Reach) => Promise<Found>,
 ): Promise<{ found: Found; reach: Reach }> {
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait(`asking ${counted(reach.nodes.length, 'node')}`);
-  return { found: await look(reach), reach };
+  return { found: await inspect(reach), reach };
 }
 
 /** Reads one operation's current state from its nodes. @throws {Failure} `unknown-operation`. */

@@ -14,13 +14,13 @@ export interface OperationInspection {
  * An inspection queries the container runtime, reads files and checks program versions, which takes seconds on a busy
  * machine.
  */
-const lookedWithinMs = 15_000;
+const inspectedWithinMs = 15_000;
 
 /** Inspects all nodes in parallel. Changes nothing, and doesn't fail when nodes are unreachable. */
 export async function inspectForOperation(reach: Reach, signal: AbortSignal): Promise<OperationInspection> {
   const answers = await askEach(
     reach,
-    { target: operationPath.nodeState, schema: nodeStateReply, withinMs: lookedWithinMs },
+    { target: operationPath.nodeState, schema: nodeStateReply, withinMs: inspectedWithinMs },
     signal,
   );
   const nodeStates: NodeState[] = [];

@@ -33,14 +33,14 @@ export class Notifier {
     parts.etcd.damage?.onRecord(() => changed.resolve(undefined));
     while (!signal.aborted) {
       changed = Promise.withResolvers();
-      await this.#look(signal).catch((thrown: unknown) => {
+      await this.#inspect(signal).catch((thrown: unknown) => {
         if (!signal.aborted) parts.say(`cannot check the state of the backups: ${messageOf(thrown)}`);
       });
       await Promise.race([changed.promise, sleep(everyMs, undefined, { signal, ref: false })]).catch(() => undefined);
     }
   }
 
-  async #look(signal: AbortSignal): Promise<void> {
+  async #inspect(signal: AbortSignal): Promise<void> {
     const { installation } = this.#backups.parts;
     const { schedules } = readSchedules(installation.register());
     const wanted = schedules.filter(({ notify = [], paused }) => notify.length > 0 && paused !== true);

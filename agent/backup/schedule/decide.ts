@@ -67,7 +67,7 @@ export type Action =
   /** Decide again at `untilMs`, or when something changes. */
   | { readonly do: 'wait'; readonly untilMs: number; readonly because: string }
   /** Ask the store and the other agents about this tick, then decide again. */
-  | { readonly do: 'look'; readonly tickMs: number }
+  | { readonly do: 'inspect'; readonly tickMs: number }
   | { readonly do: 'take'; readonly tickMs: number }
   /** Record that this node can't run the task, and that no other node has. */
   | { readonly do: 'refuse'; readonly tickMs: number; readonly because: string }
@@ -107,7 +107,7 @@ export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Ac
   const againMs = failed === undefined ? 0 : failed.endedAtMs + backOffMs(attempts.length, patienceMs);
   if (nowMs < againMs) return wait(againMs, 'it has failed, and is tried again');
 
-  if (seen?.tickMs !== last) return { do: 'look', tickMs: last };
+  if (seen?.tickMs !== last) return { do: 'inspect', tickMs: last };
   if (seen.stored) return { do: 'settle', tickMs: last, because: 'it is in the store' };
   const [doneBy] = seen.doneBy;
   if (doneBy !== undefined && !task.onEach) return { do: 'settle', tickMs: last, because: `${doneBy} has done it` };

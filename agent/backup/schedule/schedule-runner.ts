@@ -112,8 +112,8 @@ export class ScheduleRunner {
         const known = await this.#known(schedule, kind);
         let action = decide(Date.now(), task, known);
         let seen: TickInspection | undefined;
-        if (action.do === 'look') {
-          seen = await this.#look(schedule, kind, action.tickMs, signal);
+        if (action.do === 'inspect') {
+          seen = await this.#inspect(schedule, kind, action.tickMs, signal);
           if (seen === undefined) continue;
           action = decide(Date.now(), task, known, seen);
         }
@@ -170,14 +170,14 @@ export class ScheduleRunner {
     signal.throwIfAborted();
     const known = await this.#known(schedule, kind);
     const first = decide(Date.now(), task, known);
-    if (first.do !== 'look') return first.do === 'take' && first.tickMs === tickMs;
-    const seen = await this.#look(schedule, kind, first.tickMs, signal);
+    if (first.do !== 'inspect') return first.do === 'take' && first.tickMs === tickMs;
+    const seen = await this.#inspect(schedule, kind, first.tickMs, signal);
     const action = seen === undefined ? undefined : decide(Date.now(), task, known, seen);
     return action?.do === 'take' && action.tickMs === tickMs;
   }
 
   /** @returns undefined if the store can't be read, which is recorded as a failed attempt. */
-  async #look(
+  async #inspect(
     schedule: ScheduleRecord,
     kind: Kind,
     tickMs: number,

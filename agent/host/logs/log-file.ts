@@ -8,7 +8,7 @@ const blockBytes = 64 * 1024;
 /** Polling interval for new data. */
 const readAgainMs = 200;
 /** While the log is idle, how often to check whether it has moved to another file. */
-const lookAgainMs = 1_000;
+const inspectAgainMs = 1_000;
 
 export interface LogReading {
   /**
@@ -63,7 +63,7 @@ async function* oneFile(options: {
   await using file = await openLog(path);
   let position = tailLines === undefined ? 0 : await startOfLastLines(file, tailLines);
   let next: string | undefined;
-  let lookedMs = performance.now();
+  let inspectedMs = performance.now();
   while (!signal.aborted) {
     const block = await readBlock(file, position);
     position += block.length;
@@ -77,10 +77,10 @@ async function* oneFile(options: {
       return next;
     }
     if ((await file.stat()).size < position) position = 0;
-    else if (performance.now() - lookedMs < lookAgainMs)
+    else if (performance.now() - inspectedMs < inspectAgainMs)
       await sleep(readAgainMs, undefined, { signal }).catch(() => undefined);
     else {
-      lookedMs = performance.now();
+      inspectedMs = performance.now();
       next = await continuation(file, path, following.newest);
     }
   }

@@ -139,15 +139,15 @@ export class StaticPodControl implements WorkloadControl {
     await sleep(noticedAfterMs, undefined, { signal });
     // Require two checks that find no container, since a single check could fall between a container's exit and its
     // restart.
-    for (let emptyLooks = 0; emptyLooks < 2;) {
+    for (let emptyPolls = 0; emptyPolls < 2;) {
       const late = performance.now() > endMs;
       try {
         const [containers, sandboxes] = await Promise.all([this.#containers(runtime), this.#sandboxes(runtime)]);
         const living = containers.filter(isAlive);
         // Count created containers too: the kubelet may be about to start them.
         const coming = containers.filter(({ state }) => state !== 'exited');
-        emptyLooks = coming.length + sandboxes.length === 0 ? emptyLooks + 1 : 0;
-        if (late && emptyLooks === 0) throw this.#notStopped(coming.length, sandboxes.length);
+        emptyPolls = coming.length + sandboxes.length === 0 ? emptyPolls + 1 : 0;
+        if (late && emptyPolls === 0) throw this.#notStopped(coming.length, sandboxes.length);
         // Ignore errors: the container may have exited by itself, and any survivor shows up in the next check.
         await Promise.allSettled(living.map(({ id }) => runtime.stopContainer(id, graceSeconds)));
         // Remove the containers, or the kubelet would treat them as crashed and delay the next start by 10 s to five

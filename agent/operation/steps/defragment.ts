@@ -14,7 +14,7 @@ const defragmentedWithinMs = 30 * 60_000;
 /** Each member compacts in the background. Data that isn't compacted yet would end up in the new file. */
 const compactedWithinMs = 60_000;
 const pollEveryMs = 250;
-const sameLooks = 4;
+const samePolls = 4;
 
 /** Defragments one member after the other. Can be repeated at any time. */
 export const defragmentStep: OneWayStep<'defragment'> = {
@@ -66,7 +66,7 @@ async function defragmentationFailed(
 async function untilCompacted(client: MemberClient, signal: AbortSignal): Promise<void> {
   const endMs = performance.now() + compactedWithinMs;
   let lastBytes = Infinity;
-  for (let same = 0; same < sameLooks && performance.now() < endMs;) {
+  for (let same = 0; same < samePolls && performance.now() < endMs;) {
     const { dbSizeInUse } = await client.status(answerWithinMs);
     same = dbSizeInUse < lastBytes ? 0 : same + 1;
     lastBytes = dbSizeInUse;

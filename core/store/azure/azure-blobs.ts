@@ -48,7 +48,7 @@ export class AzureBlobs implements ObjectService {
     }
   }
 
-  async look(name: string, abortSignal: AbortSignal): Promise<FoundObject | undefined> {
+  async inspect(name: string, abortSignal: AbortSignal): Promise<FoundObject | undefined> {
     try {
       const found = await this.ask(abortSignal, (container) =>
         container.getBlobClient(this.#key(name)).getProperties({ abortSignal }),

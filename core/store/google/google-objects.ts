@@ -59,7 +59,7 @@ export class GoogleObjects implements ObjectService, GoogleApi {
     }
   }
 
-  async look(name: string, signal: AbortSignal): Promise<FoundObject | undefined> {
+  async inspect(name: string, signal: AbortSignal): Promise<FoundObject | undefined> {
     try {
       const found = await this.ask({ method: 'GET', url: this.#path(name) }, signal);
       const {

@@ -16,7 +16,7 @@ export interface ObjectService {
   /** Everything directly below the prefix. */
   list(signal: AbortSignal): AsyncIterable<StoredFile>;
   /** @returns undefined if the bucket exists but the object doesn't. */
-  look(name: string, signal: AbortSignal): Promise<FoundObject | undefined>;
+  inspect(name: string, signal: AbortSignal): Promise<FoundObject | undefined>;
   get(name: string, from: From, signal: AbortSignal): Promise<Answer | 'nothing'>;
   /** Nothing is sent before the first part. */
   begin(name: string, options: BeginOptions): ObjectUpload;
@@ -77,7 +77,7 @@ export class ObjectStore implements Store {
 
   async stat(name: string, signal: AbortSignal): Promise<StoredFile> {
     requireStoreName(name);
-    const found = await this.#look(name, signal);
+    const found = await this.#inspect(name, signal);
     if (found === undefined) throw fileMissing(this.url, name);
     const { sizeBytes, modifiedAt } = found;
     return { name, sizeBytes, modifiedAt };
@@ -116,7 +116,7 @@ export class ObjectStore implements Store {
   ): Promise<Written> {
     requireStoreName(name);
     // Fail early rather than after gigabytes.
-    if (options.replace !== true && (await this.#look(name, signal)) !== undefined) throw fileExists(this.url, name);
+    if (options.replace !== true && (await this.#inspect(name, signal)) !== undefined) throw fileExists(this.url, name);
     const writeId = randomUUID();
     const source = new WatchedSource(bytes);
     const upload = this.#service.begin(name, { ...options, writeId, signal });
@@ -132,7 +132,7 @@ export class ObjectStore implements Store {
       if (source.broken !== undefined) throw source.broken.cause;
       // 400: once one writer commits, Azure discards the other writers' blocks.
       if (![400, 409, 412].includes(this.#service.statusOf(thrown) ?? 0)) throw this.#told('write to', thrown, signal);
-      const there = await this.#look(name, signal);
+      const there = await this.#inspect(name, signal);
       // Our first request succeeded, but its response was lost and the retry was refused.
       if (there?.writeId === writeId) return { sizeBytes: there.sizeBytes, exclusive: 'by-store' };
       if (there !== undefined && options.replace !== true) throw fileExists(this.url, name);
@@ -160,10 +160,10 @@ export class ObjectStore implements Store {
     return Promise.resolve();
   }
 
-  async #look(name: string, signal: AbortSignal): Promise<FoundObject | undefined> {
+  async #inspect(name: string, signal: AbortSignal): Promise<FoundObject | undefined> {
     signal.throwIfAborted();
     try {
-      return await this.#service.look(name, signal);
+      return await this.#service.inspect(name, signal);
     } catch (thrown) {
       throw this.#told('look into', thrown, signal);
     }

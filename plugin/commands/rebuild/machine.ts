@@ -1,6 +1,6 @@
-/** A future control-plane node, as reported by look.sh. */
+/** A future control-plane node, as reported by inspect.sh. */
 import * as v from 'valibot';
-import script from './look.sh';
+import script from './inspect.sh';
 import type { OldNode } from './old-node.ts';
 import type { RecordedNode } from './recorded-cluster.ts';
 
@@ -49,7 +49,7 @@ export function inspectCommand(endpoint: string, { dataDir, units }: OldNode): s
 }
 
 /**
- * Parses the output of look.sh. If the machine has several addresses, prefers `host` (the SSH target), then an address
+ * Parses the output of inspect.sh. If the machine has several addresses, prefers `host` (the SSH target), then an address
  * of an old node in `nodes`.
  */
 export function machineFrom(

@@ -48,13 +48,13 @@ export async function planData(
 async function whenReady(reach: Reach, signal: AbortSignal): Promise<OperationInspection> {
   const endMs = performance.now() + readyWithinMs;
   for (;;) {
-    const looked = await inspectForOperation(reach, signal);
+    const inspection = await inspectForOperation(reach, signal);
     const isReady = ({ status, tool }: OperationInspection['nodeStates'][number]) =>
       status !== undefined && tool !== undefined;
-    const late = looked.nodeStates.find((nodeState) => !isReady(nodeState) && nodeState.openOperation === undefined);
+    const late = inspection.nodeStates.find((nodeState) => !isReady(nodeState) && nodeState.openOperation === undefined);
     // An agent that has just started may not respond yet.
-    const [silent] = looked.unreached.values();
-    if (late === undefined && silent === undefined) return looked;
+    const [silent] = inspection.unreached.values();
+    if (late === undefined && silent === undefined) return inspection;
     if (performance.now() > endMs)
       throw (
         silent ??

@@ -54,13 +54,13 @@ export async function runRebuild({
 
   progress.wait(`logging in to ${destinations.join(', ')}`);
   using logins = new Logins(context);
-  const look = async (destination: string): Promise<Machine> => {
+  const inspect = async (destination: string): Promise<Machine> => {
     const { host, root } = await logins.to(destination);
     const nowMs = Date.now();
     const { stdout } = await root.run(inspectCommand(hostOf(`https://${endpoint}`), old));
     return machineFrom(stdout, { destination, host, nodes: cluster.nodes, nowMs });
   };
-  const machines = await Promise.all(destinations.map(look));
+  const machines = await Promise.all(destinations.map(inspect));
   const wanted = { cluster, old, files, endpoint, sizeBytes: snapshot.sizeBytes };
   // When resuming, the machines are already partly set up.
   const isUnderWay = machines.some(({ operation }) => operation !== undefined);

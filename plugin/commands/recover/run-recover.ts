@@ -42,14 +42,14 @@ export interface RecoverFlags extends PlanFlags, ReachFlags, IdentityFlags {
 export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const method = parseMethod(flags.method);
-  const { reach, looked, backups } = await inspectAllNodes({ flags, context, open });
-  const log = flags.from === undefined ? logAfterBackup(looked.nodeStates, backups) : undefined;
+  const { reach, inspection, backups } = await inspectAllNodes({ flags, context, open });
+  const log = flags.from === undefined ? logAfterBackup(inspection.nodeStates, backups) : undefined;
   if (log !== undefined) {
     context.terminal.note(`The log on ${log.node} has writes that are newer than ${log.backup.called}: replaying it`);
     const salvageFlags = { ...flags, node: log.node, exact: true, restore: true };
     return await runSalvage({ flags: salvageFlags, context, open: () => Promise.resolve(reach), source: undefined });
   }
-  const may = await possibleRecovery({ reach, looked }, flags, context.signal);
+  const may = await possibleRecovery({ reach, inspection }, flags, context.signal);
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
   return await confirmAndRun({
@@ -99,17 +99,17 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
   const backups =
     known ?? (ignoreSnapshots ? [] : await storedBackups({ flags, context, open: () => Promise.resolve(answering) }));
   const snapshots = [...safetySnapshots(nodeStates), ...backups];
-  const looked = { known: reach.nodes, nodeStates, unreached, live, snapshots, now: new Date() };
-  await recoverByInstaller({ from, dead, ignoreSnapshots }, looked, { reach, flags, context });
-  return { reach, looked, backups };
+  const inspection = { known: reach.nodes, nodeStates, unreached, live, snapshots, now: new Date() };
+  await recoverByInstaller({ from, dead, ignoreSnapshots }, inspection, { reach, flags, context });
+  return { reach, inspection, backups };
 }
 
 async function possibleRecovery(
-  { reach, looked }: { readonly reach: Reach; readonly looked: RecoveryInspection },
+  { reach, inspection }: { readonly reach: Reach; readonly inspection: RecoveryInspection },
   { from, dead, ignoreSnapshots = false }: RecoverFlags,
   signal: AbortSignal,
 ): Promise<Recoverable> {
-  const may = recoverable({ from, dead, ignoreSnapshots }, looked);
+  const may = recoverable({ from, dead, ignoreSnapshots }, inspection);
   await refuseHalfMoved(reach, may.here, signal);
   return may;
 }

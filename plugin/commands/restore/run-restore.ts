@@ -65,8 +65,8 @@ export async function runRestore(
   // --different-cluster.
   const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
-  const looked = await inspectAndPlan({ asked, local, flags, context, open, progress });
-  const { plan, reach, snapshot, nodes, warnings, lost } = looked;
+  const planned = await inspectAndPlan({ asked, local, flags, context, open, progress });
+  const { plan, reach, snapshot, nodes, warnings, lost } = planned;
   progress.end();
   const lines = planLines({ plan, snapshot, nodes, warnings, lost });
   const before = async ({ node, does }: PlacedStep, onBytes: (done: number) => void) => {

@@ -1,6 +1,6 @@
 import { publishSnapshot, type Published } from '../../../core/backup/publish.ts';
 import { fileBytes } from '../../../core/files/file-bytes.ts';
-import { observeChunks, sealedSuffix, type SealOptions } from '../../../core/seal/seal.ts';
+import { tapChunks, sealedSuffix, type SealOptions } from '../../../core/seal/seal.ts';
 import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { storedName } from '../../../core/snapshot/store-names.ts';
@@ -35,7 +35,7 @@ export async function putIntoStore(put: PutIntoStore): Promise<Published> {
   async function* read(): AsyncGenerator<Buffer, void, undefined> {
     let doneBytes = 0;
     const pieces = fileBytes(file);
-    yield* observeChunks(pieces, (piece) => onBytes((doneBytes += piece.length)));
+    yield* tapChunks(pieces, (piece) => onBytes((doneBytes += piece.length)));
   }
   return await publishSnapshot({
     store,

@@ -6,7 +6,7 @@ import { leaveReadme } from '../../../core/backup/readme.ts';
 import { exitCode, Failure, refusal, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import { fileBytes } from '../../../core/files/file-bytes.ts';
 import { once } from '../../../core/once.ts';
-import { DigestHash, observeChunks } from '../../../core/seal/seal.ts';
+import { DigestHash, tapChunks } from '../../../core/seal/seal.ts';
 import { shell } from '../../../core/shell.ts';
 import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -149,7 +149,7 @@ export async function copyInto(
   const { sha256 } = manifest.stored ?? manifest;
   refuseOtherNames(name, manifest);
   let doneBytes = 0;
-  const told = observeChunks(bytes(signal), (piece) => onBytes((doneBytes += piece.length)));
+  const told = tapChunks(bytes(signal), (piece) => onBytes((doneBytes += piece.length)));
   const expected = sizeBytes === undefined ? {} : { expectedBytes: sizeBytes };
   await to.write(name, checked(told, name, sha256), expected, signal);
   const reading = { store: to, alteredReason: 'snapshot-altered-by-store', signal } as const;
@@ -186,7 +186,7 @@ async function* checked(
   sha256: string,
 ): AsyncGenerator<Buffer, void, undefined> {
   const hash = new DigestHash();
-  yield* observeChunks(bytes, (piece) => hash.update(piece));
+  yield* tapChunks(bytes, (piece) => hash.update(piece));
   if (hash.finish().sha256 !== sha256) throw snapshotAltered(name, 'its content does not match its manifest');
 }
 

@@ -52,17 +52,17 @@ export interface StatusInspection {
  * from each node whose member doesn't answer.
  */
 export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<StatusInspection> {
-  const looked = await firstAnswer(reach, signal, (session, stop) => askFirstAgent(session, reach, stop)).catch(
+  const first = await firstAnswer(reach, signal, (session, stop) => askFirstAgent(session, reach, stop)).catch(
     (thrown: unknown) => {
       signal.throwIfAborted();
       return asFailure(thrown, { reason: 'no-member-answers', what: 'no agent can list the members' });
     },
   );
-  if (looked instanceof Failure) {
+  if (first instanceof Failure) {
     const reports = await reportsFrom(reach, askable(reach), signal);
-    return { memberList: looked, view: undefined, access: undefined, peers: new Map(), backups: undefined, reports };
+    return { memberList: first, view: undefined, access: undefined, peers: new Map(), backups: undefined, reports };
   }
-  const { node, memberList: reply, access, peers, backups, setBacks } = looked;
+  const { node, memberList: reply, access, peers, backups, setBacks } = first;
   const { view, told } = await askOthersIfUnclear(reach, [node, { reply, access }], signal);
   const memberList = memberListOf({ view, told }) ?? reply;
   const known = new Map([...told].flatMap(([name, { report }]) => (report === undefined ? [] : [[name, report]])));

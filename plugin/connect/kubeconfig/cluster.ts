@@ -81,7 +81,7 @@ export class Cluster extends KubernetesApi {
   async discover(): Promise<Discovered> {
     const answered = new AbortController();
     try {
-      return await Promise.race([this.#look(), this.#silenceOfEtcd(answered.signal)]);
+      return await Promise.race([this.#inspect(), this.#silenceOfEtcd(answered.signal)]);
     } finally {
       answered.abort();
     }
@@ -95,7 +95,7 @@ export class Cluster extends KubernetesApi {
     return new Promise(() => undefined);
   }
 
-  async #look(): Promise<Discovered> {
+  async #inspect(): Promise<Discovered> {
     const [uid, nodes, pods] = await Promise.all([this.uid(), this.#controlPlane(), this.agentPods()]);
     return {
       uid,

@@ -123,7 +123,7 @@ export async function inspectMoves(
   if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
   const live = [...views.values()].flatMap((view) => view.members.filter(({ id }) => id !== view.memberId));
   const backups = needsRecovery && !ignoreSnapshots ? await backupsOf(answering) : [];
-  const looked = {
+  const inspection = {
     known: reach.nodes,
     nodeStates,
     unreached,
@@ -131,7 +131,7 @@ export async function inspectMoves(
     snapshots: [...safetySnapshots(nodeStates), ...backups],
     now: new Date(),
   };
-  const recovery = needsRecovery ? recoverable({ from: undefined, dead, ignoreSnapshots }, looked) : undefined;
+  const recovery = needsRecovery ? recoverable({ from: undefined, dead, ignoreSnapshots }, inspection) : undefined;
   return {
     changes,
     members,

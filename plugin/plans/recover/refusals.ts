@@ -63,10 +63,10 @@ export interface Recoverable {
 }
 
 /** @throws {Failure} exit code 5, with every reason; `unknown-node`, exit code 2. */
-export function recoverable(all: AskedRecovery, looked: RecoveryInspection): Recoverable {
-  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, looked);
+export function recoverable(all: AskedRecovery, inspection: RecoveryInspection): Recoverable {
+  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, inspection);
   const { known, nodeStates, unreached, apiServerNodes } = roles;
-  const { live } = looked;
+  const { live } = inspection;
   const asked = { ...all, dead: roles.asked.dead };
   const here = nodeStates.filter((nodeState) => isThere(nodeState) && !asked.dead.includes(nodeState.node));
   if (here.length === 0)
@@ -88,7 +88,7 @@ export function recoverable(all: AskedRecovery, looked: RecoveryInspection): Rec
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []
-      : newerSnapshot(survivor, looked.snapshots, looked.now, all.dead)),
+      : newerSnapshot(survivor, inspection.snapshots, inspection.now, all.dead)),
     ...here.flatMap(openOperation),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(unableToFence)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),

@@ -33,24 +33,24 @@ export interface RestoreInspection {
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
-export function readyNodes(looked: RestoreInspection): ReadyNode[] {
-  const { snapshot, part } = looked;
-  const nodeStates = looked.nodeStates.filter(({ node }) => part.nodes.has(node));
-  const unreached = [...looked.unreached].filter(([node]) => part.nodes.has(node));
+export function readyNodes(inspection: RestoreInspection): ReadyNode[] {
+  const { snapshot, part } = inspection;
+  const nodeStates = inspection.nodeStates.filter(({ node }) => part.nodes.has(node));
+  const unreached = [...inspection.unreached].filter(([node]) => part.nodes.has(node));
   const nodes = nodeStates.flatMap((nodeState) => readyNode(nodeState) ?? []);
   const reasons = [
-    ...(looked.roles?.refusals ?? []),
+    ...(inspection.roles?.refusals ?? []),
     ...part.refusals,
     ...unreached.map(([node, failure]) => notReached(node, failure)),
-    ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(looked))),
+    ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(inspection))),
     ...(part.leftOut.length === 0 ? [] : nodeStates.flatMap(unableToFence)),
-    ...identityRefusals(looked),
+    ...identityRefusals(inspection),
     ...authenticationRefusals(snapshot),
     ...versionRefusals(nodes, snapshot),
     ...addressRefusals(nodes),
     // Silent nodes are already reported above.
     ...(unreached.length === 0 ? memberRefusals(nodeStates, part) : []),
-    ...[...nodeStates, ...(looked.roles?.apiServerNodes ?? [])].flatMap((nodeState) =>
+    ...[...nodeStates, ...(inspection.roles?.apiServerNodes ?? [])].flatMap((nodeState) =>
       encryptionRefusals(nodeState, snapshot),
     ),
   ];

@@ -4,7 +4,7 @@ import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { DigestHash, observeChunks } from '../../../core/seal/seal.ts';
+import { DigestHash, tapChunks } from '../../../core/seal/seal.ts';
 import type { ReadRange, WriteOptions, Written } from '../../../core/store/store.ts';
 import type { AgentSession, Sent } from '../../connect/agent/agent-session.ts';
 import { openSession, openWideSession, type NodeView, type Reach } from '../../connect/agent/reach.ts';
@@ -64,7 +64,7 @@ export class FilesThroughAgent implements StoreFiles {
     const hash = new DigestHash();
     // Don't compress, because the data is usually already compressed or encrypted.
     const blocks = writeBlocks(
-      observeChunks(bytes, (piece) => hash.update(piece)),
+      tapChunks(bytes, (piece) => hash.update(piece)),
       {
         compression: 'none',
         end: () => {

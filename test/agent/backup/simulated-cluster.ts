@@ -170,7 +170,7 @@ export function simulate(options: {
     }
     const known = { node: agent.node, nodes, attempts: agent.attempts };
     let action = decide(nowMs, task, known);
-    if (action.do === 'look') {
+    if (action.do === 'inspect') {
       const seen = look(agent, action.tickMs);
       if (seen === undefined) {
         agent.underWay = { tickMs: action.tickMs, sinceMs: nowMs, commitsMs: nowMs, endsMs: nowMs, name: undefined };
@@ -197,7 +197,7 @@ export function simulate(options: {
         agent.wakesMs = commitsMs;
         return;
       }
-      case 'look':
+      case 'inspect':
       case 'refuse':
         throw new Error(`it has just looked: ${action.do}`);
     }

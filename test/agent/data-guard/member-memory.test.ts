@@ -75,7 +75,7 @@ function startAgent(): MemberMemory {
 async function remember(memory = startAgent()): Promise<MemberMemory> {
   for (const key of ['a', 'b', 'c']) {
     expect(await cluster.put('n1', key)).toBe(true);
-    await memory.look();
+    await memory.inspect();
   }
   return memory;
 }
@@ -125,7 +125,7 @@ async function emptied(): Promise<AsyncDisposable> {
 }
 
 async function looked(memory = startAgent()): Promise<MemberMemory> {
-  for (let looks = 0; looks < 2; looks += 1) await memory.look();
+  for (let looks = 0; looks < 2; looks += 1) await memory.inspect();
   return memory;
 }
 

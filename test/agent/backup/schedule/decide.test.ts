@@ -20,7 +20,7 @@ const known: Known = { node: first, nodes, attempts: [] };
 const nothing: Seen = { tickMs, stored: false, doneBy: [], underWay: [] };
 const failed = (clock: string) => ({ tickMs, endedAtMs: at(clock), result: 'failed' as const });
 
-/** Summarizes a decision as text, such as `wait 08:02:00`, `look`, `take` or `settle`. */
+/** Summarizes a decision as text, such as `wait 08:02:00`, `inspect`, `take` or `settle`. */
 const said = (clock: string, changes: { known?: Partial<Known>; seen?: Partial<Seen>; task?: Partial<Task> } = {}) => {
   const seen = changes.seen === undefined ? undefined : { ...nothing, ...changes.seen };
   const action = decide(at(clock), { ...task, ...changes.task }, { ...known, ...changes.known }, seen);
@@ -30,12 +30,12 @@ const said = (clock: string, changes: { known?: Partial<Known>; seen?: Partial<S
 test.each<[string, string, string, Parameters<typeof said>[1]]>([
   ['waits until the first scheduled time', '00:40:00', 'wait 00:55:00', {}],
   ['ignores a scheduled time from before the schedule existed', '01:59:00', 'wait 02:00:00', {}],
-  ['checks the store and the other nodes when a backup is due', '08:00:00', 'look', {}],
+  ['checks the store and the other nodes when a backup is due', '08:00:00', 'inspect', {}],
   ['takes the backup if no node has', '08:00:00', 'take', { seen: {} }],
   [
     'checks again if its information is about an earlier scheduled time',
     '08:00:00',
-    'look',
+    'inspect',
     { seen: { tickMs: at('06:00:00') } },
   ],
   ['records the backup as done if the store already has it', '08:00:00', 'settle', { seen: { stored: true } }],
@@ -122,7 +122,7 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
   [
     'on the second node in line checks for the backup after two minutes',
     '08:02:00',
-    'look',
+    'inspect',
     { known: { node: second } },
   ],
   ['on the third node in line waits four minutes', '08:02:00', 'wait 08:04:00', { known: { node: third } }],
@@ -134,11 +134,11 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
     'wait 08:09:00',
     { known: { attempts: [failed('08:01:00'), failed('08:05:00')] } },
   ],
-  ['retries after the backoff', '08:03:00', 'look', { known: { attempts: [failed('08:01:00')] } }],
+  ['retries after the backoff', '08:03:00', 'inspect', { known: { attempts: [failed('08:01:00')] } }],
   [
     "doesn't back off because of failures at an earlier scheduled time",
     '10:00:00',
-    'look',
+    'inspect',
     { known: { attempts: [failed('08:01:00')], node: turnsOf(task.key, at('10:00:00'), nodes)[0] ?? '' } },
   ],
   [
@@ -154,7 +154,7 @@ test.each<[string, string, string, Parameters<typeof said>[1]]>([
     { known: { attempts: [failed('08:01:00')] }, seen: { failures: 1 }, task: { mostTries: 2 } },
   ],
   ['retries a restore drill that failed once', '08:03:00', 'take', { seen: { failures: 1 }, task: { mostTries: 2 } }],
-  ['catches up on a backup that was due 90 minutes ago', '09:30:00', 'look', {}],
+  ['catches up on a backup that was due 90 minutes ago', '09:30:00', 'inspect', {}],
 ])('the backup scheduler %s', (_, clock, expected, changes) => {
   expect(said(clock, changes)).toBe(expected);
 });
@@ -163,7 +163,7 @@ describe("the backup scheduler's timing", () => {
   test("doesn't catch up on a scheduled run that is over a week old", () => {
     const yearly = { ...task, ticks: new Ticks({ cron: '0 8 21 11 *' }) };
     expect(decide(at('08:00:00') + 8 * 86_400_000, yearly, known).do).toBe('wait');
-    expect(decide(at('08:00:00') + 6 * 86_400_000, yearly, known).do).toBe('look');
+    expect(decide(at('08:00:00') + 6 * 86_400_000, yearly, known).do).toBe('inspect');
   });
 
   test('uses the same jitter on all nodes, at most half the period', () => {
@@ -171,7 +171,7 @@ describe("the backup scheduler's timing", () => {
     const begins = nodes.map((node) => {
       const turn = turnsOf(task.key, tickMs, nodes).indexOf(node);
       for (let nowMs = tickMs; ; nowMs += 1_000)
-        if (decide(nowMs, jittered, { ...known, node }).do === 'look') return nowMs - turn * takeoverAfterMs(7_200_000);
+        if (decide(nowMs, jittered, { ...known, node }).do === 'inspect') return nowMs - turn * takeoverAfterMs(7_200_000);
     });
     expect(new Set(begins).size).toBe(1);
     expect(begins[0]).toBeGreaterThan(tickMs);

@@ -90,8 +90,8 @@ describe('nodes that run only an API server', () => {
   });
 
   test('refuses while the etcd machines have no agents', () => {
-    const surveyed = { known: all.slice(3, 4), nodeStates: [onlyApiServer('api8')], unreached: silent() };
-    expect(() => nodesByRole({ nodes: undefined, dead: [] }, surveyed)).toThrow('have no agents yet');
+    const inspection = { known: all.slice(3, 4), nodeStates: [onlyApiServer('api8')], unreached: silent() };
+    expect(() => nodesByRole({ nodes: undefined, dead: [] }, inspection)).toThrow('have no agents yet');
   });
 });
 
