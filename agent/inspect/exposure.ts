@@ -20,7 +20,10 @@ export async function exposureOf(
   const [accounts, logFiles, data] = await Promise.all([
     readAccounts(root),
     root.namesIn(log).catch(() => undefined),
-    root.here(dataDir).then((path) => stat(path)).catch(() => undefined),
+    root
+      .here(dataDir)
+      .then((path) => stat(path))
+      .catch(() => undefined),
   ]);
   const single = (path: string, holds: 'key' | 'data') => ({ path, holds, files: [path] });
   const places = [

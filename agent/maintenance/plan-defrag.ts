@@ -1,7 +1,13 @@
 /** Decides which members a schedule defragments, if any. Pure. */
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { etcdIs } from '../../core/etcd-versions.ts';
-import { defragPhases, isWorthDefragmenting, leaderLast, whyTooDamaged, type NodeDamage } from '../../core/operation/defrag.ts';
+import {
+  defragPhases,
+  isWorthDefragmenting,
+  leaderLast,
+  whyTooDamaged,
+  type NodeDamage,
+} from '../../core/operation/defrag.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 

@@ -17,7 +17,7 @@ export interface OwnNodeLookup {
 }
 
 /** Checks whether this machine is a node with an agent. Cheap on other machines, where the socket doesn't exist. */
-export async function findOwnNode(environment: NodeJS.ProcessEnv, signal: AbortSignal): Promise<OwnNodeLookup> {
+export async function inspectOwnNode(environment: NodeJS.ProcessEnv, signal: AbortSignal): Promise<OwnNodeLookup> {
   try {
     const own = await findOwnNode(environment['KUBECTL_ETCD_SOCKET'] ?? defaultSocketPath, signal);
     return { own, problem: undefined };

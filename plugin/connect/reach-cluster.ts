@@ -18,7 +18,7 @@ import { isExpired, isSilence } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { Cluster, type Discovered } from './kubeconfig/cluster.ts';
 import { hintOf, kubeConfigOrNone, onlyAccess } from './kubeconfig/without-kubeconfig.ts';
-import { isOfThisCluster, findOwnNode, type OwnNodeLookup } from './own-node.ts';
+import { isOfThisCluster, inspectOwnNode, type OwnNodeLookup } from './own-node.ts';
 import { reachOf } from './reach-through-api.ts';
 
 /** How long to wait for the API server when a fallback exists. Without a fallback, the normal timeout applies. */
@@ -38,7 +38,7 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
   const apiServer = apiServerOf(config);
   const files = await accessFiles();
   const access = accessFor(apiServer, files.found);
-  const lookup = access === undefined ? await findOwnNode(environment, signal) : noLookup;
+  const lookup = access === undefined ? await inspectOwnNode(environment, signal) : noLookup;
   const own = await ownOfThisCluster(lookup, apiServer);
   const gaveUp = new AbortController();
   const answered = new AbortController();
@@ -93,7 +93,7 @@ async function reachDespiteRefusal(
 ): Promise<Reach> {
   const { environment, signal } = context;
   signal.throwIfAborted();
-  const own = await ownOfThisCluster(await findOwnNode(environment, signal), apiServer);
+  const own = await ownOfThisCluster(await inspectOwnNode(environment, signal), apiServer);
   if (own === undefined || !(refused instanceof Failure)) throw refused;
   return await throughOwn(own, `cannot use ${path}: ${refused.what}`, context);
 }
@@ -107,7 +107,7 @@ const noLookup: OwnNodeLookup = { own: undefined, problem: undefined };
 /** On a node, uses that node's cluster. Elsewhere, uses the only cluster that has an access file. */
 async function withoutKubeconfig(none: Failure, context: CommandContext): Promise<Reach> {
   const { environment, signal, terminal } = context;
-  const { own, problem } = await findOwnNode(environment, signal);
+  const { own, problem } = await inspectOwnNode(environment, signal);
   if (own !== undefined) return throughOwn(own, noKubeconfig, context);
   const access = await onlyAccess(none, problem);
   noteOnce(terminal, `${noKubeconfig}; reaching the agents directly (${inWords(access)})`);

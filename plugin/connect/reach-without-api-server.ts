@@ -7,7 +7,7 @@ import type { ReachFlags, CommandContext } from './context.ts';
 import { findAccess } from './find-access.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { loadKubeConfig } from './kubeconfig/connection.ts';
-import { isOfThisCluster, findOwnNode } from './own-node.ts';
+import { isOfThisCluster, inspectOwnNode } from './own-node.ts';
 import { withSshFallback } from './reach.ts';
 
 /**
@@ -22,7 +22,7 @@ export async function reachWithoutApiServer(flags: ReachFlags, context: CommandC
 async function reachOnPorts(flags: ReachFlags, context: CommandContext): Promise<Reach> {
   const { environment, signal } = context;
   if (flags.access !== undefined && flags.access !== '') return reachByAccessFile(flags.access, signal);
-  const { own } = await findOwnNode(environment, signal);
+  const { own } = await inspectOwnNode(environment, signal);
   if (own !== undefined && (await isOwn(flags, context, own.state.register))) return reachFromNode(own, signal);
   try {
     return await reachDirectly({ ...(await findAccess(undefined, flags, environment)), signal });

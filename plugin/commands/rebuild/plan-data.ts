@@ -51,7 +51,9 @@ async function whenReady(reach: Reach, signal: AbortSignal): Promise<OperationIn
     const inspection = await inspectForOperation(reach, signal);
     const isReady = ({ status, tool }: OperationInspection['nodeStates'][number]) =>
       status !== undefined && tool !== undefined;
-    const late = inspection.nodeStates.find((nodeState) => !isReady(nodeState) && nodeState.openOperation === undefined);
+    const late = inspection.nodeStates.find(
+      (nodeState) => !isReady(nodeState) && nodeState.openOperation === undefined,
+    );
     // An agent that has just started may not respond yet.
     const [silent] = inspection.unreached.values();
     if (late === undefined && silent === undefined) return inspection;

@@ -171,7 +171,8 @@ describe("the backup scheduler's timing", () => {
     const begins = nodes.map((node) => {
       const turn = turnsOf(task.key, tickMs, nodes).indexOf(node);
       for (let nowMs = tickMs; ; nowMs += 1_000)
-        if (decide(nowMs, jittered, { ...known, node }).do === 'inspect') return nowMs - turn * takeoverAfterMs(7_200_000);
+        if (decide(nowMs, jittered, { ...known, node }).do === 'inspect')
+          return nowMs - turn * takeoverAfterMs(7_200_000);
     });
     expect(new Set(begins).size).toBe(1);
     expect(begins[0]).toBeGreaterThan(tickMs);
