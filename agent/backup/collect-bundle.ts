@@ -8,7 +8,7 @@ import { posix } from 'node:path';
 import type { BundleFile } from '../../core/backup/bundle/bundle.ts';
 import { contentsPath, type BundleEntry } from '../../core/backup/bundle/contents.ts';
 import { accessFolder } from '../../core/backup/bundle/lacks.ts';
-import { admissionFiles, isConfigurationMount, namesFile } from '../../core/backup/bundle/other-files.ts';
+import { admissionFiles, filesInFlag, isConfigurationMount } from '../../core/backup/bundle/other-files.ts';
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { readFlags } from '../host/options/flags.ts';
@@ -117,7 +117,7 @@ async function pathsOf(
   for (const { pod } of manifests?.pods ?? [])
     for (const container of containersOf(pod, node)) {
       const mounts = container.mounted.filter(isConfigurationMount);
-      for (const path of [...mounts, ...(await filesInFlags(container, root))])
+      for (const path of [...mounts, ...(await filesOfContainer(container, root))])
         if ((await kindOf(root, path)) === 'file') found.add(path);
         else if (mounts.includes(path)) await walk(root, path, { found, onOmitted, depth: 0 });
     }
@@ -125,9 +125,9 @@ async function pathsOf(
 }
 
 /** The host files referenced by a container's flags or by its admission configuration. */
-async function filesInFlags({ argv, hostPath }: PodContainer, root: HostRoot): Promise<string[]> {
+async function filesOfContainer({ argv, hostPath }: PodContainer, root: HostRoot): Promise<string[]> {
   const flags = readFlags(argv[0]?.startsWith('-') === true ? argv : argv.slice(1));
-  const named = [...flags].filter(([flag]) => namesFile(flag)).map(([, value]) => value);
+  const named = [...flags].flatMap(([flag, value]) => filesInFlag(flag, value));
   const admission = flags.get('admission-control-config-file');
   const textOf = async (inside: string) => {
     const path = hostPath(inside);

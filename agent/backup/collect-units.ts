@@ -1,7 +1,7 @@
 /** Finds the parts of the control plane that run as systemd units, and the files that they read. */
 import { posix } from 'node:path';
 import type { BundledUnit } from '../../core/backup/bundle/contents.ts';
-import { admissionFiles, namesFile } from '../../core/backup/bundle/other-files.ts';
+import { admissionFiles, filesInFlag } from '../../core/backup/bundle/other-files.ts';
 import { holdOf } from '../../core/operation/hold.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { findFlags } from '../host/options/flags.ts';
@@ -68,7 +68,8 @@ async function readUnit(component: string, name: string, host: HostNode): Promis
   };
   const logs = paths((flag) => /log-(?:file|path)$/.test(flag)).map((path) => posix.dirname(path));
   const folders = [service.workingDirectory, ...paths((flag) => /^(?:data|wal|log|cert)-dir$/.test(flag)), ...logs];
-  return [{ unit, reads: await withRelatives(paths(namesFile), root), folders }];
+  const named = Object.entries(flags).flatMap(([flag, value]) => filesInFlag(flag, value));
+  return [{ unit, reads: await withRelatives(named, root), folders }];
 }
 
 /**

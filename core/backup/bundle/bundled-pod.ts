@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
-import { namesFile } from './other-files.ts';
+import { filesInFlag } from './other-files.ts';
 
 const list = <Item extends v.GenericSchema>(item: Item) => v.nullish(v.array(item), []);
 const pod = v.object({
@@ -40,8 +40,8 @@ export function bundledPod(manifest = ''): BundledPod | undefined {
     mounts: volumes.flatMap(({ hostPath }) => hostPath ?? []),
     containers: containers.map(({ command, args, volumeMounts }) => ({
       named: [...command, ...args].flatMap((word) => {
-        const [, flag, path] = /^--([a-z-]+)=(\/.+)$/.exec(word) ?? [];
-        return flag === undefined || path === undefined || !namesFile(flag) ? [] : [{ flag, path }];
+        const [, flag = '', value = ''] = /^--([a-z-]+)=(.+)$/.exec(word) ?? [];
+        return filesInFlag(flag, value).map((path) => ({ flag, path }));
       }),
       hostPath: (inside) => {
         const mount = volumeMounts

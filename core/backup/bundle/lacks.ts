@@ -4,7 +4,7 @@ import { posix } from 'node:path';
 import { certificateIn, issuerOf } from './authorities.ts';
 import { bundledPod } from './bundled-pod.ts';
 import { contentsOf, unitOf } from './contents.ts';
-import { isConfigurationMount, namesFile, pathsIn } from './other-files.ts';
+import { filesInFlag, isConfigurationMount, pathsIn } from './other-files.ts';
 
 /** Keyed by absolute path on the source node. */
 export type BundleFiles = ReadonlyMap<string, Buffer>;
@@ -22,7 +22,9 @@ type Component = (typeof components)[number];
 export function filesNamedBy(component: Component, files: BundleFiles): ReadonlyMap<string, string> | undefined {
   const flags = unitOf(component, files)?.flags;
   if (flags !== undefined)
-    return new Map(Object.entries(flags).filter(([flag, path]) => namesFile(flag) && path.startsWith('/')));
+    return new Map(
+      Object.entries(flags).flatMap(([flag, value]) => filesInFlag(flag, value).map((path) => [flag, path] as const)),
+    );
   const containers = bundledPod(manifestOf(component, files))?.containers;
   if (containers === undefined) return undefined;
   return new Map(

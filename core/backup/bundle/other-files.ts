@@ -14,9 +14,15 @@ export async function admissionFiles(
   return [...found].slice(1);
 }
 
-/** Whether a flag names a file to read: a certificate or key, the EncryptionConfiguration, a policy, a kubeconfig. */
-export function namesFile(flag: string): boolean {
-  return /(?:file|config|-certificate|-key|-authority)$/.test(flag) && flag !== 'log-file';
+/**
+ * The files that a flag tells a program to read: a certificate or key, the EncryptionConfiguration, a policy, a
+ * kubeconfig. Only absolute paths count.
+ */
+export function filesInFlag(flag: string, value: string): string[] {
+  if (!/(?:file|config|-certificate|-key|-authority)$/.test(flag) || flag === 'log-file') return [];
+  // This flag's value is CERTIFICATE,KEY or CERTIFICATE,KEY:DOMAIN,DOMAIN.
+  const paths = flag === 'tls-sni-cert-key' ? value.replace(/:.*/, '').split(',') : [value];
+  return paths.filter((path) => posix.isAbsolute(path));
 }
 
 const fileFields =

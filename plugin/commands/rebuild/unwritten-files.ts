@@ -1,9 +1,8 @@
 /** Checks the files that a rebuild would write against those that the manifests and units need. Pure. */
-import { posix } from 'node:path';
 import { bundledPod } from '../../../core/backup/bundle/bundled-pod.ts';
 import type { BundledUnit } from '../../../core/backup/bundle/contents.ts';
 import { issuedByKubeadm, supplyByHand, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
-import { namesFile, pathsIn } from '../../../core/backup/bundle/other-files.ts';
+import { filesInFlag, pathsIn } from '../../../core/backup/bundle/other-files.ts';
 import { controlPlane, filesFor, manifestsIn } from './files-for.ts';
 import { oldNodeOf, type OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
@@ -58,8 +57,8 @@ function podNeeds(name: string, manifest: string, files: BundleFiles, copied: Bu
 function unitNeeds(unit: BundledUnit, files: BundleFiles, copied: BundleFiles): string[] {
   const named = Object.entries(unit.flags)
     // The new kubelet gets its kubeconfig from the rebuild, and doesn't bootstrap.
-    .filter(([flag, path]) => namesFile(flag) && flag !== 'bootstrap-kubeconfig' && posix.isAbsolute(path))
-    .map(([, path]) => path);
+    .filter(([flag]) => flag !== 'bootstrap-kubeconfig')
+    .flatMap(([flag, value]) => filesInFlag(flag, value));
   // The agent follows the same references, so the old node ran without any file that the bundle doesn't have.
   return [...unit.files, ...withReferenced(named, (path) => copied.get(path)).filter((path) => files.has(path))];
 }
