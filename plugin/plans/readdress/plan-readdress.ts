@@ -103,7 +103,7 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressFacts
             next: `kubectl etcd readdress --ssh root@WORKER,root@WORKER; or on each, as root: ${replaceCommand(id, moves)}`,
           },
           {
-            what: 'so may your kubeconfig, DNS, a load balancer or the pod network',
+            what: 'your kubeconfig, DNS, a load balancer or the pod network may still use an old address',
             next: 'kubectl config view --minify',
           },
         ]
