@@ -12,6 +12,8 @@ import type { Reach } from './reach.ts';
 import { openSocketStream } from './socket-stream.ts';
 
 const answersWithinMs = 2_500;
+/** The agent has just answered, so it is alive. Over SSH, this includes starting the bridge on a machine that may be busy. */
+const passWithinMs = 20_000;
 
 /** The agent on the local machine. */
 export interface OwnNode {
@@ -73,7 +75,7 @@ async function accessForNode(node: string, stream: Duplex, signal: AbortSignal):
   const { key, publicKey } = newKeys();
   using session = new AgentSession(stream, node);
   const send = { method: 'POST', json: { publicKey } } as const;
-  return { ...(await session.get(accessPath.pass, passReply, { timeoutMs: answersWithinMs, signal, send })), key };
+  return { ...(await session.get(accessPath.pass, passReply, { timeoutMs: passWithinMs, signal, send })), key };
 }
 
 function notRoot(socketPath: string, cause: Failure): Failure {
