@@ -12,7 +12,7 @@ import type { AccessFiles, FoundAccess } from './agent/access-directory.ts';
 import { abortable } from './agent/dial-place.ts';
 import { reachFromNode, type OwnNode } from './agent/from-node.ts';
 import { reachDirectly } from './agent/reach-directly.ts';
-import type { Reach } from './agent/reach.ts';
+import { isBrokenExec, type Reach } from './agent/reach.ts';
 import type { ConnectionFlags, CommandContext } from './context.ts';
 import { isExpired, isSilence } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
@@ -166,7 +166,7 @@ function openOrBypassKubelet(
     try {
       return await through.open(node, signal);
     } catch (thrown) {
-      if (signal.aborted || !(thrown instanceof Failure) || !causedByKubelet.has(thrown.reason)) throw thrown;
+      if (signal.aborted || !(thrown instanceof Failure) || !isBrokenExec(thrown)) throw thrown;
       if (!access.nodes.some(({ name }) => name === node.name)) throw thrown;
       try {
         const stream = await openDirect(node, signal);
@@ -179,8 +179,6 @@ function openOrBypassKubelet(
     }
   };
 }
-
-const causedByKubelet = new Set(['exec-refused', 'agent-gone', 'agent-not-answering', 'link-lost', 'api-unreachable']);
 
 function unreachable(silence: Failure, { refused }: AccessFiles, { own, problem }: OwnNodeLookup): Failure {
   const { reason, what, why, node, next, exit } = silence;

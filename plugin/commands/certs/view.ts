@@ -41,6 +41,7 @@ export function renderCertificates(
 function headline({ cluster, certificates, notReached }: CertificatesDocument, next: string | undefined): string {
   const wrong = certificates.filter(({ problems }) => problems.length > 0);
   const name = oneLine(cluster.name);
+  if (certificates.length === 0) return `${name}: no certificates were checked; ${notReached.length} not reached`;
   if (wrong.length === 0) {
     const least = Math.min(...certificates.flatMap(({ daysLeft }) => daysLeft ?? []));
     const soonest = Number.isFinite(least) ? `, the first expires in ${least} days` : '';

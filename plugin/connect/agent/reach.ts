@@ -83,6 +83,11 @@ export async function openSession(reach: Reach, node: NodeView, signal: AbortSig
   }
 }
 
+/** Whether an exec failed on its way through the API server, the kubelet or the pod. The agent may still be healthy. */
+export function isBrokenExec({ reason }: Failure): boolean {
+  return ['exec-refused', 'agent-gone', 'agent-not-answering', 'link-lost', 'api-unreachable'].includes(reason);
+}
+
 /** Loads HTTP/2 lazily: it takes 10 ms, which can overlap with opening the connection. */
 async function talkTo(stream: Duplex, { name }: NodeView, reach: Reach): Promise<AgentSession> {
   return new (await import('./agent-session.ts')).AgentSession(stream, name, reach);
