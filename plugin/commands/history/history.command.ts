@@ -10,6 +10,7 @@ export const history = defineCommand({
   arguments: { '[resource]': 'As for kubectl get: deployment, deployment/cart', '[name]': 'Name of the object' },
   flags: {
     '--deleted': 'List what was deleted, by namespace and owner',
+    '--status': 'Also show changes of the status',
     '-n, --namespace <name>': 'Namespace of the object; default: default, or all with --deleted',
     ...searchFlags,
   },

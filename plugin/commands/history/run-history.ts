@@ -12,10 +12,10 @@ import { plainValue } from './past-keys.ts';
 import { Search, type SearchFlags } from './search.ts';
 import { searchedSources, sourceLines } from './sources.ts';
 import type { Timeline, Version } from './timeline.ts';
-import { deletionsSince, describeDeletions, describeVersions } from './versions.ts';
-import type { ShownDeletion, ShownVersion } from './versions.ts';
+import { versionLines } from './version-table.ts';
+import { deletionsSince, describeDeletions, describeVersions, type ShownDeletion } from './versions.ts';
 
-export type HistoryFlags = SearchFlags & { readonly deleted?: boolean };
+export type HistoryFlags = SearchFlags & { readonly deleted?: boolean; readonly status?: boolean };
 type Options = CommandInput<HistoryFlags> & { readonly sinceMs: number; readonly format: 'table' | 'json' | 'yaml' };
 
 /** `history`: the versions of one object, or all deletions. */
@@ -69,32 +69,8 @@ async function showVersions({ resource, name }: { resource: string; name: string
     });
   const read = (version: Version) => plainValue(version, search.session, context.signal);
   const versions = await describeVersions(search.timeline, key, sinceMs, read);
-  // Show each additional change on its own row.
-  const rows = versions.flatMap((version) => {
-    const [first, ...more] = version.changes;
-    const what = version.event === 'changed' ? (first ?? 'only bookkeeping changed') : version.event;
-    return [
-      { version, what },
-      ...(version.event === 'changed' ? more : version.changes).map((each) => ({ what: each })),
-    ];
-  });
-  type Row = { readonly version?: ShownVersion; readonly what: string };
-  const columns: Column<Row>[] = [
-    {
-      header: 'revision',
-      cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : ' '),
-    },
-    { header: 'when', cell: ({ version }) => version?.when ?? ' ' },
-    { header: 'by', cell: ({ version }) => (version ? (version.manager ?? '') : ' ') },
-    { header: 'source', cell: ({ version }) => version?.source ?? ' ', leaves: true },
-    { header: 'what', cell: ({ what }) => what, givesWay: true },
-  ];
-  print(
-    { versions },
-    renderTable<Row>(columns, rows, { widthColumns: context.terminal.widthColumns }),
-    search,
-    options,
-  );
+  const { widthColumns } = context.terminal;
+  print({ versions }, versionLines(versions, { showsStatus: flags.status === true, widthColumns }), search, options);
 }
 
 async function showDeletions(options: Options): Promise<void> {
