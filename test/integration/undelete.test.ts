@@ -75,7 +75,7 @@ test('restores a namespace and its CRD from the log, without rerunning a finishe
   expect(listed).toMatch(/^shop +StatefulSet db +pods\/db-0 .* log on n\d +found$/m);
   expect(done(await plugin('undelete namespace/shop --dry-run')).stdout).toContain('widgets.example.com/big would be');
   expect(done(await plugin('undelete namespace/shop')).stderr).toMatch(
-    /^Using namespaces\/shop .* from: .*log on n\d/m,
+    /^Using namespaces\/shop .* from: .*log on n\d[^]*\nPut back \d+ of \d+ objects: \d+ created.*\n$/m,
   );
   await untilBound();
   expect(await contents('shop')).toEqual(before);

@@ -2,10 +2,12 @@
 import type { KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
 import type { ObjectToApply } from './put-back-form.ts';
 
+const outcomes = ['created', 'set back', 'rebound', 'unchanged', 'differs', 'left out', 'failed'] as const;
+
 export interface Result {
   /** For example `deployments/cart`. */
   readonly object: string;
-  readonly outcome: 'created' | 'set back' | 'rebound' | 'unchanged' | 'differs' | 'left out' | 'failed';
+  readonly outcome: (typeof outcomes)[number];
   /** For example `spec.replicas: 3 -> 5`. For `failed`, the reason. */
   readonly changes: readonly string[];
   /** Informational only; nothing is missing. */
@@ -37,8 +39,25 @@ export interface Fitted extends Pick<Result, 'notes' | 'incomplete'> {
 
 export function linesOf({ object, outcome, changes, notes = [], incomplete = [] }: Result, isDryRun: boolean): string {
   if (outcome === 'left out') return `${object} left out: ${notes.join('; ')}\n`;
-  const isTried = isDryRun && outcome !== 'unchanged' && outcome !== 'failed';
-  const what = outcome === 'differs' ? 'exists, and differs' : isTried ? `would be ${outcome}` : outcome;
+  const what = outcome === 'differs' ? 'exists, and differs' : outcomeText(outcome, isDryRun);
   const details = [...changes, ...notes, ...incomplete.map((text) => `incomplete: ${text}`)];
   return [`${object} ${what}`, ...details.map((text) => `  ${text.replaceAll('\n', '\n    ')}`), ''].join('\n');
+}
+
+/** For example `Put back 13 of 15 objects: 12 created, 1 set back, 2 left out`. */
+export function summaryOf(results: readonly Result[], isDryRun: boolean): string {
+  const counts = outcomes.flatMap((outcome) => {
+    const count = results.filter((result) => result.outcome === outcome).length;
+    return count === 0 ? [] : [`${count} ${outcome === 'differs' ? 'different' : outcomeText(outcome, isDryRun)}`];
+  });
+  const written = results.filter(({ outcome }) => isWrite(outcome)).length;
+  return `${isDryRun ? 'Would put' : 'Put'} back ${written} of ${results.length} objects: ${counts.join(', ')}`;
+}
+
+function outcomeText(outcome: Result['outcome'], isDryRun: boolean): string {
+  return isDryRun && isWrite(outcome) ? `would be ${outcome}` : outcome;
+}
+
+function isWrite(outcome: Result['outcome']): boolean {
+  return outcome === 'created' || outcome === 'set back' || outcome === 'rebound';
 }

@@ -15,7 +15,7 @@ import { hasDefinition, untilServed } from './put-back-definitions.ts';
 import type { Owner } from './put-back-form.ts';
 import { harmful } from './put-back-kinds.ts';
 import { assertNamespaceStays, ownerTitle } from './put-back-owners.ts';
-import { linesOf, type PutBackRun, type Result } from './put-back-result.ts';
+import { linesOf, summaryOf, type PutBackRun, type Result } from './put-back-result.ts';
 import { definitionsResource, isClaimOf } from './put-back-selection.ts';
 import { linkOwners, putBack } from './put-back.ts';
 
@@ -92,6 +92,7 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     );
   if (wanted.resource === 'namespaces' && newNamespaces.size === 0 && run.overwrite)
     terminal.note('Objects that were created in the namespace since then are still there: nothing is ever deleted.');
+  if (format === 'table' && results.length > 1) terminal.note(summaryOf(results, run.dryRun));
   const problem = problemOf(results, options);
   if (problem !== undefined) throw problem;
   return exitCode.done;
