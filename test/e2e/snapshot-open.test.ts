@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { expectCode } from '../local/expect-code.ts';
 import { eventually } from '../local/local-kubernetes.ts';
 import { openSnapshot } from '../local/open-snapshot.ts';
-import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
+import { caseTimeoutMs, openStage, testAll, type Stage } from './stage.ts';
 
 describe('snapshot open', () => {
   let stage: Stage;
@@ -38,6 +38,27 @@ describe('snapshot open', () => {
     caseTimeoutMs,
   );
 
+  testAll(
+    'closes when no client has been connected for the idle time',
+    async () => {
+      const { stderr } = expectCode(await stage.plugin(['snapshot', 'open', 'before.db', '--idle', '2s']), 0);
+      expect(stderr).toContain('no client was connected for 2s');
+      await untilNothingIsLeft();
+    },
+    caseTimeoutMs,
+  );
+
+  testAll(
+    'refuses an access file without the admin role',
+    async () => {
+      expectCode(await stage.plugin(['access', 'save', 'job.json', '--name', 'job', '--role', 'backup']), 0);
+      const refused = await stage.plugin(['snapshot', 'open', 'before.db', '--access', 'job.json']);
+      expect(expectCode(refused, 5).stderr).toContain('its role is backup');
+      await untilNothingIsLeft();
+    },
+    caseTimeoutMs,
+  );
+
   test(
     'stops the scratch API server when the agent is killed',
     async () => {
@@ -61,10 +82,10 @@ describe('snapshot open', () => {
       undo.defer(async () => {
         await stage.shell('cp1', 'umount /proc/meminfo');
       });
-      expect(expectCode(await opened.ended, 5).stderr).toContain('256 MiB must be available, but only 200 MiB is');
+      expect(expectCode(await opened.ended, 5).stderr).toContain('256 MiB is needed, but only 200 MiB is available');
       await untilNothingIsLeft();
       const again = await stage.plugin(['snapshot', 'open', 'before.db', '--node', 'cp1']);
-      expect(expectCode(again, 5).stderr).toMatch(/6\d\d MiB must be available/);
+      expect(expectCode(again, 5).stderr).toMatch(/6\d\d MiB is needed/);
     },
     caseTimeoutMs,
   );

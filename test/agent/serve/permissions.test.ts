@@ -23,6 +23,10 @@ test.each<[method: string, target: string, readOnly: boolean, backup: boolean]>(
   ['POST', '/v1/backup/run', false, true],
   ['GET', '/v1/history', true, true],
   ['POST', '/v1/compact', false, false],
+  ['POST', '/v1/changes', false, true],
+  ['PUT', '/v1/open?sizeBytes=1', false, false],
+  ['POST', '/v1/open/connect?id=1', false, false],
+  ['POST', '/v1/open/values', false, false],
   // A forwarded request is judged by its final target, however it is nested or spelled.
   ['GET', '/v1/nodes/cp2/v1/stores/definitions', false, false],
   ['GET', '/v1/all/v1/stores/definitions', false, false],
