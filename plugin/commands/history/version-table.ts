@@ -7,11 +7,11 @@ type Row = { readonly version?: ShownVersion; readonly what: string };
 const columns: Column<Row>[] = [
   {
     header: 'revision',
-    cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : ' '),
+    cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : ''),
   },
-  { header: 'when', cell: ({ version }) => version?.when ?? ' ' },
-  { header: 'by', cell: ({ version }) => (version ? (version.manager ?? '') : ' ') },
-  { header: 'source', cell: ({ version }) => version?.source ?? ' ', leaves: true },
+  { header: 'when', cell: ({ version }) => version?.when ?? '' },
+  { header: 'by', cell: ({ version }) => version?.manager ?? '' },
+  { header: 'source', cell: ({ version }) => version?.source ?? '', leaves: true },
   { header: 'what', cell: ({ what }) => what, givesWay: true },
 ];
 

@@ -16,14 +16,14 @@ const versions: ShownVersion[] = (
 
 const shown = (all: readonly ShownVersion[], showsStatus: boolean) =>
   versionLines(all, { showsStatus, widthColumns: undefined }).map((line) =>
-    line.replace(/ +(now +anna +etcd +)?/g, ' '),
+    line.replace(/ +(now +anna +etcd|- +- +-) +/, ' '),
   );
 
 test('hides status changes and counts the versions that have no other change', () => {
   expect(shown(versions, false).slice(1)).toEqual([
     '1 created',
     '3 spec.replicas: 1 -> 2',
-    ' statusPage: "a" -> "b"',
+    '- statusPage: "a" -> "b"',
     '5 earlier versions may be missing',
     '6 deletion requested',
     '2 versions changed only the status or bookkeeping; to see all: --status',
@@ -33,7 +33,7 @@ test('hides status changes and counts the versions that have no other change', (
 test('--status shows every version', () => {
   const lines = shown(versions, true);
   expect(lines).toEqual(expect.arrayContaining(['2 status: nothing -> {}', '4 only bookkeeping changed']));
-  expect(lines.at(-1)).toBe(' status.phase: "Active" -> "Terminating"');
+  expect(lines.at(-1)).toBe('- status.phase: "Active" -> "Terminating"');
 });
 
 test('prints no table if only the status changed', () => {
