@@ -90,7 +90,7 @@ export async function runUndelete(given: Options): Promise<ExitCode> {
   }
   const commandFor = (object: string, namespace: string | undefined) =>
     shell`kubectl etcd undelete ${[object, ...(namespace === undefined ? [] : ['-n', namespace]), '--revision', String(revision), ...searchWords(flags)]}`;
-  const code = await putBackAll(found, { ...options, commandFor });
+  const code = await putBackAll(found, { ...options, commandFor, endsWithSummary: true });
   if (moment.isLast && (!bringsOthers(typed) || knowsAllKeys(timeline, revision))) return code;
   throw new Failure({
     reason: 'history-incomplete',

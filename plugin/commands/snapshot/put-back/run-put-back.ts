@@ -32,6 +32,7 @@ export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
 
 interface Putting extends Pick<PutBackOptions, 'context' | 'resource' | 'name'>, Pick<PutBackRun, 'commandFor'> {
   readonly flags: Omit<PutBackOptions['flags'], 'index'>;
+  readonly endsWithSummary?: boolean;
   /** Adds advice to the failure for an API server that doesn't answer. */
   readonly onSilence?: (silence: Failure, object: OldObject) => Failure;
 }
@@ -92,7 +93,8 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     );
   if (wanted.resource === 'namespaces' && newNamespaces.size === 0 && run.overwrite)
     terminal.note('Objects that were created in the namespace since then are still there: nothing is ever deleted.');
-  if (format === 'table' && results.length > 1) terminal.note(summaryOf(results, run.dryRun));
+  if (options.endsWithSummary === true && format === 'table' && results.length > 1)
+    terminal.note(summaryOf(results, run.dryRun));
   const problem = problemOf(results, options);
   if (problem !== undefined) throw problem;
   return exitCode.done;
