@@ -122,11 +122,12 @@ export class DirectoryStore implements Store {
     signal: AbortSignal,
   ): AsyncGenerator<Buffer, void, undefined> {
     requireStoreName(name);
-    await using handle = await this.#openToRead(name);
-    const { size } = await this.#told('read from', () => handle.stat());
+    const { opened, size } = await this.#openToRead(name);
+    await using handle = opened;
     const endBytes = Math.min(size, range?.lengthBytes === undefined ? size : range.offsetBytes + range.lengthBytes);
     const readAt = async (at: number) => {
       const buffer = Buffer.allocUnsafeSlow(Math.max(0, Math.min(readBytes, endBytes - at)));
+      if (buffer.length === 0) return buffer;
       const { bytesRead } = await handle.read(buffer, 0, buffer.length, at);
       return buffer.subarray(0, bytesRead);
     };
@@ -244,14 +245,15 @@ export class DirectoryStore implements Store {
     return await this.#told('look into', () => isTaken(join(this.#directory, name)));
   }
 
-  async #openToRead(name: string): Promise<FileHandle> {
+  async #openToRead(name: string): Promise<{ readonly opened: FileHandle; readonly size: number }> {
     try {
       // Don't block on a FIFO or follow a symlink out of the store.
       const handle = await open(
         join(this.#directory, name),
         constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK,
       );
-      if ((await handle.stat()).isFile()) return handle;
+      const status = await handle.stat();
+      if (status.isFile()) return { opened: handle, size: status.size };
       await handle.close();
     } catch (thrown) {
       if (!['ENOENT', 'ELOOP'].includes(systemCode(thrown) ?? ''))
