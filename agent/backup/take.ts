@@ -103,6 +103,7 @@ export async function takeBackup(options: TakeOptions): Promise<Taken> {
     plain: watched(snapshot.bytes, expectedBytes, options),
     hash,
     seal,
+    keyIndex: increment?.keyIndex,
     describe: (hashes) => describe(snapshot, { hashes, begun }, options),
     onNamed: async () => await unfinished?.set(key, begun.toISOString()),
     onReadBack: throttledProgress('verify', onEvent),

@@ -51,7 +51,7 @@ export async function openIncrement(
   if (after !== undefined && merge?.since !== undefined && (await whyNot(merge.since)) === undefined)
     after = merge.since;
   const from = after?.manifest.revision ?? summary.revision;
-  const { sizeBytes, bytes } = await readIncrement(database, from);
+  const { sizeBytes, bytes, keyIndex } = await readIncrement(database, from);
   const lastRecord = await lastRecordAt(database, summary.revision);
   const counted = new CountedBytes(heldToTheEnd(live, bytes));
   undo.move();
@@ -70,6 +70,7 @@ export async function openIncrement(
       },
       summary,
       sizeBytes,
+      keyIndex,
     },
   };
 }

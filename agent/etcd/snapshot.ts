@@ -44,6 +44,7 @@ export interface OpenSnapshot {
     /** Summary of the source database. */
     readonly summary: TakenSummary;
     readonly sizeBytes: number;
+    readonly keyIndex: Uint8Array;
   };
 }
 

@@ -54,7 +54,7 @@ async function* inLog(query: ChangesQuery, asking: Asking): AsyncGenerator<Findi
     segments.set(file, opened.use(await openFile(join(wal, file))));
   const open = async (file: string) => borrowed(segments.get(file) ?? opened.use(await openFile(join(wal, file))));
   const folder = { name: wal, files: [...segments.keys()], open };
-  yield* selectChanges(await changesInLog(folder, applied, asking.signal), query);
+  yield* selectChanges(await changesInLog(folder, { ...applied, knownAfter: query.knownAfter }, asking.signal), query);
 }
 
 /** Reads the database's last applied log index and the corresponding revision. */

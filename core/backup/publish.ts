@@ -1,7 +1,9 @@
 /** The only code that writes a snapshot to a store, for both the agents and the plugin. */
 import { Readable } from 'node:stream';
+import { defined } from '../defined.ts';
 import { Failure } from '../failure.ts';
 import { seal, type SealOptions } from '../seal/seal.ts';
+import { sealField } from '../seal/sealed-field.ts';
 import { signManifest } from '../seal/sign.ts';
 import type { FileHashes, SnapshotHash } from '../snapshot/file/checksum.ts';
 import { manifestPath, manifestText, type SnapshotManifest } from '../snapshot/manifest.ts';
@@ -17,6 +19,8 @@ export interface Publishing {
   /** Receives each chunk of `plain` before the next chunk is read. */
   readonly hash?: SnapshotHash | undefined;
   readonly seal: SealOptions;
+  /** An increment's index. It goes into the manifest, encrypted like the file. */
+  readonly keyIndex?: Uint8Array | undefined;
   /** Called after the last byte and before the file gets its final name. If it throws, the store keeps nothing. */
   readonly describe: (hashes: FileHashes) => SnapshotManifest;
   /** Called once the file has its final name, before its manifest is written. */
@@ -68,9 +72,11 @@ export async function publishSnapshot(publishing: Publishing): Promise<Published
     const onBytes = (doneBytes: number) => publishing.onReadBack(doneBytes, stored.sizeBytes);
     if (!isVouched) await readBack({ store, name, expected: stored, alteredReason, signal, onBytes });
     const verifyMs = performance.now() - startedMs;
+    const { compress, encryptTo } = publishing.seal;
+    const keyIndex = publishing.keyIndex && (await sealField(publishing.keyIndex, encryptTo));
     const verified: SnapshotManifest = {
       ...described,
-      stored: { name, ...stored, compress: publishing.seal.compress, encryptTo: [...publishing.seal.encryptTo] },
+      stored: { name, ...stored, compress, encryptTo: [...encryptTo], ...defined({ keyIndex }) },
       verified: { at: new Date().toISOString(), how: isVouched ? 'store-checksum' : 'read-back' },
     };
     const whole = (await publishing.complete?.(verified)) ?? verified;

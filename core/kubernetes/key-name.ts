@@ -67,6 +67,11 @@ export function parseKeyName(key: string, prefix = defaultPrefix): KeyName | und
   return first.includes('.') ? named(`${second}.${first}`, rest) : named(first, [second, ...rest]);
 }
 
+/** Whether it is an event or a lease. Those change constantly and are never restored. */
+export function isShortLived(name: KeyName | undefined): boolean {
+  return ['events', 'leases', 'masterleases'].includes(name?.resource ?? '');
+}
+
 function named(resource: string, rest: readonly string[]): KeyName | undefined {
   const [first, ...others] = rest;
   if (first === undefined) return undefined;

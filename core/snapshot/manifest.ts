@@ -81,6 +81,11 @@ const knownFields = v.object({
       compress: v.picklist(['zstd', 'gzip', 'none']),
       /** age recipients; empty if unencrypted. */
       encryptTo: v.array(v.string()),
+      /**
+       * An increment's index (increment/key-index.ts), encrypted like the file. It belongs here because every version
+       * drops `stored` when it encrypts a file to other keys.
+       */
+      keyIndex: v.optional(v.object({ header: v.optional(v.string()), data: v.string() })),
     }),
   ),
   /** The recovery bundle beside it (core/backup/bundle): always encrypted. */

@@ -1,6 +1,5 @@
 /**
- * Fills a store with a full backup and one increment per minute, taken from a real etcd and sealed the way an agent
- * would.
+ * Fills stores with a full backup and its increments, taken from a real etcd and sealed the way an agent would.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,12 +12,14 @@ import { storedName } from '../../core/snapshot/store-names.ts';
 import { manifestOf } from '../../core/snapshot/taken.ts';
 import type { FileHashes } from '../../core/snapshot/file/checksum.ts';
 import { openStore } from '../../core/store/open-store.ts';
+import type { Store } from '../../core/store/store.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
+import { RawEtcd, revisionOf } from './fill.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';
+import { ProtobufWriter } from './protobuf-writer.ts';
 
 const cart = '/registry/deployments/shop/cart';
 const quiet = '/registry/deployments/shop/quiet';
-const put = (key: string, value: Buffer) => ({ requestPut: { key: btoa(key), value: value.toString('base64') } });
 const json = (object: object) => Buffer.from(JSON.stringify(object));
 
 /**
@@ -30,7 +31,7 @@ const json = (object: object) => Buffer.from(JSON.stringify(object));
 export async function writeIncrements(
   cluster: LocalCluster,
   options: {
-    readonly directory: string;
+    readonly stores: readonly { readonly directory: string; readonly everyMinutes: number }[];
     readonly minutes: number;
     readonly encryptTo: readonly string[];
     readonly signal: AbortSignal;
@@ -44,11 +45,13 @@ export async function writeIncrements(
     findDatabase: () => Promise.resolve(join(directory, 'data/member/snap/db')),
   };
   const signer = JSON.parse(await readFile(cluster.accessFile, 'utf8')) as Credentials;
-  const store = await openStore({ url: `file://${options.directory}` }, { onNode: false, signal });
+  using etcd = new RawEtcd(endpoint);
+  const revisions = new Map<string, number>();
+  const newest = new Map<string, Before>();
   const busy = kubernetesHistory({ seed: 'history', prefix: '/registry' });
   const startMs = Date.now() - minutes * 60_000;
-  let before: Before | undefined;
-  for (let minute = 0; minute < minutes; minute += 1) {
+  for (let minute = 0; minute <= minutes; minute += 1) {
+    signal.throwIfAborted();
     const time = new Date(startMs + minute * 60_000);
     const writes = new Map(Array.from({ length: 120 }, () => Object.values(busy.next().value) as [string, Buffer]));
     writes.set('/registry/leases/kube-system/clock', json({ spec: { renewTime: time.toISOString() } }));
@@ -57,24 +60,42 @@ export async function writeIncrements(
       writes.set(cart, json({ kind: 'Deployment', metadata: { name: 'cart' }, spec: { replicas: minute } }));
     if ([0, 3].includes(minute))
       writes.set(quiet, json({ kind: 'Deployment', metadata: { name: 'quiet' }, spec: { replicas: minute } }));
-    const deleted = [`/registry/pods/batch/${minute - 1}`, ...(minute === 15 ? [cart] : [])];
-    const success = [
-      ...deleted.map((key) => ({ requestDeleteRange: { key: btoa(key) } })),
-      ...[...writes].map(([key, value]) => put(key, value)),
-    ];
-    const revision = await call('txn', { success });
-    before = await take(time, before);
-    if (minute % 10 === 9 || minute === minutes - 1) await call('compaction', { revision, physical: true });
+    const deleted = [`/registry/pods/batch/${minute - 1}`, ...(minute === 15 ? [cart] : [])].filter((key) =>
+      revisions.has(key),
+    );
+    const revision = Math.max(
+      ...(await Promise.all(deleted.map((key) => write(key, undefined)))),
+      ...(await Promise.all([...writes].map(([key, value]) => write(key, value)))),
+    );
+    for (const { directory: path } of options.stores.filter(({ everyMinutes }) => minute % everyMinutes === 0)) {
+      const store = await openStore({ url: `file://${path}` }, { onNode: false, signal });
+      newest.set(path, await take(store, time, newest.get(path)).finally(() => store.close()));
+    }
+    // CompactionRequest: revision 1, physical 2.
+    if (minute % 10 === 0 || minute === minutes)
+      await etcd.call('KV/Compact', new ProtobufWriter().number(1, revision).number(2, 1).take());
   }
-  await store.close();
 
-  async function call(path: string, body: object): Promise<number> {
-    const reply = await fetch(`${url}/v3/kv/${path}`, { method: 'POST', body: JSON.stringify(body), signal });
-    if (!reply.ok) throw new Error(await reply.text());
-    return Number(((await reply.json()) as { header: { revision: string } }).header.revision);
+  /** Writes or deletes a key as Kubernetes does: in a transaction of its own that requires the key's last revision. */
+  async function write(key: string, value: Buffer | undefined): Promise<number> {
+    const request = new ProtobufWriter()
+      .message(1, (compare) =>
+        compare
+          .number(2, 2)
+          .text(3, key)
+          .number(6, revisions.get(key) ?? 0),
+      )
+      .message(2, (operation) =>
+        value === undefined
+          ? operation.message(3, (range) => range.text(1, key))
+          : operation.message(2, (put) => put.text(1, key).bytes(2, value)),
+      );
+    const revision = revisionOf(await etcd.call('KV/Txn', request.take()));
+    revisions.set(key, value === undefined ? 0 : revision);
+    return revision;
   }
 
-  async function take(time: Date, after: Before | undefined): Promise<Before> {
+  async function take(store: Store, time: Date, after: Before | undefined): Promise<Before> {
     const opened = await (after ? openIncrement(endpoint, 'n1', after, signal) : openSnapshot(endpoint, 'n1', signal));
     const describe = (hashes: FileHashes): SnapshotManifest => {
       const { source, increment } = opened;
@@ -91,6 +112,7 @@ export async function writeIncrements(
       writing: {},
       plain: opened.bytes,
       seal: { compress: 'zstd', encryptTo },
+      keyIndex: opened.increment?.keyIndex,
       describe,
       onReadBack: () => undefined,
       signer,

@@ -140,7 +140,7 @@ export class RawEtcd implements Disposable {
 }
 
 /** Reads the revision from a reply: field 3 (int64 revision) of field 1 (ResponseHeader). */
-function revisionOf(reply: Buffer): number {
+export function revisionOf(reply: Buffer): number {
   for (const header of readFields(reply))
     if (header.number === 1)
       for (const field of readFields(header.bytes)) if (field.number === 3) return Number(field.value);

@@ -21,6 +21,9 @@ import type { RunRecord } from '../../core/backup/node-state.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { readSchedules, type ScheduleWish } from '../../core/backup/schedule.ts';
 import { storeReply } from '../../core/backup/store-messages.ts';
+import { readIdentityFile } from '../../core/seal/identity.ts';
+import { FieldOpener } from '../../core/seal/sealed-field.ts';
+import { KeyIndex } from '../../core/snapshot/increment/key-index.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { Reach } from '../../plugin/connect/agent/reach.ts';
@@ -217,7 +220,13 @@ test("an agent's own drill finds the damaged increment, and the next increment d
 test('starts a new chain at once when the key is changed or removed, or the store changes', async () => {
   await chain('keys', { encryptTo: [await newKey('old.txt')] });
   await nextFull('keys', '--encrypt-to', await newKey('new.txt'));
-  done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys', '--identity', 'new.txt'));
+  const sealed = await increment('keys');
+  done(await plugin('snapshot', 'verify', sealed, '--store', 'keys', '--identity', 'new.txt'));
+  const { keyIndex = { data: '' } } = manifestOf('keys', sealed).stored ?? {};
+  const indexWith = async (file: string) =>
+    new KeyIndex(await new FieldOpener().open(keyIndex, await readIdentityFile(join(work, file))));
+  expect((await indexWith('new.txt')).mayHave('keys')).toBe(true);
+  await expect(indexWith('old.txt')).rejects.toMatchObject({ reason: 'seal-wrong-identity' });
 
   await nextFull('keys', '--no-encrypt');
   done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys'));

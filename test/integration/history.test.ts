@@ -1,8 +1,11 @@
 /** Tests `history` on a chain of real increments. `hack/bench history` times it on a whole day of increments. */
 import { expect } from '@jest/globals';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
+import type { Credentials } from '../../core/access/certificates.ts';
+import { signManifest } from '../../core/seal/sign.ts';
+import { parseManifest, writeManifest } from '../../core/snapshot/manifest.ts';
 import { writeIncrements } from '../bench/day-of-increments.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../local/expect-code.ts';
@@ -24,13 +27,40 @@ testAll(
     writeFileSync(join(work, 'right'), key, { mode: 0o600 });
     writeFileSync(join(work, 'wrong'), await generateIdentity(), { mode: 0o600 });
     const encryptTo = [await identityToRecipient(key)];
-    await writeIncrements(cluster, { directory: store, minutes: 20, encryptTo, signal: new AbortController().signal });
+    const stores = [{ directory: store, everyMinutes: 1 }];
+    await writeIncrements(cluster, { stores, minutes: 19, encryptTo, signal: new AbortController().signal });
     const history = async (line: string) =>
-      done(
-        await runPlugin(`history ${line} --no-log -o json`.split(' '), { environment: cluster.environment, cwd: work }),
-      );
+      done(await runPlugin(`history ${line} -o json`.split(' '), { environment: cluster.environment, cwd: work }));
 
-    expect(JSON.parse((await history(`deploy/cart -n shop --store ${store} --identity right`)).stdout)).toMatchObject({
+    const names = readdirSync(store)
+      .filter((name) => name.endsWith('.age'))
+      .sort();
+    const manifestAt = (minute: number) =>
+      parseManifest(readFileSync(join(store, `${names[minute] ?? ''}.json`), 'utf8'), 'test');
+    const search = async (line: string): Promise<unknown> =>
+      JSON.parse((await history(`${line} --store ${store} --identity right`)).stdout);
+
+    // The increments cover these minutes, so the log is not read.
+    expect(await search('--deleted -n batch --since 10m')).toMatchObject({
+      deleted: expect.arrayContaining([expect.objectContaining({ object: 'pods/17', hasValue: true })]),
+      sources: [{ source: 'etcd' }, { source: 'increments' }],
+    });
+    // Overwrite an increment. A search notices only if the index says that the increment matters.
+    writeFileSync(join(store, names[7] ?? ''), readFileSync(join(store, names[7] ?? '')).fill(0));
+    expect(await search('pod/7 -n batch')).toMatchObject({
+      versions: [
+        { event: 'created', source: 'log on n1' },
+        { event: 'deleted', source: 'increments' },
+      ],
+      skipped: [expect.stringContaining(names[7] ?? '')],
+    });
+    expect(await search('--deleted -n batch --since 10m')).toHaveProperty('skipped', []);
+    // An increment from an older agent has no index.
+    const unindexed = manifestAt(5);
+    delete unindexed.stored?.keyIndex;
+    const signer = JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as Credentials;
+    await writeManifest(join(store, names[5] ?? ''), signManifest(unindexed, signer));
+    expect(await search('deploy/cart -n shop')).toMatchObject({
       versions: [
         { event: 'created', source: expect.stringMatching(/^backup /) },
         { changes: ['spec.replicas: 0 -> 5'], source: 'increments' },
@@ -40,15 +70,14 @@ testAll(
       skipped: [],
     });
     expect(
-      JSON.parse((await history(`--deleted -n shop --store node://${store} --identity right`)).stdout),
+      JSON.parse((await history(`--deleted -n shop --no-log --store node://${store} --identity right`)).stdout),
     ).toMatchObject({ deleted: [{ object: 'deployments/cart', hasValue: true }] });
-    const quiet: unknown = JSON.parse((await history(`deploy/quiet -n shop --store ${store} --identity right`)).stdout);
-    expect(quiet).toMatchObject({
-      versions: [{ event: 'created' }, { revision: 5, changes: ['spec.replicas: 0 -> 3'] }],
+    expect(await search('deploy/quiet -n shop --no-log')).toMatchObject({
+      versions: [{ event: 'created' }, { changes: ['spec.replicas: 0 -> 3'] }],
       // The later increments cannot contain a change to this object, so they are not read.
-      sources: [{ source: 'etcd' }, { source: 'increments', toRevision: 5 }, {}],
+      sources: [{ source: 'etcd' }, { source: 'increments', toRevision: manifestAt(3).revision }, {}],
     });
-    const { stdout, stderr } = await history(`--deleted --store ${store} --identity wrong`);
+    const { stdout, stderr } = await history(`--deleted --no-log --store ${store} --identity wrong`);
     expect(stderr.match(/^warning: skipping/gm)).toHaveLength(4);
     expect(JSON.parse(stdout)).toHaveProperty('skipped.length', 20);
   },

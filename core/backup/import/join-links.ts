@@ -101,10 +101,16 @@ interface Unsealing {
   readonly signal: AbortSignal;
 }
 
-async function wholeOf(link: Link, stored: AsyncIterable<Buffer>, how: Unsealing): Promise<Buffer> {
-  const whole = Buffer.allocUnsafe(link.manifest.sizeBytes);
+/** Checks only the hash of the stored bytes: it is signed too, and there are several times fewer of them. */
+async function wholeOf({ name, manifest }: Link, stored: AsyncIterable<Buffer>, how: Unsealing): Promise<Buffer> {
+  const [whole, unsealed] = [Buffer.allocUnsafe(manifest.sizeBytes), unseal(stored, how)];
   let filledBytes = 0;
-  for await (const piece of checkedPlain(link, stored, how)) filledBytes += piece.copy(whole, filledBytes);
+  for await (const piece of unsealed.bytes) {
+    how.signal.throwIfAborted();
+    filledBytes += piece.copy(whole, filledBytes);
+  }
+  if (unsealed.stored().sha256 !== (manifest.stored ?? manifest).sha256)
+    throw snapshotAltered(name, 'its content does not match its manifest');
   return whole.subarray(0, filledBytes);
 }
 

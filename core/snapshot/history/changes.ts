@@ -19,6 +19,8 @@ export const changesQuery = v.object({
   source: v.picklist(['database', 'log']),
   etcdPrefix: v.string(),
   patterns: v.array(pattern),
+  /** The caller has every change after this revision. A log that begins later isn't read, and reports an empty span. */
+  knownAfter: v.optional(count),
 });
 export type ChangesQuery = v.InferOutput<typeof changesQuery>;
 

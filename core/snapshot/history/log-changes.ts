@@ -3,6 +3,7 @@ import { ifProtobuf } from '../../protobuf.ts';
 import { readEntries } from '../../wal/entries.ts';
 import type { WalFolder } from '../../wal/read-wal.ts';
 import { decodeRequest } from '../../wal/request.ts';
+import { segmentsAmong } from '../../wal/segments.ts';
 import type { Changes } from './changes.ts';
 import { LogWrites } from './log-writes.ts';
 
@@ -15,12 +16,17 @@ interface Place {
 /**
  * The changes in a member's write-ahead log, from the last gap or damage up to the last entry applied to the database.
  * Uses about 150 bytes of memory per write, and holds no values.
+ * @param applied.knownAfter if the log has nothing from before this revision, it isn't read and no changes are returned.
  */
 export async function changesInLog(
   folder: WalFolder,
-  applied: { readonly index: number; readonly revision: number },
+  applied: { readonly index: number; readonly revision: number; readonly knownAfter?: number | undefined },
   signal: AbortSignal,
 ): Promise<Changes> {
+  // Each entry creates at most one revision.
+  const earliest = applied.revision - (applied.index - (segmentsAmong(folder.files)[0]?.firstIndex ?? 0));
+  if (earliest > (applied.knownAfter ?? Infinity))
+    return { span: { from: applied.revision, to: applied.revision, isWhole: false }, newestFirst: () => [] };
   let log = new LogWrites<Place>();
   let lastIndex = 0;
   for await (const entry of readEntries(folder)) {

@@ -1,6 +1,7 @@
 import { textAt } from '../../kubernetes/fields.ts';
-import { parseKeyName } from '../../kubernetes/key-name.ts';
+import { isShortLived, parseKeyName } from '../../kubernetes/key-name.ts';
 import { decodeObject } from '../../kubernetes/object.ts';
+import type { KeyIndex } from '../increment/key-index.ts';
 import type { Changes, ChangesQuery, Finding, Pattern } from './changes.ts';
 
 interface Lease {
@@ -43,6 +44,15 @@ export async function* selectChanges(
   yield { span };
 }
 
+/** False only if `selectChanges` would find no change in the increment that has this index. */
+export function maySelect(index: KeyIndex, patterns: readonly Pattern[], awaited: ReadonlySet<string>): boolean {
+  const mayMatch = ({ prefix = '', namespace, name, deleted }: Pattern) =>
+    (deleted !== true || name !== undefined || index.mayHaveDeletions()) &&
+    // A prefix may end in the middle of a segment.
+    [prefix.replace(/\/?[^/]*$/, ''), namespace, name].every((path) => !path || index.mayHave(path));
+  return patterns.some(mayMatch) || [...awaited].some((key) => index.mayHave(key));
+}
+
 function selectionOf(
   key: string,
   isDeletion: boolean,
@@ -53,8 +63,7 @@ function selectionOf(
     if (!key.startsWith(prefix ?? '') || !key.includes(namespace ?? '') || !key.endsWith(name ?? '')) return false;
     const own = parseKeyName(key, etcdPrefix);
     if (own === undefined || (namespace !== undefined && namespace !== (own.namespace ?? ''))) return false;
-    // Events and leases change constantly and are never restored, so include them only if requested by name.
-    return name === undefined ? !['events', 'leases', 'masterleases'].includes(own.resource) : name === own.name;
+    return name === undefined ? !isShortLived(own) : name === own.name;
   };
   const matching = patterns.filter(matches);
   return matching.length === 0 ? 'none' : matching.every(({ deleted }) => deleted === true) ? 'deleted' : 'all';

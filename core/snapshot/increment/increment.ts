@@ -10,6 +10,7 @@ import { writeDatabase, type NewBucket } from '../../bbolt/write-database.ts';
 import { trailerBytes } from '../file/checksum.ts';
 import { RecordCheck } from '../file/record-check.ts';
 import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
+import { KeyIndex } from './key-index.ts';
 
 /**
  * An increment's header. It keeps etcd and older versions of this program from mistaking the file for a full database.
@@ -35,16 +36,23 @@ export interface WrittenDatabase {
  * @throws {Damage} if one of these pages or records is damaged, since that would break every later restore of the
  * chain.
  */
-export async function readIncrement(database: Database, since: number): Promise<WrittenDatabase> {
+export async function readIncrement(
+  database: Database,
+  since: number,
+): Promise<WrittenDatabase & { readonly keyIndex: Uint8Array }> {
   const from = revisionKey(since + 1);
-  const records = new RecordCheck();
+  const changed = new KeyIndex();
+  const records = new RecordCheck({
+    onRevision: (bytes, { keyStart, keyEnd }, isDeletion) =>
+      changed.add(bytes.toString('latin1', keyStart, keyEnd), isDeletion),
+  });
   for await (const bucket of database.buckets())
     for await (const leaves of scanLeaves(database.pages, bucket, bucket.name === 'key' ? { from } : {}))
       for (const page of leaves) records.page(bucket, page);
   const isWanted = (page: Page, index: number) =>
     mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index)) > since;
   const newIn = (bucket: Bucket) => ({ leaves: scanLeaves(database.pages, bucket, { from }), isWanted });
-  return await writeTwice(database, newIn, heading);
+  return { ...(await writeTwice(database, newIn, heading)), keyIndex: changed.toBytes() };
 }
 
 /**

@@ -1,6 +1,10 @@
 import { openPlainLink } from '../../../core/backup/import/join-links.ts';
 import type { Database } from '../../../core/bbolt/database.ts';
+import { once } from '../../../core/once.ts';
+import { FieldOpener } from '../../../core/seal/sealed-field.ts';
 import type { Identities } from '../../../core/seal/unseal.ts';
+import { KeyIndex } from '../../../core/snapshot/increment/key-index.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import type { StoredLink } from '../../snapshot-source/catalog.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
@@ -9,7 +13,10 @@ import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
 import type { ReachedStore, StoreReader } from '../../snapshot-source/store/reached-store.ts';
 import { judge, trustOf } from '../../snapshot-source/trust.ts';
 
-type Opened = AsyncDisposable & { readonly database: Database };
+interface Opened extends AsyncDisposable {
+  /** Undefined if the backup's index shows that it has nothing of interest. */
+  readonly database: () => Promise<Database | undefined>;
+}
 export type OpenBackup = (link: StoredLink) => Promise<Opened>;
 
 /** Increments are small, so the latency of the store dominates. */
@@ -17,10 +24,14 @@ const fetchedAtOnce = 16;
 /** Larger backups are unpacked into a file. */
 const mostInMemoryBytes = 4 * 1024 ** 2;
 
-/** Returns a function that checks a backup's signature, fetches it and opens it. Its connections are added to `undo`. */
+/**
+ * Returns a function that checks a backup's signature, fetches it and opens it. Its connections are added to `undo`.
+ * @param isOfInterest is asked again when the database is requested, because the search has moved on by then.
+ */
 export async function backupOpener(
   input: CommandInput<SnapshotFlags>,
   undo: AsyncDisposableStack,
+  isOfInterest: (index: KeyIndex, manifest: SnapshotManifest) => boolean,
 ): Promise<OpenBackup> {
   const { flags, context } = input;
   const { signal } = context;
@@ -28,14 +39,10 @@ export async function backupOpener(
   const refused = trust.isKnown && flags.allowUnsigned !== true ? (['unsigned', 'foreign', 'revoked'] as const) : [];
   const readers = new Map<ReachedStore, Promise<StoreReader> | undefined>();
   const keysByRecipients = new Map<string, Promise<readonly string[]>>();
+  const fields = new FieldOpener();
   return async (link) => {
     const { store, name, manifest } = link;
     judge(name, trust.of(manifest), refused, 'if you know where it came from: --allow-unsigned');
-    if (!readers.has(store))
-      readers.set(
-        store,
-        store.openReader?.(signal).then((reader) => undo.use(reader)),
-      );
     // Cache the matching decryption keys, because finding them costs as much as decrypting a small increment.
     const identities: Identities = async (header) => {
       if (typeof keys !== 'function') return keys;
@@ -44,15 +51,24 @@ export async function backupOpener(
       keysByRecipients.set(recipients, found);
       return await found;
     };
-    await using own = new AsyncDisposableStack();
-    const folder =
-      manifest.sizeBytes > mostInMemoryBytes ? own.use(await PrivateFolder.create(manifest.sizeBytes)) : undefined;
-    const stored = (await readers.get(store))?.read(name) ?? store.read(name, signal);
-    const { database } = own.use(
-      await openPlainLink(link, stored, { file: folder?.file('backup'), identities, signal }),
-    );
-    const kept = own.move();
-    return { database, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+    const sealedIndex = manifest.stored?.keyIndex;
+    const index = sealedIndex && new KeyIndex(await fields.open(sealedIndex, identities));
+    const own = new AsyncDisposableStack();
+    const fetch = once(async () => {
+      if (!readers.has(store))
+        readers.set(
+          store,
+          store.openReader?.(signal).then((reader) => undo.use(reader)),
+        );
+      const folder =
+        manifest.sizeBytes > mostInMemoryBytes ? own.use(await PrivateFolder.create(manifest.sizeBytes)) : undefined;
+      const stored = (await readers.get(store))?.read(name) ?? store.read(name, signal);
+      return own.use(await openPlainLink(link, stored, { file: folder?.file('backup'), identities, signal })).database;
+    });
+    const database = async () => (index === undefined || isOfInterest(index, manifest) ? await fetch() : undefined);
+    // Fetch ahead. The caller gets any error when it requests the database.
+    await database().catch(() => undefined);
+    return { database, [Symbol.asyncDispose]: () => own.disposeAsync() };
   };
 }
 

@@ -56,7 +56,7 @@ async function showVersions({ resource, name }: { resource: string; name: string
       oldest !== undefined && oldest.previous !== 0 && timeline.timeOf(oldest.revision).beforeMs >= sinceMs;
     return { changes: true, knownAfter, stateAt: lacksStart ? withoutBase(timeline, oldest) : undefined };
   };
-  await using search = await Search.run({ patterns: patternsFor(named), sinceMs, need }, options);
+  await using search = await Search.run({ patterns: patternsFor(named), sinceMs, need, isListing: true }, options);
   const key = keyOfNamed(search.timeline, named);
   if (key === undefined)
     throw new Failure({
@@ -65,7 +65,7 @@ async function showVersions({ resource, name }: { resource: string; name: string
       why: sourceLines(search.timeline)
         .map((line) => `searched ${line}`)
         .join('\n'),
-      next: `check the name and -n: kubectl etcd history --deleted; to search backups older than ${flags.since}, raise --since`,
+      next: `check the name and -n: kubectl etcd history --deleted; to search further back than ${flags.since}, raise --since`,
     });
   const read = (version: Version) => plainValue(version, search.session, context.signal);
   const versions = await describeVersions(search.timeline, key, sinceMs, read);
@@ -83,7 +83,7 @@ async function showDeletions(options: Options): Promise<void> {
     const [oldest] = lacking.map(({ deletion }) => deletion).sort((one, other) => one.revision - other.revision);
     return { changes: true, stateAt: oldest && withoutBase(timeline, oldest) };
   };
-  await using search = await Search.run({ patterns, sinceMs, need }, options);
+  await using search = await Search.run({ patterns, sinceMs, need, isListing: true }, options);
   const read = (version: Version) => plainValue(version, search.session, context.signal);
   const deleted = await describeDeletions(search.timeline, sinceMs, flags.etcdPrefix, read);
   const columns: Column<ShownDeletion>[] = [

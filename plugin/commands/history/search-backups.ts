@@ -1,7 +1,9 @@
+import type { Database } from '../../../core/bbolt/database.ts';
 import { Failure, orFailure } from '../../../core/failure.ts';
 import type { ChangesQuery, Finding } from '../../../core/snapshot/history/changes.ts';
 import { changesInDatabase } from '../../../core/snapshot/history/database-changes.ts';
-import { selectChanges } from '../../../core/snapshot/history/select.ts';
+import { maySelect, selectChanges } from '../../../core/snapshot/history/select.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { StoredLink } from '../../snapshot-source/catalog.ts';
@@ -11,22 +13,14 @@ import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
 import { findStore, foundByName, reachStore } from '../../snapshot-source/store/reach-store.ts';
 import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
+import { nextBatch, unbrokenAfter, type Need } from './need.ts';
 import { backupOpener, openedInOrder } from './open-backups.ts';
 import type { Source, Timeline } from './timeline.ts';
-
-/** What a search still lacks: older changes, the whole state at a revision, or both. */
-export type Need =
-  | 'nothing'
-  | {
-      readonly changes: boolean;
-      /** All changes after this revision are known. */
-      readonly knownAfter?: number | undefined;
-      readonly stateAt: number | undefined;
-    };
 
 interface BackupSearch extends CommandInput<SnapshotFlags> {
   readonly query: Omit<ChangesQuery, 'source'>;
   readonly sinceMs: number;
+  readonly isListing?: boolean;
   readonly need: (timeline: Timeline) => Need;
   readonly timeline: Timeline;
   /** The revision of the running etcd. */
@@ -36,84 +30,60 @@ interface BackupSearch extends CommandInput<SnapshotFlags> {
   readonly skip: (what: string, thrown: unknown) => void;
 }
 
-/** Kubernetes compacts after five to ten minutes, so a backup from shortly after a change still has the state before it. */
-const historyMs = 10 * 60_000;
-
 /**
  * Reads the increments and full backups that could add information, newest first. Skips any that are unreadable or
- * untrusted.
+ * untrusted. With `unbroken`, stops at the first gap in the history; a later call continues from there.
  */
-export async function searchBackups(search: BackupSearch): Promise<void> {
+type SearchBackups = (only?: 'unbroken') => Promise<void>;
+
+/** Lists the backups. The connections to their stores are added to `opened`. */
+export async function backupSearch(search: BackupSearch, opened: AsyncDisposableStack): Promise<SearchBackups> {
   const { timeline, progress, query } = search;
-  await using opened = new AsyncDisposableStack();
   progress.wait('listing the backups');
   const untried = new Set(await listBackups(search, opened));
-  if (untried.size === 0) return;
-  const open = await backupOpener(search, opened);
-  const awaited = new Set(timeline.keys().filter((key) => timeline.versionsOf(key)[0]?.value === undefined));
+  if (untried.size === 0) return () => Promise.resolve();
+  const awaited = new Set<string>();
+  const patternsFor = ({ time }: SnapshotManifest) =>
+    query.patterns.filter(({ deleted }) => !(deleted && search.isListing && Date.parse(time) < search.sinceMs));
+  const open = await backupOpener(search, opened, (index, manifest) =>
+    maySelect(index, patternsFor(manifest), awaited),
+  );
   for (const { manifest } of untried)
     timeline.ticks.push({ revision: manifest.revision, timeMs: Date.parse(manifest.time) });
-  // Working out what is still needed is costly, so double the batch size each time.
-  for (let most = 16; ; most *= 2) {
-    const batch = nextBatch(untried, search, most);
-    if (batch.length === 0) return;
-    progress.wait(`searching ${batch[0]?.name ?? ''}${batch.length > 1 ? ` and ${batch.length - 1} more` : ''}`);
-    for await (const { link, opening } of openedInOrder(batch, open)) {
-      const { name, manifest } = link;
-      untried.delete(link);
-      try {
-        const { increment, revision: to } = manifest;
-        const changes = await changesInDatabase(
-          (await opening).database,
-          increment && { from: increment.from, to, isWhole: false },
-        );
-        await search.add(increment ? 'increment' : 'backup', name, selectChanges(changes, query, awaited));
-      } catch (thrown) {
-        search.skip(name, thrown);
-        // The other backups are almost certainly encrypted to the same key.
-        if (thrown instanceof Failure && thrown.reason === 'seal-identity-needed') return;
-      }
-    }
-  }
-}
 
-/** The next backups to read: several increments, or one full backup. */
-function nextBatch(
-  untried: ReadonlySet<StoredLink>,
-  { timeline, sinceMs, ...search }: BackupSearch,
-  most: number,
-): StoredLink[] {
-  const need = search.need(timeline);
-  if (need === 'nothing') return [];
-  const { stateAt = -1, knownAfter = Infinity } = need;
-  const all = [...untried];
-  const timeMs = ({ manifest }: StoredLink) => Date.parse(manifest.time);
-  const base = all.find(({ manifest }) => manifest.increment === undefined && manifest.revision <= stateAt);
-  const baseRevision = Math.max(base?.manifest.revision ?? 0, timeline.baseAt(stateAt)?.span.to ?? 0);
-  const adds = (link: StoredLink) => {
-    const { increment, revision } = link.manifest;
-    const isKnown = increment
-      ? increment.from >= knownAfter
-      : timeMs(link) > timeline.timeOf(knownAfter).beforeMs + historyMs;
-    const isRecent = need.changes && timeMs(link) >= sinceMs && !isKnown;
-    if (increment !== undefined) {
-      const leadsToState = increment.from < stateAt && revision > baseRevision;
-      return (isRecent || leadsToState) && !timeline.covers(increment.from, revision, 'without logs');
-    }
-    if (isRecent && !timeline.covers(revision - 1, revision)) return true;
-    if (stateAt < 0 || need.changes || revision <= stateAt || timeline.covers(stateAt, revision, 'without logs'))
-      return false;
-    return timeMs(link) <= timeline.timeOf(stateAt).beforeMs + historyMs;
-  };
-  const batch: StoredLink[] = [];
-  for (const link of all) {
-    if (batch.length >= most) break;
-    if (!adds(link)) continue;
-    // Defer a full backup that overlaps an increment, since it may turn out to be unnecessary.
-    if (link.manifest.increment === undefined) return batch.length > 0 ? batch : [link];
-    batch.push(link);
+  async function read({ name, manifest }: StoredLink, database: Database | undefined): Promise<void> {
+    const span = manifest.increment && { from: manifest.increment.from, to: manifest.revision, isWhole: false };
+    const kind = span ? 'increment' : 'backup';
+    if (database !== undefined) {
+      const changes = await changesInDatabase(database, span);
+      await search.add(kind, name, selectChanges(changes, { ...query, patterns: patternsFor(manifest) }, awaited));
+    } else if (span !== undefined) timeline.add({ kind, name, span }, []);
   }
-  return batch.length === 0 && base !== undefined && base.manifest.revision === baseRevision ? [base] : batch;
+
+  return async (only) => {
+    awaited.clear();
+    for (const key of timeline.keys()) if (timeline.versionsOf(key)[0]?.value === undefined) awaited.add(key);
+    // Working out what is still needed is costly, so double the batch size each time.
+    for (let most = 16; ; most *= 2) {
+      const need = search.need(timeline);
+      if (need === 'nothing') return;
+      const batch = nextBatch(untried, { ...search, need, most });
+      const [first] = batch;
+      if (first === undefined || (only && first.manifest.revision < unbrokenAfter(timeline, need))) return;
+      progress.wait(`searching ${first.name}${batch.length > 1 ? ` and ${batch.length - 1} more` : ''}`);
+      for await (const { link, opening } of openedInOrder(batch, open))
+        try {
+          untried.delete(link);
+          await read(link, await (await opening).database());
+        } catch (thrown) {
+          search.skip(link.name, thrown);
+          if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') continue;
+          // The other backups are almost certainly encrypted to the same key.
+          untried.clear();
+          return;
+        }
+    }
+  };
 }
 
 /** This cluster's backups in `--store`, or else in all stores, newest first. */

@@ -1,6 +1,7 @@
 /** Searches the running etcd, the members' logs and the backups for changes, newest first. */
 import { appendFileSync, closeSync, openSync, readSync } from 'node:fs';
 import { Failure } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
 import { changesLine, changesPath } from '../../../core/snapshot/history/changes.ts';
 import type { ChangesQuery, Finding, Pattern, Tick } from '../../../core/snapshot/history/changes.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
@@ -12,7 +13,8 @@ import { openMember } from '../../inspect/choose-member.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
 import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
-import { searchBackups, type Need } from './search-backups.ts';
+import { isMet, unbrokenAfter, type Need } from './need.ts';
+import { backupSearch } from './search-backups.ts';
 import { Timeline, type Source, type Version } from './timeline.ts';
 
 export type SearchFlags = SnapshotFlags & {
@@ -29,6 +31,11 @@ export interface Question {
   readonly patterns: readonly Pattern[];
   readonly sinceMs: number;
   readonly need: (timeline: Timeline) => Need;
+  /**
+   * Set if the answer lists the changes since `sinceMs`. Older deletions are then ignored. The increments have to be read
+   * in any case, so they come before the logs, which are slow to read and often have nothing to add.
+   */
+  readonly isListing?: boolean;
 }
 
 /** Keeps values in a private file until disposal, since a namespace's history may not fit in memory. */
@@ -73,22 +80,27 @@ export class Search implements AsyncDisposable {
     const newest = timeline.sources[0]?.span.to ?? 0;
     timeline.ticks.push({ revision: newest + 0.5, timeMs: Date.now() });
     const isAnswered = () => question.need(timeline) === 'nothing' || timeline.sources[0]?.span.from === 0;
-    if (flags.log && !isAnswered()) {
+    await using stores = new AsyncDisposableStack();
+    const add = search.#add.bind(search);
+    const backups = once(() =>
+      backupSearch({ ...input, ...question, query, timeline, newest, progress, add, skip }, stores),
+    );
+    if (flags.backups && question.isListing === true && !isAnswered()) await (await backups())('unbroken');
+    const need = question.need(timeline);
+    if (flags.log && !isAnswered() && need !== 'nothing' && !isMet(need, timeline, question.sinceMs)) {
+      const knownAfter = unbrokenAfter(timeline, need);
       progress.wait('searching the write-ahead logs');
       // Members rotate their log files at different times, so any of them may have the oldest entries.
       const nodes = askable(reach).filter(({ name }) => (flags.from ?? name) === name);
       const read = async (node: (typeof nodes)[number]) => {
         using own = await openSession(reach, node, signal);
-        await search.#add('log', node.name, ask(own, { ...query, source: 'log' }, signal));
+        await search.#add('log', node.name, ask(own, { ...query, source: 'log', knownAfter }, signal));
       };
       const results = await Promise.allSettled(nodes.map(read));
       for (const [at, result] of results.entries())
         if (result.status === 'rejected') skip(`the log on ${nodes[at]?.name ?? ''}`, result.reason);
     }
-    if (flags.backups && !isAnswered()) {
-      const add = search.#add.bind(search);
-      await searchBackups({ ...input, ...question, query, timeline, newest, progress, add, skip });
-    }
+    if (flags.backups && !isAnswered()) await (await backups())();
     unlessDone.move();
     return search;
   }
@@ -111,7 +123,8 @@ export class Search implements AsyncDisposable {
       if ('tick' in found) ticks.push(found.tick);
       else if ('change' in found) changes.push({ ...found.change, value: found.value && this.#keep(found.value) });
       else {
-        this.timeline.add({ kind, name, span: found.span }, changes);
+        const isEmptyLog = kind === 'log' && found.span.from === found.span.to;
+        if (!isEmptyLog) this.timeline.add({ kind, name, span: found.span }, changes);
         for (const tick of ticks) this.timeline.ticks.push(tick);
         return;
       }

@@ -90,6 +90,11 @@ export class Timeline {
     return this.#runs[only ?? 'all'].find((run) => run.from <= from && from <= run.to)?.to ?? from;
   }
 
+  /** The start of the unbroken range of known revisions that ends at `to`, leaving out the logs. */
+  reachBackFrom(to: number): number {
+    return this.#runs['without logs'].find((run) => run.from <= to && to <= run.to)?.from ?? to;
+  }
+
   covers(from: number, to: number, only?: 'without logs'): boolean {
     return this.reachFrom(from, only) >= to;
   }

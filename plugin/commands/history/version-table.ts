@@ -5,10 +5,7 @@ import type { ShownVersion } from './versions.ts';
 type Row = { readonly version?: ShownVersion; readonly what: string };
 
 const columns: Column<Row>[] = [
-  {
-    header: 'revision',
-    cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : ''),
-  },
+  { header: 'revision', cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : '') },
   { header: 'when', cell: ({ version }) => version?.when ?? '' },
   { header: 'by', cell: ({ version }) => version?.manager ?? '' },
   { header: 'source', cell: ({ version }) => version?.source ?? '', leaves: true },

@@ -1,0 +1,47 @@
+/** Small values in a manifest that must be as secret as the file that the manifest describes. DESIGN.md has the reasons. */
+import { newAgeKey, openAgeHeader, type AgeKey } from './age-header.ts';
+import { decryptPayload, encryptPayload } from './age-payload.ts';
+import { ByteReader } from './byte-reader.ts';
+import type { Identities } from './unseal.ts';
+
+/** Both parts are in base64. */
+export interface SealedField {
+  /** An age header, which wraps the key for each recipient. Absent if `data` isn't encrypted. */
+  readonly header?: string | undefined;
+  readonly data: string;
+}
+
+/** One key for each set of recipients, so that a reader unwraps a few keys instead of one per manifest. */
+const keys = new Map<string, AgeKey>();
+
+/** Encrypts a value to the recipients, if there are any. */
+export async function sealField(plain: Uint8Array, recipients: readonly string[]): Promise<SealedField> {
+  if (recipients.length === 0) return { data: Buffer.from(plain).toString('base64') };
+  const key = keys.get(recipients.join()) ?? (await newAgeKey(recipients));
+  keys.set(recipients.join(), key);
+  const pieces: Buffer[] = [];
+  for await (const piece of encryptPayload(streamOf(Buffer.from(plain)), key.fileKey)) pieces.push(Buffer.from(piece));
+  return { header: key.header.toString('base64'), data: Buffer.concat(pieces).toString('base64') };
+}
+
+/** Decrypts fields, and remembers the keys that it has unwrapped. */
+export class FieldOpener {
+  readonly #fileKeys = new Map<string, Promise<Uint8Array>>();
+
+  /** @throws {Failure} `seal-identity-needed`, `seal-wrong-identity`, `seal-damaged`. */
+  async open({ header, data }: SealedField, identities: Identities): Promise<Buffer> {
+    const bytes = Buffer.from(data, 'base64');
+    if (header === undefined) return bytes;
+    const fileKey = this.#fileKeys.get(header) ?? unwrap(Buffer.from(header, 'base64'), identities);
+    this.#fileKeys.set(header, fileKey);
+    return Buffer.concat(await Array.fromAsync(decryptPayload(new ByteReader(streamOf(bytes)), await fileKey)));
+  }
+}
+
+async function unwrap(header: Buffer, identities: Identities): Promise<Uint8Array> {
+  return await openAgeHeader(header, typeof identities === 'function' ? await identities(header) : identities);
+}
+
+async function* streamOf(bytes: Buffer): AsyncGenerator<Buffer, void, undefined> {
+  yield await Promise.resolve(bytes);
+}

@@ -1,0 +1,77 @@
+/**
+ * The index of an increment: a Bloom filter of the segments (`pods`, `shop`, `cart`) of the keys that changed. It lets a
+ * search skip the increment. It may claim a segment that isn't there, but never misses one.
+ */
+import { isShortLived, parseKeyName } from '../../kubernetes/key-name.ts';
+
+/** Each manifest carries an index, so its size is limited. At this size, 10,000 names give 6 % false claims. */
+const mostBytes = 8 * 1024;
+const leastBytes = 32;
+const bitsPerTerm = 8;
+/** A filter is halved for as long as at most this share of its bits would be set: under 0.1 % false claims. */
+const mostDensity = 0.4;
+/** Marks a deletion. No segment contains a slash. */
+const deletionTerm = '/deleted';
+
+export class KeyIndex {
+  readonly #bits: Uint8Array;
+
+  /** @param bits the result of `toBytes`; by default the index is empty. */
+  constructor(bits: Uint8Array = new Uint8Array(mostBytes)) {
+    this.#bits = bits;
+  }
+
+  /** @param key in latin1. */
+  add(key: string, isDeletion: boolean): void {
+    const terms = key.split('/');
+    // Events expire all the time, so counting them would mark every increment.
+    if (isDeletion && !isShortLived(parseKeyName(key))) terms.push(deletionTerm);
+    for (const term of terms)
+      for (const bit of bitsOf(term, this.#bits.length))
+        this.#bits[bit >>> 3] = (this.#bits[bit >>> 3] ?? 0) | (1 << (bit & 7));
+  }
+
+  /** False only if no changed key contains this segment, or this run of whole segments. */
+  mayHave(path: string): boolean {
+    return path.split('/').every((term) => this.#has(term));
+  }
+
+  /** False only if nothing but events and leases was deleted. */
+  mayHaveDeletions(): boolean {
+    return this.#has(deletionTerm);
+  }
+
+  /** The filter at its smallest useful size. Sizes are powers of two, so overlaying the halves loses no term. */
+  toBytes(): Uint8Array {
+    for (let bits = this.#bits; ;) {
+      const half = bits.length / 2;
+      const folded = bits.slice(0, half).map((byte, at) => byte | (bits[half + at] ?? 0));
+      if (half < leastBytes || densityOf(folded) > mostDensity) return bits;
+      bits = folded;
+    }
+  }
+
+  #has(term: string): boolean {
+    return bitsOf(term, this.#bits.length).every((bit) => ((this.#bits[bit >>> 3] ?? 0) & (1 << (bit & 7))) !== 0);
+  }
+}
+
+/** A term's bit positions: FNV-1a, then MurmurHash3's finalizer for each. Stored indexes depend on this never changing. */
+function bitsOf(term: string, sizeBytes: number): number[] {
+  let hash = 0x811c_9dc5;
+  for (let at = 0; at < term.length; at++) hash = Math.imul(hash ^ term.charCodeAt(at), 0x0100_0193);
+  const bits: number[] = [];
+  while (bits.length < bitsPerTerm) {
+    hash = (hash + 0x9e37_79b9) | 0;
+    let mixed = Math.imul(hash ^ (hash >>> 16), 0x85eb_ca6b);
+    mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2_ae35);
+    bits.push((mixed ^ (mixed >>> 16)) & (sizeBytes * 8 - 1));
+  }
+  return bits;
+}
+
+function densityOf(bits: Uint8Array): number {
+  let count = 0;
+  for (const byte of bits) for (let rest = byte; rest !== 0; rest &= rest - 1) count += 1;
+  return count / (bits.length * 8);
+}

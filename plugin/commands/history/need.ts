@@ -1,0 +1,69 @@
+/** Decides which sources could still add something to a search. Pure. */
+import type { StoredLink } from '../../snapshot-source/catalog.ts';
+import type { Timeline } from './timeline.ts';
+
+/** What a search still lacks: older changes, the whole state at a revision, or both. */
+interface Lack {
+  readonly changes: boolean;
+  /** All changes after this revision are known. */
+  readonly knownAfter?: number | undefined;
+  readonly stateAt: number | undefined;
+}
+export type Need = Lack | 'nothing';
+
+/** Kubernetes compacts after five to ten minutes, so a backup from shortly after a change still has the state before it. */
+const historyMs = 10 * 60_000;
+
+/** The revision after which etcd and the backups have given every change. */
+export function unbrokenAfter(timeline: Timeline, { knownAfter }: Lack): number {
+  return timeline.reachBackFrom(knownAfter ?? timeline.sources[0]?.span.to ?? 0);
+}
+
+/** Whether every change since `sinceMs` is known, as well as the state before those changes. */
+export function isMet(need: Need, timeline: Timeline, sinceMs: number): boolean {
+  if (need === 'nothing') return true;
+  return (
+    need.changes && need.stateAt === undefined && timeline.timeOf(unbrokenAfter(timeline, need)).beforeMs < sinceMs
+  );
+}
+
+interface Choosing {
+  readonly timeline: Timeline;
+  readonly sinceMs: number;
+  readonly need: Lack;
+  /** The largest number of increments in a batch. */
+  readonly most: number;
+}
+
+/** The next backups to read: several increments, or one full backup. */
+export function nextBatch(untried: ReadonlySet<StoredLink>, { timeline, sinceMs, need, most }: Choosing): StoredLink[] {
+  const { stateAt = -1, knownAfter = Infinity } = need;
+  const all = [...untried];
+  const timeMs = ({ manifest }: StoredLink) => Date.parse(manifest.time);
+  const base = all.find(({ manifest }) => manifest.increment === undefined && manifest.revision <= stateAt);
+  const baseRevision = Math.max(base?.manifest.revision ?? 0, timeline.baseAt(stateAt)?.span.to ?? 0);
+  const adds = (link: StoredLink) => {
+    const { increment, revision } = link.manifest;
+    const isKnown = increment
+      ? increment.from >= knownAfter
+      : timeMs(link) > timeline.timeOf(knownAfter).beforeMs + historyMs;
+    const isRecent = need.changes && timeMs(link) >= sinceMs && !isKnown;
+    if (increment !== undefined) {
+      const leadsToState = increment.from < stateAt && revision > baseRevision;
+      return (isRecent || leadsToState) && !timeline.covers(increment.from, revision, 'without logs');
+    }
+    if (isRecent && !timeline.covers(revision - 1, revision)) return true;
+    if (stateAt < 0 || need.changes || revision <= stateAt || timeline.covers(stateAt, revision, 'without logs'))
+      return false;
+    return timeMs(link) <= timeline.timeOf(stateAt).beforeMs + historyMs;
+  };
+  const batch: StoredLink[] = [];
+  for (const link of all) {
+    if (batch.length >= most) break;
+    if (!adds(link)) continue;
+    // Defer a full backup that overlaps an increment, since it may turn out to be unnecessary.
+    if (link.manifest.increment === undefined) return batch.length > 0 ? batch : [link];
+    batch.push(link);
+  }
+  return batch.length === 0 && base !== undefined && base.manifest.revision === baseRevision ? [base] : batch;
+}
