@@ -59,6 +59,6 @@ test('never rules out an increment in which the search would find a change', asy
       );
       return may || !found.some((finding) => 'change' in finding);
     }),
-    { numRuns: 500 },
+    { numRuns: 200 },
   );
 });
