@@ -43,20 +43,20 @@ export interface SnapshotFacts {
   readonly clusterUid: string | undefined;
 }
 
+interface Reading {
+  readonly title?: string;
+  readonly progress: Progress;
+  readonly signal: AbortSignal;
+}
+
 /**
- * Verifies a snapshot and reads what a plan needs.
+ * Verifies a snapshot, and keeps it open.
  * @throws {Failure} `snapshot-not-sound`, exit code 5: nothing was touched; errors from opening the file.
  */
-export async function readSnapshotFacts(
-  file: string,
-  {
-    title = file,
-    progress,
-    signal,
-  }: { readonly title?: string; readonly progress: Progress; readonly signal: AbortSignal },
-): Promise<SnapshotFacts> {
+export async function openVerified(file: string, { title = file, progress, signal }: Reading) {
   await refuseFolder(file);
-  await using source = await openFile(file);
+  await using undo = new AsyncDisposableStack();
+  const source = undo.use(await openFile(file));
   const manifest = await readManifest(file);
   const onProgress = (done: number, total: number) => progress.bytes(done, total);
   progress.wait(`verifying ${title}`);
@@ -71,6 +71,16 @@ export async function readSnapshotFacts(
         .join('\n'),
       next: 'nothing was touched; use another snapshot, or fetch this one again from its source',
     });
+  const kept = undo.move();
+  return { source, manifest, verdict, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** Verifies a snapshot and reads what a plan needs. @throws {Failure} as `openVerified`. */
+export async function readSnapshotFacts(file: string, reading: Reading): Promise<SnapshotFacts> {
+  const { title = file, progress, signal } = reading;
+  await using verified = await openVerified(file, reading);
+  const { source, manifest, verdict } = verified;
+  const onProgress = (done: number, total: number) => progress.bytes(done, total);
   progress.wait(`reading ${title}`);
   const { summary, liveKeys } = await readStatus(source, { signal, onProgress });
   const database = await openDatabase(source);
