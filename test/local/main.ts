@@ -19,5 +19,7 @@ if (directory === undefined) {
     etcdDirectory: await directoryOfEtcd(),
   });
   process.stdout.write(`${cluster.accessFile}\n`);
+  // Signal listeners don't keep Node running, and a restore replaces the child processes that otherwise would.
+  using _ = setInterval(() => undefined, 60_000);
   await Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')]);
 }
