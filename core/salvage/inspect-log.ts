@@ -6,6 +6,8 @@ import { decodeRequest, possibleWrites, type Request } from '../wal/request.ts';
 import { hashOf } from './records.ts';
 
 export interface InspectedLog {
+  /** Empty if the record that holds it is unreadable. */
+  readonly clusterId: string;
   /** The first and last readable entries; 0 if there are none. */
   readonly first: number;
   readonly last: number;
@@ -31,13 +33,14 @@ export function requestOf({ data }: LogEntry): Request {
 }
 
 export async function inspectLog(folder: WalFolder, onBytes: (count: number) => void): Promise<InspectedLog> {
-  const found = { first: 0, last: 0, term: 0, reached: 0, damagedPlaces: 0, membershipChanges: 0 };
+  const found = { clusterId: '', first: 0, last: 0, term: 0, reached: 0, damagedPlaces: 0, membershipChanges: 0 };
   const hashes: number[] = [];
   let end: InspectedLog['end'] = 'sound';
   let mayBeRestored = false;
   let damage = { file: '', offset: 0 };
   for await (const event of readEntries(folder))
     if (event.kind === 'reached') found.reached = Math.max(found.reached, event.index);
+    else if (event.kind === 'member') found.clusterId = event.clusterId;
     else if (event.kind === 'snapshot') mayBeRestored ||= event.term === 1 && event.index > 0;
     else if (event.kind === 'damage') {
       found.damagedPlaces += 1;
@@ -45,7 +48,7 @@ export async function inspectLog(folder: WalFolder, onBytes: (count: number) => 
       end = end === 'sound' && event.how === 'torn' ? 'torn' : 'damaged';
       // The damage may have destroyed the snapshot record that a restore leaves behind.
       mayBeRestored ||= found.term < 2;
-    } else if (event.kind === 'entry') {
+    } else {
       onBytes(event.data.length);
       found.first ||= event.index;
       [found.last, found.term] = [event.index, event.term];

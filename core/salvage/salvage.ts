@@ -3,6 +3,7 @@ import { Failure } from '../failure.ts';
 import type { RandomAccess } from '../files/source.ts';
 import { hasTrailer, SnapshotHash } from '../snapshot/file/checksum.ts';
 import type { WrittenDatabase } from '../snapshot/increment/increment.ts';
+import type { SalvagedLog } from '../snapshot/manifest.ts';
 import { readEntries } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
 import { segmentsAmong } from '../wal/segments.ts';
@@ -44,6 +45,8 @@ export interface SalvageOptions {
 /** Holds a temporary file until it is disposed of. */
 export interface Salvaged extends Judged, Disposable {
   readonly name: string;
+  /** Where the log ends, if it has any entry. */
+  readonly log: SalvagedLog | undefined;
   readonly write: () => Promise<WrittenDatabase>;
 }
 
@@ -97,8 +100,9 @@ export async function salvage(remains: Remains, options: SalvageOptions = {}): P
   const trees = evidence.trees.toSorted((one, other) => other.index - one.index);
   const pageBytes = evidence.own?.pageBytes ?? 4096;
   const write = () => writeSnapshot({ state, trees, pageBytes, index: report.raftIndex });
+  const end = log.last === 0 ? undefined : { clusterId: log.clusterId, last: { term: log.term, index: log.last } };
   const kept = undo.move();
-  return { name: remains.name, report, inexactKeys, write, [Symbol.dispose]: () => kept.dispose() };
+  return { name: remains.name, log: end, report, inexactKeys, write, [Symbol.dispose]: () => kept.dispose() };
 }
 
 async function failsChecksum(source: RandomAccess, onBytes: (count: number) => void): Promise<boolean> {

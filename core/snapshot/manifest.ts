@@ -15,6 +15,10 @@ export const incrementFormat = 'kubectl-etcd.increment/v1';
 /** RFC 3339. */
 const utcTime = v.pipe(v.string(), v.isoTimestamp(), v.endsWith('Z'));
 
+/** The end of the log that a salvage replayed. `restore` compares it with the logs on the nodes. */
+const salvagedLog = v.object({ clusterId: v.string(), last: v.object({ term: count, index: count }) });
+export type SalvagedLog = v.InferOutput<typeof salvagedLog>;
+
 const knownFields = v.object({
   format: v.picklist([manifestFormat, incrementFormat]),
   /** Covers the whole file, including etcd's trailing checksum, so it matches `sha256sum`. */
@@ -55,6 +59,7 @@ const knownFields = v.object({
       possiblyStale: count,
       possiblyDeleted: count,
       lost: count,
+      log: v.optional(salvagedLog),
     }),
   ),
   /** Other etcd instances on the node whose data is not included, usually the one for events. */

@@ -29,6 +29,12 @@ beforeAll(async () => {
   nodesBefore = await labOf(1);
   stage = await openStage();
   await openShop(stage);
+  // Binding writes the claim. If that came after the first restore, the log would have the claim and it couldn't be lost.
+  const phaseOfClaim = () => stage.kubectl('-n', shop, 'get', 'pvc', 'orders', '-o', 'jsonpath={.status.phase}');
+  await until('the claim to be bound', async () => (await phaseOfClaim()) === 'Bound' || 'it is pending', {
+    timeoutMs: 60_000,
+    everyMs: 1000,
+  });
 }, 2 * caseMs);
 afterAll(async () => {
   await stage.close();
@@ -107,7 +113,7 @@ async function dryRun() {
 
 /**
  * Lets doctor repair the cluster, and checks the report.
- * @returns the keys that differ from their state before the damage.
+ * @returns the keys that differ from their state before the damage (`wrong`), and those that are gone (`missing`).
  */
 async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) {
   const report = await dryRun();
@@ -115,6 +121,10 @@ async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) 
   expect(fixed.stdout).toMatch(
     new RegExp(`Salvage of cp1 at revision ${report.revision}: .*\\b${report.counts.exact} keys`),
   );
+  expect(fixed.stdout + fixed.stderr).toContain(
+    report.isExact ? 'Nothing is lost' : 'some objects are uncertain or lost',
+  );
+  if (report.isExact) expect(fixed.stdout + fixed.stderr).not.toMatch(/Lost, compared|in force again/);
   await stage.lab.untilHealthy({ timeoutMs: 150_000 });
   const restored = await restoredContent();
   if (!report.isExact) await openShop(stage);
@@ -127,8 +137,13 @@ async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) 
   );
   const unreported = wrong.filter((key) => !verdicts.has(key) && (restored.has(key) || !report.mayLackOthers));
   expect(unreported).toEqual([]);
+  const misjudged = report.keys.filter(({ key, verdict }) => restored.has(key) === (verdict === 'lost'));
+  expect(misjudged).toEqual([]);
   expect(restored.size).toBe(report.counts.exact + report.counts.possiblyStale + report.counts.possiblyDeleted);
-  return { report, wrong };
+  process.stderr.write(
+    `TEMP ${JSON.stringify({ ...report, keys: report.keys.slice(0, 10), wrong: wrong.slice(0, 40), n: wrong.length, missing: wrong.filter((key) => !restored.has(key)).length })}\n${fixed.stdout}\n`,
+  );
+  return { report, wrong, missing: wrong.filter((key) => !restored.has(key)) };
 }
 
 const nothingLost = { report: { isExact: true }, wrong: [] };
@@ -189,10 +204,9 @@ test(
     expect([filled.isExact, filled.findings.at(-1)]).toEqual([true, "kubeadm's copy of the database was used"]);
 
     expect(expectCode(await plugin('doctor', '--fix', ...consent), 5).stderr).toContain('--allow-data-loss');
-    const { report, wrong } = await repaired(truth, '--allow-data-loss');
-    // The claim is lost only if nothing has written it since the last restore.
-    expect(wrong).toContain(owner);
-    expect(report.warnings.join('\n')).toContain(`ConfigMap ${shop}/owner-0`);
+    const { report, missing } = await repaired(truth, '--allow-data-loss');
+    expect(missing).toEqual(expect.arrayContaining([owner, claim]));
+    expect(report.warnings.join('\n')).toMatch(new RegExp(`ConfigMap ${shop}/owner-0[^]*claim ${shop}/orders`));
   },
   caseMs,
 );

@@ -62,6 +62,7 @@ test('refuses to overwrite the original, to write an inexact result with --exact
 test('salvages a data directory exactly, using its log', async () => {
   const { code, stdout } = await plugin('salvage', dirname(dirname(scene.database('n1'))), '--dry-run');
   expect([code, stdout]).toEqual([0, expect.stringMatching(/all \d+ keys are exact/)]);
+  expect(stdout).toMatch(/To restore this: kubectl etcd salvage \S+ --restore\n$/);
 });
 
 test('reads a tar of a data directory, even if the first pages of its database are destroyed', async () => {
@@ -77,9 +78,19 @@ test('snapshot save --stopped saves a stopped member together with its log', asy
   expect(lines((await plugin('snapshot', 'keys', 'disk.db')).stdout)).toHaveLength(100);
 }, 120_000);
 
+testAll(
+  'restore says that an exact salvage loses nothing, but not an inexact one',
+  async () => {
+    expect((await plugin('restore', 'disk.db', '--dry-run')).stdout).toContain('Nothing is lost');
+    expect((await plugin('restore', 'partial.db', '--dry-run')).stdout).toMatch(/Lost, compared with now: +unknown/);
+  },
+  120_000,
+);
+
 test('--restore brings the member back through its agent', async () => {
   const { code, stderr } = await plugin('salvage', '--restore', '--exact', '--yes', '--cluster-name', 'local');
-  expect([code, stderr]).toEqual([0, expect.any(String)]);
+  expect([code, stderr]).toEqual([0, expect.stringContaining('Nothing is lost')]);
+  expect(stderr).not.toContain('unknown');
   expect(lines(await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only']))).toHaveLength(100);
 }, 120_000);
 

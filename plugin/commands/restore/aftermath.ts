@@ -16,10 +16,13 @@ export function aftermathOf(
   lost: LostDocument,
   {
     bumped,
+    losesNothing = false,
     controlPlane = [],
     installedAt = [],
   }: {
     readonly bumped: boolean;
+    /** Set if the snapshot is known to have every write, although etcd can't be read for a comparison. */
+    readonly losesNothing?: boolean;
     /** The control-plane node names. */
     readonly controlPlane?: readonly string[];
     /** When each agent was installed. */
@@ -47,7 +50,7 @@ export function aftermathOf(
       next: 'on each of them: systemctl restart kubelet',
     });
   found.push(...unmarked(nodes, controlPlane));
-  if (!bumped)
+  if (!bumped && !losesNothing)
     found.push({
       what: 'the revision was not bumped: API server watches may show objects that no longer exist',
       next: 'restart the kubelets of all other nodes, and the pods of every controller and operator',
@@ -57,7 +60,7 @@ export function aftermathOf(
       what: `webhooks may refuse writes until their pods run again: ${snapshot.webhooks.slice(0, 5).join(', ')}`,
       next: 'kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations',
     });
-  found.push(...permissionsOf(snapshot, lost));
+  if (!losesNothing) found.push(...permissionsOf(snapshot, lost));
   const credentials = groups.filter(({ resource }) => credentialKinds.has(resource));
   if (credentials.length > 0)
     found.push({

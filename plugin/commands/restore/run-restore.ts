@@ -10,6 +10,7 @@ import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.t
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { listSeenMembers } from '../../operation/silent.ts';
+import { hasEveryWrite } from '../../plans/recover/surviving-log.ts';
 import { chooseBump } from '../../plans/restore/bump.ts';
 import { choosePart, parsePart } from '../../plans/restore/left-out.ts';
 import { withoutApiServer } from '../../plans/restore/no-api-server.ts';
@@ -48,9 +49,11 @@ export async function runRestore(
     readonly given: string;
     /** Set when the restore runs as part of another command: see confirmAndRun. */
     readonly inspectAgain?: (() => Promise<unknown>) | undefined;
+    /** Set if the snapshot was salvaged from this node a moment ago. */
+    readonly salvagedNode?: string | undefined;
   },
 ): Promise<ExitCode> {
-  const { given, flags, context, inspectAgain } = options;
+  const { given, flags, context, inspectAgain, salvagedNode } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const asked = parsePart(flags);
@@ -65,10 +68,11 @@ export async function runRestore(
   // --different-cluster.
   const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
-  const planned = await inspectAndPlan({ asked, local, flags, context, open, progress });
-  const { plan, reach, snapshot, nodes, warnings, lost } = planned;
+  const makePlan = () => inspectAndPlan({ asked, local, flags, context, open, progress, salvagedNode });
+  const planned = await makePlan();
+  const { plan, reach, snapshot, warnings, lost } = planned;
   progress.end();
-  const lines = planLines({ plan, snapshot, nodes, warnings, lost });
+  const lines = planLines(planned);
   const before = async ({ node, does }: PlacedStep, onBytes: (done: number) => void) => {
     if (does.kind !== 'receive' || does.from !== undefined) return;
     await sendSnapshot({ reach, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
@@ -82,7 +86,7 @@ export async function runRestore(
     flags,
     lines,
     inspectAgain,
-    planAgain: async () => planLines(await inspectAndPlan({ asked, local, flags, context, open, progress })),
+    planAgain: async () => planLines(await makePlan()),
     document: { ...plan, compared: lost, warnings },
   });
 }
@@ -94,6 +98,7 @@ async function inspectAndPlan({
   context,
   open,
   progress,
+  salvagedNode,
 }: Omit<Parameters<typeof runRestore>[0], 'given'> & {
   readonly asked: ReturnType<typeof parsePart>;
   readonly local: LocalSnapshot;
@@ -128,7 +133,13 @@ async function inspectAndPlan({
   });
   const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes);
   const missing = apiServerNodes.length > 0 ? [] : withoutApiServer(nodes, snapshot);
-  const warnings = [...ofBump, ...missing.map(({ what, next }) => `${what}; ${next}`), ...risksOf(nodes, snapshot)];
+  const memberCount = nodes.length + leftOut.length;
+  const losesNothing = hasEveryWrite(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
+  const warnings = [
+    ...(losesNothing ? [] : ofBump),
+    ...missing.map(({ what, next }) => `${what}; ${next}`),
+    ...risksOf(nodes, snapshot),
+  ];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
   const lost = await lostIn(local, { reach, nodes, context, progress });
   const plan = planRestore({
@@ -150,13 +161,14 @@ async function inspectAndPlan({
       ...missing,
       ...aftermathOf(snapshot, lost, {
         bumped: bump !== undefined,
+        losesNothing,
         installedAt,
         controlPlane:
           apiServerNodes.length > 0 ? apiServerNodes.map(({ node }) => node) : reach.nodes.map(({ name }) => name),
       }),
     ],
   });
-  return { plan, reach, snapshot, nodes, warnings, lost };
+  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing };
 }
 
 /** Compares the snapshot with a responding member. If none responds, the restore still proceeds. */

@@ -8,6 +8,8 @@ import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { lostLines } from '../snapshot/lost-lines.ts';
 import type { LostDocument } from '../snapshot/lost.ts';
 
+const nothingLost = 'Nothing is lost: the salvage is exact, and has every write that the cluster acknowledged.';
+
 /** The plan as shown before confirmation. */
 export function planLines(shown: {
   readonly plan: Plan;
@@ -15,8 +17,9 @@ export function planLines(shown: {
   readonly nodes: readonly ReadyNode[];
   readonly warnings: readonly string[];
   readonly lost: LostDocument;
+  readonly losesNothing: boolean;
 }): string {
-  const { plan, snapshot, nodes, warnings, lost } = shown;
+  const { plan, snapshot, nodes, warnings, lost, losesNothing } = shown;
   const { manifest, revision, liveKeys, sizeBytes, file } = snapshot;
   const age =
     manifest === undefined ? '' : `, ${formatAge(Date.parse(plan.createdAt) - Date.parse(manifest.time))} ago`;
@@ -38,7 +41,7 @@ export function planLines(shown: {
     '',
     `  The restored revision is at least ${atLeast}. The old data (${formatSize(used)}) stays on the nodes until kubectl etcd kept delete.`,
     '',
-    ...lostLines(lost).map((line) => `  ${line}`),
+    ...(losesNothing ? [nothingLost] : lostLines(lost)).map((line) => `  ${line}`),
     ...snapshot.alarms.map(({ alarm }) => `  The snapshot has alarm ${alarm}: ${alarmRemedy(alarm)}.`),
     ...(snapshot.clusterUid === undefined && manifest === undefined
       ? ['  warning: the snapshot does not say which cluster it is from']

@@ -70,7 +70,14 @@ export async function runSalvage(
   if (restore && file !== undefined) {
     if (format === 'table') terminal.print(`${reportText(salvaged)}\n`);
     else terminal.note(reportText(salvaged).trimEnd());
-    const restored = await runRestore({ flags: { ...flags, bumpRevision: 'auto' }, context, open, given: file });
+    const salvagedNode = source === undefined ? salvaged.name : undefined;
+    const restored = await runRestore({
+      flags: { ...flags, bumpRevision: 'auto' },
+      context,
+      open,
+      given: file,
+      salvagedNode,
+    });
     return restored === exitCode.done ? exit : restored;
   }
   const next =

@@ -1,4 +1,5 @@
 import { rm } from 'node:fs/promises';
+import { defined } from '../../../core/defined.ts';
 import { Failure, refusal } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { Salvaged } from '../../../core/salvage/salvage.ts';
@@ -52,7 +53,7 @@ export async function writeSalvaged(
       ...manifestOf({ facts, summary, takenAt: new Date(), cluster }),
       node: 'salvaged',
       confirmed: { unconfirmed: `it was salvaged from ${salvaged.name}` },
-      salvaged: { isExact, mayLackOthers, ...counts },
+      salvaged: { isExact, mayLackOthers, ...counts, ...defined({ log: salvaged.log }) },
     };
     await writeManifest(file, manifest);
     return manifest;

@@ -1,6 +1,7 @@
 /** Finds the member whose files are most worth salvaging. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumOf } from '../../../core/operation/quorum.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { chooseSurvivor } from './choose-survivor.ts';
 import { newerSnapshot, type KnownSnapshot } from './newer-snapshot.ts';
 import { newestEntry } from './rank.ts';
@@ -29,6 +30,32 @@ export function hasNewestLog(node: string, nodeStates: readonly NodeState[]): bo
   if (own === undefined || best === undefined || nodeStates.some(({ status }) => status !== undefined)) return false;
   const [ours, newest] = [lastEntryOf(own), lastEntryOf(best)];
   return ours.term > 0 && ours.term === newest.term && ours.index === newest.index;
+}
+
+/**
+ * Whether a salvaged snapshot has every acknowledged write. Being exact is not enough: the cluster may have gone on since
+ * the files were copied. So no member may be running, and a quorum of logs must end no later than the salvaged one.
+ */
+export function hasEveryWrite(
+  salvaged: SnapshotManifest['salvaged'],
+  cluster: {
+    readonly nodeStates: readonly NodeState[];
+    readonly memberCount: number;
+    /** The node whose files were salvaged a moment ago. Its log counts even if its agent can't read past the damage. */
+    readonly salvagedNode?: string | undefined;
+  },
+): boolean {
+  const { nodeStates, memberCount, salvagedNode } = cluster;
+  const end = salvaged?.isExact === true ? salvaged.log : undefined;
+  if (end === undefined || nodeStates.some(({ status }) => status !== undefined)) return false;
+  const logs = nodeStates.flatMap(({ node, raft, remains, fencedBy }) => {
+    if (fencedBy !== undefined) return [];
+    if (raft !== undefined) return [{ clusterId: raft.clusterId, last: newestEntry(raft) }];
+    return remains?.log ?? (node === salvagedNode ? [end] : []);
+  });
+  const isCovered = ({ clusterId, last }: typeof end) =>
+    clusterId === end.clusterId && (last.term - end.last.term || last.index - end.last.index) <= 0;
+  return logs.length >= quorumOf(memberCount) && logs.every(isCovered);
 }
 
 /**

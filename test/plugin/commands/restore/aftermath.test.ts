@@ -69,3 +69,9 @@ test("lists the revoked permissions that a restore brings back, within the plan'
   const unknown = aftermathOf(snapshotWith(), { live: null } as LostDocument, { bumped: true });
   expect(unknown.map(({ what }) => what)).toEqual([expect.stringContaining('are in force again')]);
 });
+
+test("doesn't warn about old roles or stale watches if nothing is lost", () => {
+  expect(aftermathOf(snapshotWith(), { live: null } as LostDocument, { bumped: false, losesNothing: true })).toEqual(
+    [],
+  );
+});

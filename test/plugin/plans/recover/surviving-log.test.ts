@@ -3,6 +3,7 @@ import type { NodeState } from '../../../../core/operation/messages.ts';
 import {
   bestToSalvage,
   doubtFromUnreached,
+  hasEveryWrite,
   hasNewestLog,
   logAfterBackup,
 } from '../../../../plugin/plans/recover/surviving-log.ts';
@@ -53,6 +54,23 @@ test('prefers a later term to a longer log', () => {
   const nodeStates = [damaged('cp1', 6, 7000), damaged('cp2', 7, 6500), damaged('cp3', 7, 6500)];
   expect(bestToSalvage(nodeStates)?.node).toBe('cp2');
   expect(['cp1', 'cp2', 'cp3'].map((node) => hasNewestLog(node, nodeStates))).toEqual([false, true, true]);
+});
+
+const log = { clusterId: 'c0ffee', last: { term: 7, index: 6500 } };
+const salvaged = { isExact: true, mayLackOthers: false, exact: 9, possiblyStale: 0, possiblyDeleted: 0, lost: 0, log };
+const unreadable = unread('cp1', 'member-damaged');
+
+test.each<[string, NodeState[], boolean]>([
+  ['a quorum of logs ends no later', [damaged('cp1', 7, 6500), leftOver('cp2', '6200/7.6200')], true],
+  ['the log that was just salvaged completes the quorum', [unreadable, damaged('cp2', 6, 7000)], true],
+  ['too few logs are readable', [damaged('cp1', 7, 6500), unread('cp2', 'member-damaged'), wiped('cp3')], false],
+  ['a log is longer', [damaged('cp1', 7, 6501), damaged('cp2', 7, 6500)], false],
+  ['a log has a later term', [damaged('cp1', 7, 6500), damaged('cp2', 8, 6400)], false],
+  ['the cluster was restored since', [damaged('cp1', 2, 9, 'beef'), damaged('cp2', 2, 9, 'beef')], false],
+])('decides whether an exact salvage has every write of three members when %s', (_, nodeStates, expected) => {
+  const cluster = { nodeStates, memberCount: 3, salvagedNode: 'cp1' };
+  expect(hasEveryWrite(salvaged, cluster)).toBe(expected);
+  expect(hasEveryWrite({ ...salvaged, isExact: false }, cluster)).toBe(false);
 });
 
 test('warns that a salvage may be incomplete only if the unreachable nodes could form a quorum', () => {
