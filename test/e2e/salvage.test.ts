@@ -3,7 +3,8 @@
  * --fix` must then bring the cluster back, and its report is compared with what etcd reads from an undamaged copy.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { cpSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, readFileSync, readdirSync, rmSync, watch, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Database } from '../../core/bbolt/database.ts';
 import { inMemory } from '../../core/files/source.ts';
@@ -15,7 +16,7 @@ import { expectCode } from '../local/expect-code.ts';
 import { freePort } from '../local/free-ports.ts';
 import { labOf, makeLabAnew } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
-import { openShop, shop, trade, untilShopRuns } from './shop-to-lose.ts';
+import { addDependents, openShop, shop, trade, untilShopRuns } from './shop-to-lose.ts';
 import { openStage, type Stage } from './stage.ts';
 
 const node = nodeNumber(1);
@@ -29,12 +30,7 @@ beforeAll(async () => {
   nodesBefore = await labOf(1);
   stage = await openStage();
   await openShop(stage);
-  // Binding writes the claim. If that came after the first restore, the log would have the claim and it couldn't be lost.
-  const phaseOfClaim = () => stage.kubectl('-n', shop, 'get', 'pvc', 'orders', '-o', 'jsonpath={.status.phase}');
-  await until('the claim to be bound', async () => (await phaseOfClaim()) === 'Bound' || 'it is pending', {
-    timeoutMs: 60_000,
-    everyMs: 1000,
-  });
+  await addDependents(stage);
 }, 2 * caseMs);
 afterAll(async () => {
   await stage.close();
@@ -155,8 +151,13 @@ test(
     const truth = await disaster(() => zeroPages([0, 1]));
     expect(expectCode(await plugin('salvage', '--restore'), 5).stderr).toContain('no terminal');
     const interrupted = await stage.plugin(['salvage', '--access', stage.accessFile, '--to', 'never.db'], {
-      meanwhile: (child, output) =>
-        child.stderr?.on('data', () => output.stderr.includes('fetching') && !child.killed && child.kill('SIGINT')),
+      // Interrupt when the plugin creates the folder for the fetched files. A fast fetch prints no line to wait for.
+      meanwhile: (child) => {
+        const watcher = watch(tmpdir(), (_, name) => {
+          if (name?.startsWith(`kubectl-etcd-${child.pid}-`) === true && !child.killed) child.kill('SIGINT');
+        });
+        child.once('close', () => watcher.close());
+      },
     });
     expect([interrupted.code, readdirSync(stage.work).join()]).toEqual([130, expect.not.stringContaining('never')]);
     expect(await repaired(truth)).toMatchObject(nothingLost);

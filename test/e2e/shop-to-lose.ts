@@ -31,7 +31,6 @@ export async function openShop(stage: Stage): Promise<void> {
     tolerations: [{ operator: 'Exists' }],
     containers: [{ name: 'cart', image: sandbox.split('\n')[0] }],
   };
-  const stock = configMaps('stock', 120, 'stock');
   const labels = { app: 'cart' };
   const storage = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
   await apply(stage, [
@@ -42,7 +41,7 @@ export async function openShop(stage: Stage): Promise<void> {
       metadata: inShop('cart'),
       spec: { replicas: 2, selector: { matchLabels: labels }, template: { metadata: { labels }, spec: pod } },
     },
-    ...stock.slice(0, 60),
+    ...configMaps('stock', 120, 'stock'),
     ...configMaps('owner', 1, 'owner'),
     {
       apiVersion: 'v1',
@@ -56,10 +55,22 @@ export async function openShop(stage: Stage): Promise<void> {
       metadata: inShop('orders'),
       spec: { ...storage, volumeName: shop, resources: { requests: { storage: '1Gi' } } },
     },
-    ...stock.slice(60),
   ]);
   await untilShopRuns(stage);
-  // Write the remaining objects last, so that they share no database page with the owner object and the volume claim.
+}
+
+/**
+ * Writes the objects that depend on the owner and on the claim. They must survive when the pages of those two are
+ * destroyed, so other objects are written in between.
+ */
+export async function addDependents(stage: Stage): Promise<void> {
+  // Binding writes the claim, so wait for it. A claim that was written again later would survive in the log.
+  const isBound = async () => {
+    const phase = await stage.kubectl('-n', shop, 'get', 'pvc', 'orders', '-o', 'jsonpath={.status.phase}');
+    return phase === 'Bound' || `it is ${phase}`;
+  };
+  await until('the claim to be bound', isBound, { timeoutMs: 60_000, everyMs: 1000 });
+  await apply(stage, configMaps('spacer', 20, 'spacer'));
   const uid = await stage.kubectl('-n', shop, 'get', 'configmap', 'owner-0', '-o', 'jsonpath={.metadata.uid}');
   const ownerReferences = [{ apiVersion: 'v1', kind: 'ConfigMap', name: 'owner-0', uid }];
   await apply(stage, [{ apiVersion: 'v1', kind: 'ConfigMap', metadata: { ...inShop('owned'), ownerReferences } }]);

@@ -37,7 +37,7 @@ test('snapshot keys skips a damaged page only when asked to', async () => {
   const { stdout, stderr } = await plugin('snapshot', 'keys', 'damaged.db', '--salvage');
   expect(lines(stdout)).toContain(keyOf(1));
   expect(lines(stdout)).not.toContain(keyOf(50));
-  expect(stderr).toContain('perhaps others whose names are unknown');
+  expect(stderr).toContain('an unknown number lost');
 });
 
 test('marks the snapshot as incomplete if the database has no log', async () => {
@@ -98,7 +98,7 @@ testAll(
   '--restore exits with 3 if it restores an inexact result',
   async () => {
     const { code, stdout } = await plugin('salvage', 'damaged.db', '--restore', '--yes', '--cluster-name', 'local');
-    expect([code, stdout]).toEqual([3, expect.stringMatching(/perhaps others[^]*Restored/)]);
+    expect([code, stdout]).toEqual([3, expect.stringMatching(/an unknown number lost[^]*Restored/)]);
   },
   120_000,
 );

@@ -17,10 +17,11 @@ function objectNameOf(key: string): string {
 }
 
 export function headline({ name, report: { counts, revision, isExact, mayLackOthers } }: Salvaged): string {
-  const others = mayLackOthers ? ', and perhaps others whose names are unknown' : '';
+  const atLeast = counts.lost === 0 ? 'and an unknown number' : `and at least ${counts.lost}`;
+  const lost = mayLackOthers ? atLeast : counts.lost;
   const summary = isExact
     ? `all ${counts.exact} keys are exact`
-    : `${counts.exact} keys exact, ${counts.possiblyStale} possibly stale, ${counts.possiblyDeleted} possibly deleted, ${counts.lost} lost${others}`;
+    : `${counts.exact} keys exact, ${counts.possiblyStale} possibly stale, ${counts.possiblyDeleted} possibly deleted, ${lost} lost`;
   return `Salvage of ${name} at revision ${revision}: ${summary}`;
 }
 
