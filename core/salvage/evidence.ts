@@ -37,10 +37,12 @@ export async function gatherEvidence(options: {
   readonly database: RandomAccess | undefined;
   readonly donors: readonly RandomAccess[];
   readonly log: InspectedLog;
+  /** See `ReadOptions`. Doesn't apply to the donors. */
+  readonly ignoresRoot: boolean;
   readonly onBytes: (count: number) => void;
 }): Promise<Evidence> {
-  const { records, database, log, onBytes } = options;
-  const own = database && (await readDatabase(database, { records, bit: 1, onBytes }));
+  const { records, database, log, ignoresRoot, onBytes } = options;
+  const own = database && (await readDatabase(database, { records, bit: 1, ignoresRoot, onBytes }));
   const trees = [...(own?.trees ?? [])];
   let changes = merged(records, addedSince(0, records));
   const donors: DonorUse[] = [];

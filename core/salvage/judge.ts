@@ -91,6 +91,7 @@ function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): 
   const { snapshotIndex = 0 } = remains;
   if (log.last === 0) return 'there is no log that would show the last writes';
   if (replay.hasLostEntries) return 'log entries are missing, and no database has their result';
+  if (replay.isContradicted) return 'the database lacks changes that the log has, so some of its pages are outdated';
   const reached = Math.max(log.reached, snapshotIndex, ...evidence.trees.map(({ index }) => index));
   // etcd acknowledges a write only once it is on disk, so a torn record is harmless, unless the disk lost other writes too.
   const isSound =

@@ -31,6 +31,8 @@ export interface Tree {
   /** Up to this revision, the tree's changes can be trusted: none was superseded by a change that is now missing. */
   readonly vouchedTo: number;
   readonly gaps: readonly Gap[];
+  /** Whether all its changes lie on one side of the compacted revision. A complete tree rarely looks like that. */
+  readonly mayBeFragment: boolean;
   /** The readable buckets other than `key`. */
   readonly buckets: ReadonlyMap<string, Entries>;
 }
@@ -48,6 +50,8 @@ export interface ReadOptions {
   readonly records: Records;
   /** The bit in `Change.trees` for the first tree. A second tree takes the next bit. */
   readonly bit: number;
+  /** Set to treat the root of the `key` bucket as damaged. */
+  readonly ignoresRoot?: boolean | undefined;
   /** Called for each page. It may throw to stop the reading. */
   readonly onBytes: (count: number) => void;
 }
@@ -110,8 +114,8 @@ class Reader {
     const { index, finished, compacted } = progressOf(meta);
     const { records } = this.#options;
     const gaps: Gap[] = [];
-    let revision = Math.max(compacted, 1);
-    await this.#bucket(keys, {
+    let [oldest, newest] = [Infinity, 0];
+    const visitor: Visitor = {
       gap: (page, { from, below }) =>
         gaps.push({ page, from: from && parseRevision(from), below: below && parseRevision(below) }),
       leaf: (page) => {
@@ -120,15 +124,20 @@ class Reader {
         // Compaction would have removed this deletion, so this is an old page whose replacement never reached the disk.
         if (changes.some(({ main, version }) => version === 0 && main < finished)) return false;
         for (const change of changes) records.add(change);
-        revision = Math.max(revision, changes.at(-1)?.main ?? 0);
+        oldest = Math.min(oldest, changes[0]?.main ?? Infinity);
+        newest = Math.max(newest, changes.at(-1)?.main ?? 0);
         this.#used.add(page.id);
         return true;
       },
-    });
+    };
+    if (this.#options.ignoresRoot === true) visitor.gap(rootOf(keys), {});
+    else await this.#bucket(keys, visitor);
+    const revision = Math.max(compacted, 1, newest);
+    const mayBeFragment = oldest > Math.max(compacted, 1) + 1 || newest < compacted;
     const isCut = gaps.some(
       ({ from, below }) => (from?.main ?? 0) <= compacted && (below?.main ?? Infinity) > finished,
     );
-    return { bit, index, revision, compacted, vouchedTo: isCut ? finished : compacted, gaps, buckets };
+    return { bit, index, revision, compacted, vouchedTo: isCut ? finished : compacted, gaps, mayBeFragment, buckets };
   }
 
   /**
@@ -190,7 +199,7 @@ class Reader {
   }
 
   async #bucket(head: Buffer, visitor: Visitor): Promise<void> {
-    const root = head.length < bucketHeadBytes ? -1 : Number(head.readBigUInt64LE());
+    const root = rootOf(head);
     if (root !== 0) {
       await this.#walk(root, {}, visitor, { seen: new PageSet(this.file.pageCount), depth: 0 });
       return;
@@ -233,6 +242,10 @@ function isWithin(page: Page, { from, below }: Bounds): boolean {
   if (page.count === 0) return from === undefined;
   if (from !== undefined && !page.key(0).equals(from)) return false;
   return below === undefined || page.key(page.count - 1).compare(below) < 0;
+}
+
+function rootOf(head: Buffer): number {
+  return head.length < bucketHeadBytes ? -1 : Number(head.readBigUInt64LE());
 }
 
 function bucketAt(root: number): Buffer {

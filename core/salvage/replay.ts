@@ -19,6 +19,11 @@ export class Replay {
   readonly #atStake = new Set<number>();
   /** Whether log entries are missing whose effects aren't in any database. They could have changed any key. */
   hasLostEntries = false;
+  /**
+   * Whether a tree that looks complete lacks changes that the log has. A lost write has then left an old page in it,
+   * possibly as its root, so the tree proves nothing about any key.
+   */
+  isContradicted = false;
   /** The number of entries applied after the end of the newest database. */
   replayed = 0;
   /** The number of changes whose copy in the database differed from the log. */
@@ -96,6 +101,8 @@ export class Replay {
   async #meet(tree: Tree): Promise<void> {
     const { state } = this;
     const isUsable = !hasLostEnd(tree);
+    const isOvertaken = this.#isInStep && !this.#isShaky && state.revision > tree.revision;
+    this.isContradicted ||= isUsable && isOvertaken && state.completeFrom > 1;
     if (this.#isInStep && state.revision === tree.revision && isUsable) this.#confirm();
     else if (state.revision < tree.revision || this.#disputes > 0) this.#fallOutOfStep();
     if (!this.#isInStep) {
@@ -112,10 +119,9 @@ export class Replay {
       state.leases = new Map([...leases.values()].map((lease) => [numberIn(lease, 1), numberIn(lease, 2)]));
       applier.knowsLeases = true;
     }
-    // If the last page's write was lost, the tree looks sound but lacks its newest changes.
     for (const request of this.#unexplained.splice(0))
       if (await applier.wouldChange(request)) {
-        this.#isShaky = true;
+        this.isContradicted = this.#isShaky = true;
         for (const key of applier.keysAtStake(request)) this.#atStake.add(key);
       }
   }
@@ -137,10 +143,9 @@ export class Replay {
     let end = this.#next;
     const { changes } = this.#evidence;
     while (end < changes.length && this.#records.mainOf(changes.get(end) ?? 0) <= state.revision) end += 1;
-    const found = changes.slice(this.#next, end).filter((id) => {
-      const { main, flags } = this.#records.get(id);
-      return main === state.revision && flags <= flag.endsRevision;
-    });
+    const stored = changes.slice(this.#next, end).filter((id) => this.#records.mainOf(id) === state.revision);
+    const found = stored.filter((id) => this.#records.get(id).flags <= flag.endsRevision);
+    this.#noteTrees(made, stored);
     if (made.length > 0 && found.length === 0) this.#next = end;
     if (made.length > 0 && found.length > 0) {
       const agrees = this.#compare(made, found);
@@ -169,6 +174,18 @@ export class Replay {
   }
 
   /**
+   * Records which trees contain the changes that the replay made. A copy with a damaged value counts too: otherwise
+   * the change would look as if a compaction had removed it, and its key would be dropped.
+   */
+  #noteTrees(made: readonly number[], stored: readonly number[]): void {
+    for (const { sub, key, trees } of stored.map((id) => this.#records.get(id))) {
+      const id = made[sub];
+      const change = id === undefined ? undefined : this.#records.get(id);
+      if (id !== undefined && change?.key === key) this.#records.set(id, { ...change, trees });
+    }
+  }
+
+  /**
    * Whether the changes that the replay made match the changes found in the databases. Also copies the details that
    * only the databases have.
    */
@@ -181,7 +198,7 @@ export class Replay {
       if (id === undefined || change?.key !== stored.key) agrees = false;
       else {
         const { create, version } = change.hash === stored.hash && !this.state.isWhole ? stored : change;
-        records.set(id, { ...change, create, version, trees: stored.trees });
+        records.set(id, { ...change, create, version });
         agrees &&= change.hash === stored.hash && (stored.flags !== flag.endsRevision || id === made.at(-1));
       }
     }

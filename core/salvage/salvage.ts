@@ -52,6 +52,10 @@ export interface Salvaged extends Judged, Disposable {
 
 /** @throws {Failure} `nothing-to-salvage`; `snapshot-unreadable` if a file can't be read at all. */
 export async function salvage(remains: Remains, options: SalvageOptions = {}): Promise<Salvaged> {
+  return await attempt(remains, options, false);
+}
+
+async function attempt(remains: Remains, options: SalvageOptions, ignoresRoot: boolean): Promise<Salvaged> {
   const { signal, onProgress, residentBytes = 48 * 1024 ** 2 } = options;
   const phase = (name: string) => {
     let doneBytes = 0;
@@ -69,7 +73,14 @@ export async function salvage(remains: Remains, options: SalvageOptions = {}): P
   for (const { file } of segmentsAmong(folder.files)) segments.set(file, await folder.open(file));
 
   const log = await inspectLog(folder, phase('reading the log'));
-  const evidence = await gatherEvidence({ records, database, donors, log, onBytes: phase('reading the database') });
+  const evidence = await gatherEvidence({
+    records,
+    database,
+    donors,
+    log,
+    ignoresRoot,
+    onBytes: phase('reading the database'),
+  });
   const replay = new Replay(records, evidence, log);
   const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;
   const isAlone = log.isFromCreation ? log.membershipChanges === 1 : members === 1;
@@ -85,6 +96,11 @@ export async function salvage(remains: Remains, options: SalvageOptions = {}): P
     await replay.take(entry, locate, entry.isCommitted || isAlone || remains.hasNewestLog === true);
   }
   await replay.finish();
+  // If the write of the root was lost, an old leaf may pose as the whole tree. The real leaves are then found by a scan.
+  if (replay.isContradicted && !ignoresRoot && evidence.own?.trees[0]?.mayBeFragment === true) {
+    undo.dispose();
+    return await attempt(remains, options, true);
+  }
   const { state } = replay;
   if (state.history.length === 0 && (replay.hasLostEntries || !state.isWhole))
     throw new Failure({

@@ -56,7 +56,9 @@ testAll(
   "fills a gap from the other members' databases",
   async () => {
     await scene.spoil(scene.database('n1'), keyOf(30), 'page');
-    expect((await scene.plugin('salvage', scene.path('n1', 'data'), '--dry-run')).stdout).toContain('an unknown number lost');
+    expect((await scene.plugin('salvage', scene.path('n1', 'data'), '--dry-run')).stdout).toContain(
+      'an unknown number lost',
+    );
     const { stdout } = done(await scene.plugin('salvage', '--node', 'n1', '--dry-run'));
     expect(stdout).toMatch(/all \d+ keys are exact[^]*the database of n2 was used/);
     expect(stdout).not.toContain('backup');

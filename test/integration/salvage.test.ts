@@ -82,7 +82,8 @@ testAll(
   'restore says that an exact salvage loses nothing, but not an inexact one',
   async () => {
     expect((await plugin('restore', 'disk.db', '--dry-run')).stdout).toContain('Nothing is lost');
-    expect((await plugin('restore', 'partial.db', '--dry-run')).stdout).toMatch(/Lost, compared with now: +unknown/);
+    const { stdout } = await plugin('salvage', 'damaged.db', '--restore', '--dry-run');
+    expect(stdout).toMatch(/Lost, compared with now: +unknown/);
   },
   120_000,
 );

@@ -9,7 +9,7 @@ import { salvage } from '../../../core/salvage/salvage.ts';
 import { readSummary } from '../../../core/snapshot/file/summary.ts';
 import { readIncrement } from '../../../core/snapshot/increment/increment.ts';
 import { joinFiles } from '../../../core/snapshot/increment/join.ts';
-import { everything } from '../../local/tier.ts';
+import { everything, testAll } from '../../local/tier.ts';
 import { logInjuries, purged } from './injuries.ts';
 import { Shares } from './shares.ts';
 import { filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
@@ -84,6 +84,33 @@ describe.each([
     const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
     const { report } = await salvage({ name: 'data', database, log: undefined, doubt: 'cp2 may be ahead' });
     expect([report.counts.exact, report.warnings[0]]).toEqual([0, 'no key is certain, because cp2 may be ahead']);
+  });
+
+  testAll('takes a value from the log if its page is torn, even if the log is damaged later on', async () => {
+    const files = filesOf(worked);
+    const [oldest] = worked.truth.kvs
+      .filter(({ key }) => atob(key).startsWith('/registry'))
+      .toSorted((one, other) => Number(one.mod_revision) - Number(other.mod_revision));
+    const value = Buffer.from(oldest?.value ?? '', 'base64');
+    const { database = Buffer.alloc(0), log } = files;
+    for (let at = database.indexOf(value); at >= 0; at = database.indexOf(value, at + 1))
+      database.fill(0, at + value.length - 8, at + value.length);
+    log.fill(0, log.length >> 1, (log.length >> 1) + 512);
+    const { snapshot } = await salvaged(worked, files);
+    expect(snapshot.includes(value)).toBe(true);
+  });
+
+  testAll('recovers the keys if an old leaf has taken the place of the root', async () => {
+    const { database = Buffer.alloc(0), log } = filesOf(worked);
+    const opened = await Database.open(inMemory('db', worked.database));
+    const root = (await opened.bucket('key'))?.root ?? 0;
+    // Copy an early child without overflow pages over the root, but keep the root's page ID.
+    const children = [0, 1, 2, 3, 4].map((at) => database.readUInt32LE(root * 4096 + 24 + at * 16));
+    const leaf = children.find((page) => database.readUInt32LE(page * 4096 + 12) === 0) ?? 0;
+    database.copy(database, root * 4096 + 8, leaf * 4096 + 8, (leaf + 1) * 4096);
+    const { report } = await salvaged(worked, { database, log: purged(log, log.length / 2) });
+    const { exact, possiblyStale, possiblyDeleted } = report.counts;
+    expect(exact + possiblyStale + possiblyDeleted).toBeGreaterThanOrEqual(worked.truth.kvs.length);
   });
 
   // Without --all, test every third kind of damage, with a different selection for each etcd version.
