@@ -101,7 +101,8 @@ export class Replay {
   async #meet(tree: Tree): Promise<void> {
     const { state } = this;
     const isUsable = !hasLostEnd(tree);
-    const isOvertaken = this.#isInStep && !this.#isShaky && state.revision > tree.revision;
+    // A replay that guessed or disagreed with the databases may be wrong itself, so it proves nothing.
+    const isOvertaken = this.#isInStep && !this.#isShaky && this.#disputes === 0 && state.revision > tree.revision;
     this.isContradicted ||= isUsable && isOvertaken && state.completeFrom > 1;
     if (this.#isInStep && state.revision === tree.revision && isUsable) this.#confirm();
     else if (state.revision < tree.revision || this.#disputes > 0) this.#fallOutOfStep();
