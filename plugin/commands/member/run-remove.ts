@@ -61,6 +61,7 @@ function planLines(plan: Plan, { members, membership, warnings }: RemoveCheck): 
     '',
     '  Once removed, the member cannot return; its data stays on its node until kubectl etcd kept delete.',
     ...warnings.map((warning) => `  warning: ${warning}`),
+    ...(plan.aftermath ?? []).map(({ what, next }) => `  Afterwards: ${what}${next === undefined ? '' : `: ${next}`}`),
     '',
   ]
     .map((line) => `${line}\n`)

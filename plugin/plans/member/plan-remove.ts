@@ -132,7 +132,7 @@ export function stopAndSetAside(id: string, { node, workloads, places }: NodeSta
   return [
     phaseOf(
       `stop${suffix}`,
-      'API server, controller-manager, scheduler, etcd',
+      own.some(isControlPlane) ? 'API server, controller-manager, scheduler, etcd' : 'etcd',
       stop.map((does) => ({ node, does })),
       touchesNode,
     ),
