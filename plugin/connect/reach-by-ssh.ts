@@ -30,12 +30,11 @@ export async function reachBySsh(
           next: 'to install an agent on a control-plane node: kubectl etcd install --ssh MACHINES',
         });
       }
-      const { open, state } = await agentBehind(destination, context);
-      return { destination, open, state };
+      return { destination, ...(await agentBehind(destination, context)) };
     }),
   );
-  const machines = found.filter((each) => each.state !== undefined);
-  const workers = found.filter((each) => each.state === undefined);
+  const machines = found.filter((each) => 'state' in each);
+  const workers = found.filter((each) => 'machine' in each);
   const ssh = { nodes: machines.map(({ destination }) => destination), workers };
   const [first] = machines;
   if (first === undefined) return { ...(await usual()), ssh };
@@ -46,10 +45,12 @@ export async function reachBySsh(
       what: `${first.destination} and ${stranger.destination} belong to different installations`,
       next: 'name the machines of one cluster in --ssh',
     });
-  const reach = await reachThroughAgent(first.state, first.open, signal);
+  const named = new Map(machines.map((each) => [each.state.node, each]));
+  const reach = await reachThroughAgent(first.state, first.open, signal, [...named.keys()]);
   return {
     ...reach,
     ssh,
-    open: (node, stop) => machines.find(({ state }) => state.node === node.name)?.open() ?? reach.open(node, stop),
+    open: (node, stop) => named.get(node.name)?.open() ?? reach.open(node, stop),
+    sharedSession: (node) => named.get(node.name)?.shared(),
   };
 }

@@ -13,7 +13,7 @@ import { path } from '../../core/protocol/paths.ts';
 import { isMemberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
-import { isBrokenExec, openSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
+import { isBrokenExec, openBriefSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
 import { noAnswer } from './ask-agent.ts';
 import { checkedState } from './backup-states.ts';
 import { reachedNodes, factsOf } from './facts.ts';
@@ -113,7 +113,7 @@ async function inspectNode(
   const { name, addresses } = node;
   const ask = { timeoutMs: patientMs, signal };
   try {
-    const session = await openSession(reach, node, AbortSignal.any([signal, AbortSignal.timeout(reachWithinMs)]));
+    const session = await openBriefSession(reach, node, AbortSignal.any([signal, AbortSignal.timeout(reachWithinMs)]));
     sessions.set(name, session);
     const sentMs = Date.now();
     const [{ details, clock }, seen, access, backups, stores, agentVersion] = await Promise.all([

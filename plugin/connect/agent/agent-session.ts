@@ -120,6 +120,10 @@ export class AgentSession implements Disposable {
     }
   }
 
+  get isOpen(): boolean {
+    return this.#lost === undefined && !this.#http2.destroyed && !this.#http2.closed;
+  }
+
   #withEtcd(target: string): string {
     if (this.#etcd === undefined) return target;
     return `${target}${target.includes('?') ? '&' : '?'}${etcdQuery}=${encodeURIComponent(this.#etcd)}`;

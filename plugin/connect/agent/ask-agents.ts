@@ -2,7 +2,7 @@ import type * as v from 'valibot';
 import { defined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { Sent } from './agent-session.ts';
-import { askable, openSession, type NodeView, type Reach } from './reach.ts';
+import { askable, openBriefSession, type NodeView, type Reach } from './reach.ts';
 
 export interface AgentRequest<Schema extends v.GenericSchema> {
   readonly target: string;
@@ -25,7 +25,7 @@ export async function askAgent<Schema extends v.GenericSchema>(
   request: AgentRequest<Schema>,
   signal: AbortSignal,
 ): Promise<v.InferOutput<Schema>> {
-  using session = await openSession(reach, node, signal);
+  using session = await openBriefSession(reach, node, signal);
   const { target, schema, send, withinMs = answerWithinMs } = request;
   return await session.get(target, schema, { timeoutMs: withinMs, signal, ...defined({ send }) });
 }

@@ -43,22 +43,27 @@ export async function reachFromNode({ socketPath, state }: OwnNode, signal: Abor
   return { ...(await reachThroughAgent(state, open, signal)), fromNode: state.node };
 }
 
-/** @param openOwn opens a stream to the socket of the agent that owns this state directory. */
+/**
+ * @param openOwn opens a stream to the socket of the agent that owns this state directory.
+ * @param reachedOtherwise nodes that the caller opens by itself, and that are therefore not dialed.
+ */
 export async function reachThroughAgent(
   state: AccessState,
   openOwn: (signal: AbortSignal) => Promise<Duplex>,
   signal: AbortSignal,
+  reachedOtherwise: readonly string[] = [],
 ): Promise<Reach> {
   const own = state.node;
   const { cluster } = state.register;
   const enrolled = state.authority === undefined ? [] : presentNodes(state.register);
   const others = new Map(enrolled.filter(({ name }) => name !== own).map((place) => [place.name, place]));
-  const credentials = others.size === 0 ? undefined : await accessForNode(own, await openOwn(signal), signal);
+  const dialed = [...others.keys()].filter((name) => !reachedOtherwise.includes(name));
+  const credentials = dialed.length === 0 ? undefined : await accessForNode(own, await openOwn(signal), signal);
   const dial = async (node: string, stop: AbortSignal) => {
     if (credentials === undefined) throw new Error('there is no other node');
     return dialPlace(others.get(node), credentials, stop);
   };
-  const first = new FirstDials([...others.keys()], (name) => dial(name, signal));
+  const first = new FirstDials(dialed, (name) => dial(name, signal));
   const ownPlace = enrolled.find(({ name }) => name === own) ?? { name: own, addresses: [], port: 0 };
   return {
     cluster: { name: cluster?.name ?? 'kubernetes', uid: cluster?.uid },

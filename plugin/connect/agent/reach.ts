@@ -44,6 +44,8 @@ export interface Reach {
   readonly ssh?: { readonly nodes: readonly string[]; readonly workers: readonly SshWorker[] };
   /** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
   readonly open: (node: NodeView, signal: AbortSignal) => Promise<Duplex>;
+  /** A session that is already open, for nodes where opening one is slow. Disposing of it leaves it open. */
+  readonly sharedSession?: (node: NodeView) => Promise<AgentSession> | undefined;
   /** Connects directly with an access file, when `open` goes through the API server. A firewall may block this. */
   readonly openDirect?: (node: NodeView, signal: AbortSignal) => Promise<Duplex>;
   /**
@@ -81,6 +83,12 @@ export async function openSession(reach: Reach, node: NodeView, signal: AbortSig
       cause: thrown,
     });
   }
+}
+
+/** Like `openSession`, for requests that end by themselves: disposing of the session may not cancel them. */
+export async function openBriefSession(reach: Reach, node: NodeView, signal: AbortSignal): Promise<AgentSession> {
+  const shared = reach.etcd === undefined ? reach.sharedSession?.(node) : undefined;
+  return await (shared ?? openSession(reach, node, signal));
 }
 
 /** Whether an exec failed on its way through the API server, the kubelet or the pod. The agent may still be healthy. */

@@ -8,6 +8,8 @@ import { Logins, type LoggedIn } from './logins.ts';
 export const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
 const answersWithinMs = 20_000;
 const loginsOf = new WeakMap<CommandContext, Logins>();
+/** Keyed by the name that the session gives in its errors: the host at first, and the node once that is known. */
+const sessionsOf = new WeakMap<LoggedIn['root'], Map<string, AgentSession>>();
 
 /**
  * Logs in, or reuses an earlier login, so that a command that connects repeatedly (such as `doctor --fix`) asks for
@@ -19,14 +21,33 @@ export function sharedLogin(destination: string, context: CommandContext): Promi
   return logins.to(destination);
 }
 
-/** Logs in to a machine and asks its agent to identify itself. The returned `open` connects to the agent's socket. */
-export async function agentBehind(
-  destination: string,
-  context: CommandContext,
-): Promise<{ readonly state: AccessState; readonly open: () => Promise<Duplex> }> {
-  const { host, root } = await sharedLogin(destination, context);
-  const open = () => root.open([agentProgram, 'bridge']);
-  using session = new AgentSession(await open(), host);
+/** A session that outlives each of its users, and ends with the login. */
+class SharedSession extends AgentSession {
+  override [Symbol.dispose](): void {}
+}
+
+export interface AgentBehind {
+  readonly state: AccessState;
+  /** Connects to the agent's socket. Each call starts a Node.js process on the machine. */
+  readonly open: () => Promise<Duplex>;
+  /** The login's session for short requests. It is reopened if it has closed. */
+  readonly shared: () => Promise<AgentSession>;
+}
+
+/** Logs in to a machine and asks its agent to identify itself. */
+export async function agentBehind(destination: string, context: CommandContext): Promise<AgentBehind> {
+  const login = await sharedLogin(destination, context);
+  const open = () => login.root.open([agentProgram, 'bridge']);
+  const sharedAs = async (node: string) => {
+    const sessions = sessionsOf.get(login.root) ?? new Map<string, AgentSession>();
+    sessionsOf.set(login.root, sessions);
+    const known = sessions.get(node);
+    if (known?.isOpen === true) return known;
+    const session = new SharedSession(await open(), node);
+    sessions.set(node, session);
+    return session;
+  };
   const options = { timeoutMs: answersWithinMs, signal: context.signal };
-  return { open, state: await session.get(accessPath.state, accessState, options) };
+  const state = await (await sharedAs(login.host)).get(accessPath.state, accessState, options);
+  return { open, state, shared: () => sharedAs(state.node) };
 }
