@@ -10,7 +10,9 @@ import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import type { MemberMemory } from '../data-guard/member-memory.ts';
 import { memberStatus } from '../etcd/inspect-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
+import { readLog } from '../etcd/member-files.ts';
 import { silentMember } from '../etcd/silent-member.ts';
+import { filesOfMember } from '../etcd/tools/copy-member.ts';
 import { findApiServer, type ApiServerOnHost } from '../host/api-server/api-server.ts';
 import { controlPlaneCertificates } from '../host/control-plane-certificates.ts';
 import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
@@ -104,6 +106,18 @@ interface NodeParts extends HostNode {
   readonly signal: AbortSignal;
 }
 
+/** This member in a member list. etcd doesn't store the names of members that joined later, but their logs have their IDs. */
+async function ownEntry<Member extends { readonly id: string; readonly name: string }>(
+  members: readonly Member[],
+  etcd: FoundEtcd,
+  root: HostRoot,
+): Promise<Member | undefined> {
+  const named = members.find(({ name }) => name === etcd.name);
+  if (named !== undefined || members.every(({ name }) => name !== '')) return named;
+  const log = await readLog(await filesOfMember(etcd, root)).catch(() => undefined);
+  return members.find(({ id }) => id === log?.memberId);
+}
+
 async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
   const { node, root, server } = parts;
   try {
@@ -119,7 +133,7 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
     const lockedBy =
       'silent' in member && process.state === 'running' ? await otherLockHolder(found.etcd, process, root) : undefined;
     const members = 'member' in member ? member.member.members : await membersOnDisk(found.etcd, parts);
-    const storedPeerUrls = members?.find(({ name }) => name === found.etcd.name)?.peerUrls;
+    const storedPeerUrls = (await ownEntry(members ?? [], found.etcd, root))?.peerUrls;
     return {
       etcd: found.etcd,
       warnings: [...found.warnings],

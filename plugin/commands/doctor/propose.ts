@@ -100,7 +100,7 @@ function nodesAt(where: readonly string[], inspection: Inspection): ReachedNode[
 /** One remedy for each node, so that an obstacle on one doesn't hold up the others. */
 function start(where: readonly string[], inspection: Inspection): Remedy[] {
   return nodesAt(where, inspection)
-    .filter((node) => whyDown(node, inspection)?.mayStart === true)
+    .filter((node) => whyDown(node, inspection)?.mayStart === true && node.details.lostAddresses?.isListenedOn !== true)
     .toSorted((one, other) => Number(isRunning(one)) - Number(isRunning(other)))
     .map(({ name }) => ({ args: ['member', 'start', name] }));
 }

@@ -60,7 +60,7 @@ function faultOfFiles({ details, state }: ReachedNode): Stopped | undefined {
   // renamed.
   const own = members?.find(({ name }) => name === details.etcd?.name);
   if (listed === undefined || own === undefined || own.name === listed.name) return undefined;
-  return { ailment: 'not-a-member', text: `its data is that of member ${listed.name}` };
+  return { ailment: 'not-a-member', text: `its data is that of member ${listed.name || listed.id}` };
 }
 
 /**
