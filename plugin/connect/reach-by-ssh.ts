@@ -33,8 +33,8 @@ export async function reachBySsh(
       return { destination, ...(await agentBehind(destination, context)) };
     }),
   );
-  const machines = found.filter((each) => 'state' in each);
-  const workers = found.filter((each) => 'machine' in each);
+  const machines = found.filter((each) => each.state !== undefined);
+  const workers = found.filter((each) => each.state === undefined);
   const ssh = { nodes: machines.map(({ destination }) => destination), workers };
   const [first] = machines;
   if (first === undefined) return { ...(await usual()), ssh };

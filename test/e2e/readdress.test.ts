@@ -69,7 +69,12 @@ testAll(
   `${onLab.allMoved.symptom}: doctor --fix cures it, even if it is killed halfway`,
   async () => {
     await renumber(...addresses.keys());
-    await stage.cure(isSingle ? 'update-member-cp1' : 'force-new-cluster');
+    if (!isSingle) {
+      // A rollback must return to the crashing members, and must not prevent the next attempt.
+      await stage.killIn('force-new-cluster', ['readdress', ...consent]);
+      done(await stage.overSsh(['operation', 'rollback', ...consent]));
+    }
+    await stage.cure(isSingle ? 'update-member-cp1' : 'catch-up-');
     await expectMoved();
   },
   storyTimeoutMs,

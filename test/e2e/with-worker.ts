@@ -21,6 +21,8 @@ export interface WorkerStage extends Stage {
   readonly machines: readonly Node[];
   /** Runs the plugin with `--ssh` for these machines; default: all. */
   readonly overSsh: (argv: readonly string[], machines?: readonly string[]) => Promise<Ran>;
+  /** Runs the plugin with `--ssh` for all machines, and kills it when it reaches the phase. */
+  readonly killIn: (phase: string, argv: readonly string[]) => Promise<void>;
   /** Runs `doctor --fix`, kills it when its remedy reaches the phase `killedIn`, and runs it again. */
   readonly cure: (killedIn: string) => Promise<void>;
   readonly untilWorkloadsWork: () => Promise<void>;
@@ -46,13 +48,15 @@ export async function openWorkerStage(): Promise<WorkerStage> {
   ];
   const overSsh: WorkerStage['overSsh'] = (argv, names) =>
     runPlugin([...argv, ...flag(names)], { environment, cwd: work });
+  const killIn: WorkerStage['killIn'] = (phase, argv) => killInPhase(phase, [...argv, ...flag()], environment, work);
   return {
     ...stage,
     machines,
     overSsh,
+    killIn,
     cure: async (killedIn) => {
       const begunMs = performance.now();
-      await killInPhase(killedIn, ['doctor', '--fix', ...consent, ...flag()], environment, work);
+      await killIn(killedIn, ['doctor', '--fix', ...consent]);
       const { stdout, stderr } = await overSsh(['doctor', '--fix', ...consent, '-o', 'json']);
       expectInTime(performance.now() - begunMs, 120_000);
       const { findings, ran } = JSON.parse(stdout || '{}') as Report;

@@ -2,6 +2,7 @@
  * Chooses the nodes to restore. Other nodes may be left out only if they can't form a quorum of the old cluster, or if
  * the user declares them dead. Pure.
  */
+import { onlyOne } from '../../../core/cluster-view/node-of-member.ts';
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
@@ -124,7 +125,10 @@ function mayFormQuorum(
   return left.length >= Math.floor(members.length / 2) + 1;
 }
 
-/** Finds a member's node from the agents' reports, else by name, else by address. */
+/**
+ * Finds a member's node from the agents' reports, else by name, else by address, else by the ID in a node's data. A
+ * stored member list may lack names, and its addresses are out of date if the machines have moved.
+ */
 function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState[]) {
   const nodeOfName = new Map(
     nodeStates.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
@@ -134,7 +138,8 @@ function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState
     const node =
       (name === '' ? undefined : nodeOfName.get(name)) ??
       (names.has(name) ? name : undefined) ??
-      nodeByAddress({ clientUrls: [], peerUrls }, known);
+      nodeByAddress({ clientUrls: [], peerUrls }, known) ??
+      (name === '' ? onlyOne(nodeStates.filter(({ raft }) => raft?.memberId === id).map((each) => each.node)) : undefined);
     return { id, on: node ?? (name || id), isOnNode: node !== undefined, votes: learner !== true, peerUrls };
   };
 }
