@@ -33,12 +33,6 @@ export interface WorkloadControl {
   readonly undoStart: (graceSeconds: number, options: ControlOptions) => Promise<void>;
 }
 
-export interface StartOptions extends ControlOptions {
-  readonly edit?: ((text: string) => string) | undefined;
-  /** Accept a static pod that exits at once. A rollback restores an etcd that was crashing before, too. */
-  readonly mayCrash?: boolean;
-}
-
 export interface ControlParts extends HostNode {
   readonly run: HostCommand;
   /** Set in local mode. */

@@ -30,7 +30,8 @@ export async function reachBySsh(
           next: 'to install an agent on a control-plane node: kubectl etcd install --ssh MACHINES',
         });
       }
-      return { destination, ...(await agentBehind(destination, context)) };
+      const { open, shared, state } = await agentBehind(destination, context);
+      return { destination, open, shared, state };
     }),
   );
   const machines = found.filter((each) => each.state !== undefined);

@@ -14,7 +14,7 @@ import type { RuntimeContainer } from '../runtime/cri-messages.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import { containerState } from '../runtime/etcd-container.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
-import type { ControlOptions, ControlParts, StartOptions, WorkloadControl } from '../workload-control.ts';
+import type { ControlOptions, ControlParts, WorkloadControl } from '../workload-control.ts';
 import { parseManifest } from './static-manifest.ts';
 
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;
@@ -76,7 +76,7 @@ export class StaticPodControl implements WorkloadControl {
     if (this.#pod.configuration !== undefined) await restoreOriginal(this.#pod.configuration, this.#parts.root);
   }
 
-  async start(options: StartOptions): Promise<void> {
+  async start(options: ControlOptions & { readonly edit?: ((text: string) => string) | undefined }): Promise<void> {
     const { file, aside } = await this.#here();
     await this.#putBack(file);
     const { configuration, aside: kept } = this.#pod;
@@ -163,7 +163,7 @@ export class StaticPodControl implements WorkloadControl {
     }
   }
 
-  async #untilRunning(file: string, { signal, progress, mayCrash = false }: StartOptions): Promise<void> {
+  async #untilRunning(file: string, { signal, progress }: ControlOptions): Promise<void> {
     progress(`starting ${this.#pod.component}`);
     using runtime = await this.#runtime();
     const begunMs = performance.now();
@@ -171,7 +171,7 @@ export class StaticPodControl implements WorkloadControl {
     let restarted = false;
     for (;;) {
       const containers = await this.#containers(runtime).catch(() => undefined);
-      if (containers?.some((each) => isAlive(each) || (mayCrash && each.state === 'exited')) === true) return;
+      if (containers?.some(isAlive) === true) return;
       const waitedMs = performance.now() - begunMs;
       if (waitedMs > runsWithinMs) throw await this.#notStarted();
       if (waitedMs > placedAgainAfterMs && !placedAgain && containers?.length === 0) {

@@ -13,7 +13,7 @@ export const stopStep: StepDriver<'stop'> = {
 
   undo: async ({ workloads, startsAgain, servesAt }, context) => {
     if (!startsAgain) return;
-    await Promise.all(workloads.map((each) => context.control(each).start({ ...context, mayCrash: true })));
+    await Promise.all(workloads.map((each) => context.control(each).start(context)));
     if (servesAt !== undefined) await untilServes(servesAt, context);
   },
 };

@@ -1,6 +1,7 @@
 import type { Duplex } from 'node:stream';
 import { accessState, type AccessState } from '../../../core/access/messages.ts';
 import { accessPath } from '../../../core/access/paths.ts';
+import { SerialQueue } from '../../../core/serial-queue.ts';
 import { AgentSession } from '../agent/agent-session.ts';
 import type { CommandContext } from '../context.ts';
 import { Logins, type LoggedIn } from './logins.ts';
@@ -8,8 +9,7 @@ import { Logins, type LoggedIn } from './logins.ts';
 export const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
 const answersWithinMs = 20_000;
 const loginsOf = new WeakMap<CommandContext, Logins>();
-/** Keyed by the name that the session gives in its errors: the host at first, and the node once that is known. */
-const sessionsOf = new WeakMap<LoggedIn['root'], Map<string, AgentSession>>();
+const sharedOf = new WeakMap<LoggedIn['root'], AgentBehind['shared']>();
 
 /**
  * Logs in, or reuses an earlier login, so that a command that connects repeatedly (such as `doctor --fix`) asks for
@@ -36,18 +36,23 @@ export interface AgentBehind {
 
 /** Logs in to a machine and asks its agent to identify itself. */
 export async function agentBehind(destination: string, context: CommandContext): Promise<AgentBehind> {
-  const login = await sharedLogin(destination, context);
-  const open = () => login.root.open([agentProgram, 'bridge']);
-  const sharedAs = async (node: string) => {
-    const sessions = sessionsOf.get(login.root) ?? new Map<string, AgentSession>();
-    sessionsOf.set(login.root, sessions);
-    const known = sessions.get(node);
-    if (known?.isOpen === true) return known;
-    const session = new SharedSession(await open(), node);
-    sessions.set(node, session);
-    return session;
-  };
+  const { host, root } = await sharedLogin(destination, context);
+  const open = () => root.open([agentProgram, 'bridge']);
+  const known = sharedOf.get(root);
+  using session = known === undefined ? new AgentSession(await open(), host) : await known();
   const options = { timeoutMs: answersWithinMs, signal: context.signal };
-  const state = await (await sharedAs(login.host)).get(accessPath.state, accessState, options);
-  return { open, state, shared: () => sharedAs(state.node) };
+  const state = await session.get(accessPath.state, accessState, options);
+  const shared = known ?? keptOpen(open, state.node);
+  sharedOf.set(root, shared);
+  return { state, open, shared };
+}
+
+function keptOpen(open: AgentBehind['open'], node: string): AgentBehind['shared'] {
+  const queue = new SerialQueue();
+  let session: AgentSession | undefined;
+  return () =>
+    queue.run(async () => {
+      if (session?.isOpen !== true) session = new SharedSession(await open(), node);
+      return session;
+    });
 }
