@@ -48,14 +48,17 @@ export function hasEveryWrite(
   const { nodeStates, memberCount, salvagedNode } = cluster;
   const end = salvaged?.isExact === true ? salvaged.log : undefined;
   if (end === undefined || nodeStates.some(({ status }) => status !== undefined)) return false;
-  const logs = nodeStates.flatMap(({ node, raft, remains, fencedBy }) => {
-    if (fencedBy !== undefined) return [];
-    if (raft !== undefined) return [{ clusterId: raft.clusterId, last: newestEntry(raft) }];
-    return remains?.log ?? (node === salvagedNode ? [end] : []);
+  const logs = nodeStates.flatMap(({ node, raft, noRaft, remains, members, fencedBy }) => {
+    const own = raft === undefined ? remains?.log : { clusterId: raft.clusterId, last: newestEntry(raft) };
+    const log = own ?? (node === salvagedNode ? end : undefined);
+    if (fencedBy !== undefined || log === undefined) return [];
+    // A wiped member that started alone, or a log that lost its end, has forgotten writes that it acknowledged.
+    const isAlone = members?.length === 1 && memberCount > 1;
+    return [{ ...log, hasForgotten: isAlone || log.last.term < 2 || noRaft?.reason === 'log-behind-database' }];
   });
   const isCovered = ({ clusterId, last }: typeof end) =>
     clusterId === end.clusterId && (last.term - end.last.term || last.index - end.last.index) <= 0;
-  return logs.length >= quorumOf(memberCount) && logs.every(isCovered);
+  return logs.filter(({ hasForgotten }) => !hasForgotten).length >= quorumOf(memberCount) && logs.every(isCovered);
 }
 
 /**

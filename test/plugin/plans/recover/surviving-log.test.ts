@@ -64,10 +64,15 @@ test.each<[string, NodeState[], boolean]>([
   ['a quorum of logs ends no later', [damaged('cp1', 7, 6500), leftOver('cp2', '6200/7.6200')], true],
   ['the log that was just salvaged completes the quorum', [unreadable, damaged('cp2', 6, 7000)], true],
   ['too few logs are readable', [damaged('cp1', 7, 6500), unread('cp2', 'member-damaged'), wiped('cp3')], false],
+  [
+    'the second log is from a member that was wiped and never elected',
+    [damaged('cp1', 7, 6500), damaged('cp2', 1, 3)],
+    false,
+  ],
   ['a log is longer', [damaged('cp1', 7, 6501), damaged('cp2', 7, 6500)], false],
   ['a log has a later term', [damaged('cp1', 7, 6500), damaged('cp2', 8, 6400)], false],
   ['the cluster was restored since', [damaged('cp1', 2, 9, 'beef'), damaged('cp2', 2, 9, 'beef')], false],
-])('decides whether an exact salvage has every write of three members when %s', (_, nodeStates, expected) => {
+])('judges whether an exact salvage has every write of a three-member cluster if %s', (_, nodeStates, expected) => {
   const cluster = { nodeStates, memberCount: 3, salvagedNode: 'cp1' };
   expect(hasEveryWrite(salvaged, cluster)).toBe(expected);
   expect(hasEveryWrite({ ...salvaged, isExact: false }, cluster)).toBe(false);
