@@ -105,7 +105,13 @@ const start = v.object({
   apiServer: v.optional(apiServerPlace),
 });
 /** Restarts this node's etcd with an --initial-cluster that also lists the members that joined later. */
-const listMembers = v.object({ kind: v.literal('list-members'), workloads: v.array(workload), etcdFlags });
+const listMembers = v.object({
+  kind: v.literal('list-members'),
+  workloads: v.array(workload),
+  etcdFlags,
+  /** Set if the kubelet has never reached an API server. It wouldn't start the pod a second time (k8s#105543). */
+  restartsKubelet: v.optional(v.boolean()),
+});
 /** Checks for exactly the expected members, one cluster, no learners, equal hashes, and the snapshot's key count. */
 const check = v.object({
   kind: v.literal('check'),

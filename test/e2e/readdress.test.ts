@@ -72,7 +72,8 @@ testAll(
     if (!isSingle) {
       // A rollback must return to the crashing members, and must not prevent the next attempt.
       await stage.killIn('force-new-cluster', ['readdress', ...consent]);
-      done(await stage.overSsh(['operation', 'rollback', ...consent]));
+      const [id = ''] = /\bn-\w{5}\b/.exec((await stage.overSsh(['doctor'])).stdout) ?? [];
+      done(await stage.overSsh(['operation', 'rollback', id, ...consent]));
     }
     await stage.cure(isSingle ? 'update-member-cp1' : 'catch-up-');
     await expectMoved();

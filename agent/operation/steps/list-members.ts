@@ -1,12 +1,14 @@
+import { restartKubeletStep } from './restart-kubelet.ts';
 import { startStep } from './start.ts';
 import type { StepDriver } from './step.ts';
 
 /** Restarts etcd with its final configuration: the full member list, which may only be set after joining, and the usual startup probe. */
 export const listMembersStep: StepDriver<'list-members'> = {
-  apply: async ({ workloads, etcdFlags }, context) => {
+  apply: async ({ workloads, etcdFlags, restartsKubelet }, context) => {
     const start = { kind: 'start', workloads, etcdFlags } as const;
     // Start again from the original configuration, which stays set aside.
     await startStep.undo(start, context);
+    if (restartsKubelet === true) await restartKubeletStep.apply({ kind: 'restart-kubelet' }, context);
     await startStep.apply(start, context);
   },
 

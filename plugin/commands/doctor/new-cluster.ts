@@ -68,7 +68,8 @@ function lostBy(
 ): string | undefined {
   const voters = (nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const mayBeAhead = voters.filter(({ id, name }) => {
-    const { state } = nodes.find((each) => each.state?.etcd?.name === name) ?? {};
+    const { state } =
+      nodes.find((each) => (name === '' ? each.state?.raft?.memberId === id : each.state?.etcd?.name === name)) ?? {};
     // A member that can start is not ahead, because the survivor is the best of those. The exception is a wiped member,
     // which may run a separate cluster under its old ID.
     if (state?.raft !== undefined)

@@ -1,7 +1,7 @@
 /** Plans the move of nodes to new addresses. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { withMoves, type AddressMoves } from '../../../core/operation/address-moves.ts';
-import type { Plan } from '../../../core/operation/plan.ts';
+import type { PlacedStep, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import { shell } from '../../../core/shell.ts';
 import { phaseOf, touchesNode, type Steps } from '../../operation/plan-parts.ts';
@@ -70,7 +70,19 @@ function byRecovery(facts: ReaddressFacts, recovery: Recoverable): Plan {
   });
   const steps = changes.flatMap((change) => replaceSteps(id, change).map((does) => ({ node: change.node.name, does })));
   const replace = phaseOf('replace-addresses', 'in certificates, manifests and kubeconfigs', steps, touchesNode);
-  return { ...plan, phases: plan.phases.flatMap((phase) => (phase.name === 'stop-etcd' ? [phase, replace] : [phase])) };
+  const restarted = steps.filter(({ does }) => does.kind === 'restart-kubelet').map(({ node }) => node);
+  const down = changes.filter(({ node }) => node.nodeState.status === undefined).map(({ node }) => node.name);
+  const adapted = ({ node, does }: PlacedStep): Step => {
+    if (does.kind === 'list-members' && restarted.includes(node)) return { ...does, restartsKubelet: true };
+    if (does.kind !== 'stop' || !down.includes(node)) return does;
+    // A rollback must not wait for this etcd to serve: it can't at its old address.
+    const { workloads, graceSeconds, startsAgain } = does;
+    return { kind: 'stop', workloads, graceSeconds, startsAgain };
+  };
+  const phases = plan.phases
+    .map((phase) => ({ ...phase, steps: phase.steps.map((step) => ({ ...step, does: adapted(step) })) }))
+    .flatMap((phase) => (phase.name === 'stop-etcd' ? [phase, replace] : [phase]));
+  return { ...plan, phases };
 }
 
 function moveRecords({ changes, moves }: ReaddressFacts): Steps {

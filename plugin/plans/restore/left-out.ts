@@ -139,9 +139,18 @@ function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState
       (name === '' ? undefined : nodeOfName.get(name)) ??
       (names.has(name) ? name : undefined) ??
       nodeByAddress({ clientUrls: [], peerUrls }, known) ??
-      (name === '' ? onlyOne(nodeStates.filter(({ raft }) => raft?.memberId === id).map((each) => each.node)) : undefined);
+      (name === '' ? nodeWithData(id, nodeStates) : undefined);
     return { id, on: node ?? (name || id), isOnNode: node !== undefined, votes: learner !== true, peerUrls };
   };
+}
+
+/** The node that holds this member's data, unless it is a copy: the node is fenced, or listed as another member. */
+function nodeWithData(id: string, nodeStates: readonly NodeState[]): string | undefined {
+  const holders = nodeStates.filter(
+    ({ raft, fencedBy, members = [], etcd }) =>
+      raft?.memberId === id && fencedBy === undefined && members.every(({ name }) => name !== etcd?.name),
+  );
+  return onlyOne(holders.map(({ node }) => node));
 }
 
 /**

@@ -246,3 +246,19 @@ test("never plans a restore if the nodes that are left out but not declared dead
   );
   expect(plans).toBeGreaterThan(50);
 });
+
+test.each([
+  ['accepts nameless members at old addresses if the data on each node has their ID', ['a001', 'a002', 'a003'], []],
+  ['refuses nameless members at old addresses whose ID is on no node', ['a001', 'b', 'c'], ['left-out-quorum']],
+  ['does not guess the node of an ID that is on two nodes', ['a001', 'a002', 'a002'], ['left-out-quorum']],
+])('%s', (_title, ids, reasons) => {
+  const all = names(3);
+  const members = listOf(all).map((member, at) => (at === 0 ? member : { ...member, name: '' }));
+  const known = all.map((name, at) => ({ name, addresses: [`10.1.0.${at + 1}`] }));
+  const nodeStates = all.map((name, at) => {
+    const raft = { clusterId: 'c1', memberId: ids[at] ?? '', revision: 1, source: 'disk' } as const;
+    return nodeStateOf(name, { members, raft: { ...raft, commitIndex: 1, appliedIndex: 1 } });
+  });
+  const { refusals } = choosePart({ nodes: undefined, dead: [] }, { known, nodeStates });
+  expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
+});
