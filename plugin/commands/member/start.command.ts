@@ -7,7 +7,7 @@ export const start = defineCommand({
   name: 'start',
   summary: 'Start a member that is down but has its data',
   details:
-    "Checks the member's files, stops etcd if it hangs, fixes the ownership of files in the data directory, and starts etcd. Needs no quorum.",
+    "Checks the member's files, stops etcd if it hangs, fixes the ownership of files in the data directory, and starts etcd. An API server that uses only this member is restarted too. Needs no quorum.",
   arguments: { '<node>': 'Node whose member to start' },
   connect: 'direct',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },

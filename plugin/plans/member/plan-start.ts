@@ -5,8 +5,9 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import { shell } from '../../../core/shell.ts';
+import { isLoopback } from '../../../core/url.ts';
 import { addAssumptions, ownAssumptions } from '../../operation/assumptions.ts';
-import { graceSeconds, isEtcd, phaseOf, touchesNode, withOwnAside } from '../../operation/plan-parts.ts';
+import { graceSeconds, isApiServer, isEtcd, phaseOf, touchesNode, withOwnAside } from '../../operation/plan-parts.ts';
 import { combineRefusals, foundInTheWay, openOperation } from '../../operation/refusals.ts';
 
 export interface StartFacts {
@@ -35,12 +36,18 @@ export function planStart({ id, now, by, cluster, own, nodeStates }: StartFacts)
   const isForced = etcd?.initial?.forcesNewCluster === true;
   const edit = isForced ? { etcdFlags: { 'force-new-cluster': null } } : {};
   const phase = (name: string, what: string, does: Step) => phaseOf(name, what, [{ node, does }], touchesNode);
+  const apiServers = dependentApiServers(own).map((each) => withOwnAside(id, each));
+  const ofApiServer = (name: string, what: string, does: Step) =>
+    apiServers.length === 0 ? [] : [phase(name, what, does)];
+  const stopApiServer: Step = { kind: 'stop', workloads: apiServers, graceSeconds, startsAgain: true };
   const phases = [
+    ...ofApiServer('stop-api-server', 'the API server, which has no other etcd', stopApiServer),
     phase('stop-etcd', 'etcd, if it hangs', { kind: 'stop', workloads, graceSeconds, startsAgain: !isForced }),
     ...(denied === undefined
       ? []
       : [phase('own-data', `give its files back to user ${denied.uid}`, { kind: 'own-data', ...denied })]),
     phase('start-etcd', 'etcd, on its own data', { kind: 'start', workloads, ...edit }),
+    ...ofApiServer('start-api-server', 'the API server', { kind: 'start', workloads: apiServers }),
   ];
   return {
     format: 1,
@@ -53,6 +60,16 @@ export function planStart({ id, now, by, cluster, own, nodeStates }: StartFacts)
     nodes: nodeStates.flatMap((each) => (each.fencedBy === undefined ? [each.node] : [])).sort(),
     phases: addAssumptions(phases, (_, at) => (at === 0 ? ownAssumptions(own) : [])),
   };
+}
+
+/**
+ * The node's API server, if it uses only this member. Without etcd it accepts requests but doesn't answer them, and the
+ * kubelet waits minutes for such requests before it starts etcd's pod.
+ */
+function dependentApiServers({ workloads, etcdServers }: NodeState): NodeState['workloads'] {
+  const isPod = workloads.some((each) => isEtcd(each) && each.by === 'static-pod');
+  const servers = etcdServers?.list.split(',') ?? [];
+  return isPod && servers.length === 1 && servers.every(isLoopback) ? workloads.filter(isApiServer) : [];
 }
 
 function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etcdFlagsFixed }: NodeState): Failure[] {
@@ -74,9 +91,13 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
  * elect two leaders.
  */
 function ofAnotherMember(own: NodeState, nodeStates: readonly NodeState[]): Failure[] {
-  const listed = own.members?.find(({ id }) => id === own.raft?.memberId)?.name;
-  if (listed === undefined || listed === own.etcd?.name) return [];
-  const owner = nodeStates.find(({ etcd }) => etcd?.name === listed)?.node;
+  const listed = own.members?.find(({ id }) => id === own.raft?.memberId);
+  if (listed === undefined) return [];
+  // etcd doesn't store the names of members that joined later.
+  const isListed = ({ etcd }: NodeState) =>
+    listed.name === '' ? listed.peerUrls.some((url) => etcd?.peerUrls.includes(url)) : etcd?.name === listed.name;
+  if (isListed(own)) return [];
+  const owner = nodeStates.find(isListed)?.node;
   if (owner === undefined) return [];
   const { node } = own;
   const next = `nothing was touched; ${shell`kubectl etcd member rejoin ${node}`}`;
