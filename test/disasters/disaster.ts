@@ -23,6 +23,8 @@ export interface Disaster {
   readonly person?: RegExp;
   /** The command that the person is told to type. It must then lead to a healthy cluster. */
   readonly advised?: readonly string[];
+  /** The steps that the person is told to take, if one command isn't enough. `--fix` must then do the rest. */
+  readonly byHand?: (scene: Scene) => Promise<void>;
   /** The machines that the user declares dead. */
   readonly dead?: readonly string[];
   /** Matches a remedy that must have run. Set it if a healthy cluster at the end isn't proof enough. */

@@ -1,6 +1,7 @@
 /** Wrong member lists, and interrupted operations. */
 import { cp } from 'node:fs/promises';
 import { until } from '../lab/command.ts';
+import { done } from '../local/expect-code.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
@@ -67,14 +68,25 @@ export const membership: readonly Disaster[] = [
   },
   {
     symptom: 'One member was started with --force-new-cluster beside the others',
+    error: 'the member has been permanently removed from the cluster',
     members: 3,
-    cure: 'Rejoins it (`member rejoin`).',
+    cure: 'Explains why the others exit, and leaves it to you to stop that member and start them. Then rejoins it (`member rejoin`).',
     lost: 'What was written to that member since.',
+    person: /n1, n2 exit as long as it runs[^]*on n3: stop etcd.*\n.*start n1\n.*start n2\n.*member rejoin n3\n/,
+    byHand: async (scene) => {
+      await scene.powerCut('n3');
+      for (const node of ['n1', 'n2'])
+        done(await scene.plugin('member', 'start', node, '--yes', '--cluster-name', 'local'));
+    },
+    runs: /^Ran: kubectl etcd member rejoin n3\n$/,
     injure: async (scene) => {
       await scene.powerCut('n3');
+      await scene.cluster.untilHealthy('n1', 'n2');
+      await scene.write(3);
       await scene.configure('n3', (command) => [...command, '--force-new-cluster=true']);
       await scene.start('n3');
-      await scene.cluster.untilHealthy('n1', 'n2', 'n3');
+      await scene.cluster.untilHealthy('n3');
+      await scene.untilExited('n1', 'n2');
     },
   },
   {

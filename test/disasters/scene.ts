@@ -164,6 +164,11 @@ export class Scene {
   /** Starts etcd, and waits until it has failed and exited. */
   async crash(...nodes: string[]): Promise<void> {
     await this.start(...nodes);
+    await this.untilExited(...nodes);
+  }
+
+  /** Waits until etcd has exited on these nodes, or on all. */
+  async untilExited(...nodes: string[]): Promise<void> {
     const etcds = (nodes.length === 0 ? this.nodes : nodes).map((node) => this.cluster.member(node).etcd);
     while (etcds.some(({ exitCode, signalCode }) => exitCode === null && signalCode === null)) await sleep(50);
   }

@@ -35,7 +35,7 @@ async function play(disaster: Disaster): Promise<void> {
   await cure(scene, disaster);
 }
 
-async function cure(scene: Scene, { lost, person, advised, runs, dead = [] }: Disaster): Promise<void> {
+async function cure(scene: Scene, { lost, person, advised, byHand, runs, dead = [] }: Disaster): Promise<void> {
   const declared = dead.flatMap((node) => ['--dead', node]);
   const alive = scene.nodes.filter((node) => !dead.includes(node));
   const run = async (...more: string[]) => {
@@ -49,9 +49,12 @@ async function cure(scene: Scene, { lost, person, advised, runs, dead = [] }: Di
     // fixed.
     expect(ran.said).not.toMatch(/^Ran: (?!kubectl etcd member start)/m);
     expect(ran.code).not.toBe(0);
-    if (advised === undefined) return;
-    expect(ran.said).toContain(`kubectl etcd ${advised.join(' ')}`);
-    done(await scene.plugin(...advised, '--yes', '--cluster-name', 'local'));
+    if (advised === undefined && byHand === undefined) return;
+    await byHand?.(scene);
+    if (advised !== undefined) {
+      expect(ran.said).toContain(`kubectl etcd ${advised.join(' ')}`);
+      done(await scene.plugin(...advised, '--yes', '--cluster-name', 'local'));
+    }
     ran = await run();
   }
   if (lost !== undefined) {

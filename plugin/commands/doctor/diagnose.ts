@@ -122,7 +122,7 @@ const rules: readonly Rule[] = [
 
 /** Marks commands that would be refused until quorum is back. */
 function afterQuorum({ commands, ...finding }: Finding): Finding {
-  const needsQuorum = /kubectl etcd (?=member (?!list)|defrag)/;
+  const needsQuorum = /kubectl etcd (?=member (?!list|start)|defrag)/;
   return { ...finding, commands: commands.map((command) => command.replace(needsQuorum, 'once quorum is back: $&')) };
 }
 

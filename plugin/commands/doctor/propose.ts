@@ -8,13 +8,17 @@ import type { Finding } from './finding.ts';
 import { newCluster } from './new-cluster.ts';
 import type { Remedy } from './remedy.ts';
 import { hashesDiffer } from './rules/same-data.ts';
-import { whyDown } from './why-down.ts';
+import { hasLeftByForce, whyDown } from './why-down.ts';
 import { returnsWithData } from './why-stopped.ts';
 
 /** @param dead the nodes that the user has declared dead. */
 type Proposer = (finding: Finding, inspection: Inspection, dead: readonly string[]) => readonly Remedy[];
 
 const rejoin = (node: string): Remedy => ({ args: ['member', 'rejoin', node] });
+const rejoinSeparate = (node: string): Remedy => ({
+  ...rejoin(node),
+  loses: `what was written to the separate cluster on ${node}`,
+});
 const disarm: Remedy = { args: ['alarm', 'disarm'], unconfirmed: true };
 
 /** Proposes a rejoin only if the rule advises one, which requires another member that is known to be correct. */
@@ -50,7 +54,10 @@ const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-unknown': ({ where }, inspection) => start(where, inspection),
   'member-down': (finding, inspection, dead) => [
     ...start(finding.where, inspection),
-    ...rejoinAsAdvised(finding, inspection, dead),
+    ...rejoinAsAdvised(finding, inspection, dead).map((remedy) => {
+      const [node] = nodesAt(finding.where, inspection);
+      return node !== undefined && hasLeftByForce(node, inspection) ? rejoinSeparate(node.name) : remedy;
+    }),
     ...removeDead(finding, inspection, dead),
   ],
   'member-damaged': rejoinAsAdvised,
@@ -61,7 +68,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
   'cluster-of-its-own': ({ where }, inspection) =>
     nodesAt(where, inspection).map(({ name, details }) => {
       const isEmpty = details.member?.status.revision === 1;
-      return isEmpty ? rejoin(name) : { ...rejoin(name), loses: `what was written to the separate cluster on ${name}` };
+      return isEmpty ? rejoin(name) : rejoinSeparate(name);
     }),
   // The member that raised the alarm may not be the corrupt one. If the hashes differ, the finding about the hashes
   // carries the remedy.

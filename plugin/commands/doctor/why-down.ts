@@ -67,15 +67,27 @@ function faultOfFiles({ details, state }: ReachedNode): Stopped | undefined {
  * Finds sound files that the cluster has left behind, as on a disk that was reset to an earlier copy. Needs a quorum:
  * without one, the others' member list may be out of date, and these files may be the best that are left.
  */
-function lagBehindCluster({ details, state }: ReachedNode, inspection: Inspection): Stopped | undefined {
+function lagBehindCluster(node: ReachedNode, inspection: Inspection): Stopped | undefined {
+  const { details, state } = node;
   const { quorum, members } = factsOf(inspection);
   if (quorum !== 'kept' || state?.raft === undefined) return undefined;
   const { memberId, lastEntry } = state.raft;
   if (!members.some(({ id }) => id === memberId))
     return { ailment: 'not-a-member', text: `its data is that of member ${memberId}, which is not in the cluster` };
+  if (hasLeftByForce(node, inspection))
+    return { ailment: 'not-a-member', text: 'it has --force-new-cluster, and its data no longer lists all members' };
   const had = details.setBack?.had.index ?? 0;
   if (lastEntry === undefined || lastEntry.index >= had) return undefined;
   return { ailment: 'data-damaged', text: `its log ends at entry ${lastEntry.index}, but it once had entry ${had}` };
+}
+
+/**
+ * Whether a stopped member has already run with --force-new-cluster. Starting it again, even without the flag, would
+ * make the others exit. Its database may still list one of them, because etcd up to 3.5.21 can skip a removal there.
+ */
+export function hasLeftByForce({ details, state }: ReachedNode, inspection: Inspection): boolean {
+  if (details.etcd?.initial?.forcesNewCluster !== true || state?.members === undefined) return false;
+  return state.members.length < factsOf(inspection).members.length;
 }
 
 function wrongOwner(state: NodeState | undefined): string[] {

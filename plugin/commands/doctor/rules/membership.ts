@@ -7,6 +7,7 @@ import { reachedNodes, factsOf, nameOf, quorumLeft, type ReachedNode, type Facts
 import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { readdress } from './addresses.ts';
+import { forcedApart } from './forced-apart.ts';
 import { safety } from './quorum.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
@@ -36,15 +37,17 @@ export const clusterOfItsOwn: Rule = (inspection) => {
 
 /**
  * There are several clusters, or a lone member alongside nodes that we can't read. Only a person can tell which is the
- * real cluster, so no repair is suggested.
+ * real cluster, so there is no remedy.
  */
 export const clusterUnclear: Rule = (inspection) => {
   const { view } = factsOf(inspection);
   if (view.verdict === 'found' || view.others.length === 0) return [];
+  const common = { severity: 'critical', rule: 'cluster-unclear' } as const;
+  const forced = forcedApart(inspection);
+  if (forced !== undefined) return { ...common, ...forced };
   const nodes = view.others.flatMap((side) => side.nodes);
   return {
-    severity: 'critical',
-    rule: 'cluster-unclear',
+    ...common,
     what: whyOutside(view, nodes.join(', ')) ?? '',
     where: nodes,
     evidence: [
