@@ -72,6 +72,7 @@ export function moveOf(details: NodeDetails, etcd: FoundEtcd, to: string | undef
     (url) => etcd.host === 'process' || !isLoopback(url),
   );
   const configured = [...new Set(urls.map(hostOf))].filter((host) => isIP(host) === isIP(to));
+  if (lostAddresses?.isListenedOn === true && lostAddresses.missing.includes(to)) return unclear(details);
   if (configured.includes(to)) return undefined;
   const missing = configured.filter((each) => lostAddresses?.missing.includes(each));
   const [from, ...more] = missing.length > 0 ? missing : configured;

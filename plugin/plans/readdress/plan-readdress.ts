@@ -116,7 +116,11 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressFacts
           },
           {
             what: 'your kubeconfig, DNS, a load balancer or the pod network may still use an old address',
-            next: 'kubectl config view --minify',
+            next: 'for the kubeconfig: kubectl config set-cluster CLUSTER --server https://NEW_ADDRESS:6443',
+          },
+          {
+            what: 'access files on other machines still have the old addresses',
+            next: 'on each, once its kubeconfig works: kubectl etcd access save --overwrite',
           },
         ]
       : []),

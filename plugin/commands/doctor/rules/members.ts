@@ -57,7 +57,7 @@ function ofMember(member: SeenMember, inspection: Inspection, facts: Facts): Fin
       evidence: [node.details.message, quorum],
       commands: [
         ...first,
-        `switch ${name} on or reconnect it: its etcd rejoins by itself`,
+        `switch ${name} on or reconnect it: its etcd rejoins by itself; if its address has changed, run doctor on that node, or with --ssh root@NEW_ADDRESS`,
         // Perhaps only the agent is down. Suggest replacement only if other nodes can't reach its etcd either.
         ...(wasAsked(member, inspection)
           ? [

@@ -257,7 +257,7 @@ export function backBefore(members: readonly SeenMember[]): string[] {
 }
 
 function comeBack(dead: readonly string[]): string {
-  return `switch ${dead.join(', ')} back on, or reconnect, if possible: quorum may then return by itself`;
+  return `switch ${dead.join(', ')} back on, or reconnect, if possible: quorum may then return by itself; if an address has changed, run doctor on that node, or with --ssh root@NEW_ADDRESS`;
 }
 
 /**

@@ -40,7 +40,7 @@ describe('advice', () => {
       'critical member-down cp3',
       [
         'kubectl etcd snapshot save --node cp2',
-        'switch cp3 on or reconnect it: its etcd rejoins by itself',
+        'switch cp3 on or reconnect it: its etcd rejoins by itself; if its address has changed, run doctor on that node, or with --ssh root@NEW_ADDRESS',
         'if it is gone for good: kubectl etcd member replace cp3 --with NEWNODE --dead cp3; or set up a new machine with that name, then: kubectl etcd member replace cp3',
       ],
       1,
@@ -69,7 +69,7 @@ describe('advice', () => {
       'critical quorum-lost cp2,cp3',
       [
         'kubectl etcd snapshot save --node cp1',
-        'switch cp2 back on, or reconnect, if possible: quorum may then return by itself',
+        'switch cp2 back on, or reconnect, if possible: quorum may then return by itself; if an address has changed, run doctor on that node, or with --ssh root@NEW_ADDRESS',
         'make sure that cp2 is off, then: kubectl etcd recover --dead cp2',
       ],
       4,
@@ -138,7 +138,7 @@ describe('advice', () => {
       'critical quorum-unseen cp2,cp3',
       [
         'kubectl etcd snapshot save --node cp1',
-        'switch cp2, cp3 back on, or reconnect, if possible: quorum may then return by itself',
+        'switch cp2, cp3 back on, or reconnect, if possible: quorum may then return by itself; if an address has changed, run doctor on that node, or with --ssh root@NEW_ADDRESS',
       ],
       4,
     ],
