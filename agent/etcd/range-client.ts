@@ -45,7 +45,7 @@ export class RangeClient implements Disposable {
     this.#endpoint = new GrpcEndpoint({ ...endpoint, definitions });
   }
 
-  /** Cheap for etcd, which needs only its index. */
+  /** Counts the keys in the range. This is cheap, because etcd answers from its index. */
   async count(range: KeyRange): Promise<number> {
     return (await this.#call(rangeReply, 'Range', { ...range, countOnly: true })).count;
   }

@@ -6,7 +6,7 @@ import { decodeRequest, possibleWrites, type Request } from '../wal/request.ts';
 import { hashOf } from './records.ts';
 
 export interface InspectedLog {
-  /** Empty if the record that holds it is unreadable. */
+  /** Empty if its record is unreadable. */
   readonly clusterId: string;
   /** The first and last readable entries; 0 if there are none. */
   readonly first: number;

@@ -21,7 +21,7 @@ export interface Disaster {
    * Set if there is no automatic fix. `--fix` may then only try to start etcd, and its output must match this pattern.
    */
   readonly person?: RegExp;
-  /** The command that the person is told to type. It must then lead to a healthy cluster. */
+  /** The command that doctor tells the user to run. The test runs it, and expects a healthy cluster. */
   readonly advised?: readonly string[];
   /** The steps that the person is told to take, if one command isn't enough. `--fix` must then do the rest. */
   readonly byHand?: (scene: Scene) => Promise<void>;

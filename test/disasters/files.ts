@@ -6,7 +6,7 @@ import type { Disaster } from './disaster.ts';
 import { firstLogFile, keyOf, prefix, type Scene } from './scene.ts';
 
 interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual'> {
-  /** Set to also apply it to the only member of a cluster. salvage.ts has more such cases. */
+  /** Set to also test this damage on a one-member cluster. salvage.ts has more one-member cases. */
   readonly alone?: Pick<Disaster, 'lost'>;
   /** Kills the node's etcd and damages its files. */
   readonly apply: (scene: Scene, node: string) => Promise<void>;

@@ -121,7 +121,7 @@ export class Scene {
     await until('etcd to serve', serves, { timeoutMs: 120_000 });
   }
 
-  /** Writes until every member has begun a new file of its write-ahead log, and has taken raft snapshots since. */
+  /** Writes keys until every member has started a new log file and then taken raft snapshots. */
   async outgrowFirstLogFile(): Promise<void> {
     for (let count = 0; count < 48; count += 1) await this.#put('n1', '/history', 'x'.repeat(1_400_000));
     await this.write(70);

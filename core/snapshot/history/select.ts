@@ -44,7 +44,7 @@ export async function* selectChanges(
   yield { span };
 }
 
-/** False only if `selectChanges` would find no change in the increment that has this index. */
+/** Whether `selectChanges` may find a change in the indexed increment. A false result is certain. */
 export function maySelect(index: KeyIndex, patterns: readonly Pattern[], awaited: ReadonlySet<string>): boolean {
   const mayMatch = ({ prefix = '', namespace, name, deleted }: Pattern) =>
     (deleted !== true || name !== undefined || index.mayHaveDeletions()) &&

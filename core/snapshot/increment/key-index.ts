@@ -4,11 +4,11 @@
  */
 import { isShortLived, parseKeyName } from '../../kubernetes/key-name.ts';
 
-/** Each manifest carries an index, so its size is limited. At this size, 10,000 names give 6 % false claims. */
+/** Each manifest carries an index, so its size is limited. At this size, 10,000 names give 6 % false positives. */
 const mostBytes = 8 * 1024;
 const leastBytes = 32;
 const bitsPerTerm = 8;
-/** A filter is halved for as long as at most this share of its bits would be set: under 0.1 % false claims. */
+/** A filter is halved for as long as at most this share of its bits would be set: under 0.1 % false positives. */
 const mostDensity = 0.4;
 /** Marks a deletion. No segment contains a slash. */
 const deletionTerm = '/deleted';
@@ -31,17 +31,17 @@ export class KeyIndex {
         this.#bits[bit >>> 3] = (this.#bits[bit >>> 3] ?? 0) | (1 << (bit & 7));
   }
 
-  /** False only if no changed key contains this segment, or this run of whole segments. */
+  /** Whether a changed key may contain this path segment, or this sequence of segments. A false result is certain. */
   mayHave(path: string): boolean {
     return path.split('/').every((term) => this.#has(term));
   }
 
-  /** False only if nothing but events and leases was deleted. */
+  /** Whether a key other than an event or a lease may have been deleted. A false result is certain. */
   mayHaveDeletions(): boolean {
     return this.#has(deletionTerm);
   }
 
-  /** The filter at its smallest useful size. Sizes are powers of two, so overlaying the halves loses no term. */
+  /** Shrinks the filter to its smallest useful size. Sizes are powers of two, so ORing the two halves keeps every term. */
   toBytes(): Uint8Array {
     for (let bits = this.#bits; ;) {
       const half = bits.length / 2;

@@ -23,7 +23,7 @@ const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
     /too many learner members/,
     otherVersion('go back to etcd 3.5, upgrade all members to 3.5.32 or later, and only then to 3.6'),
   ],
-  // mustDetectDowngrade, and the storage version check since 3.6
+  // etcd logs these from mustDetectDowngrade and, since 3.6, from its storage version check.
   [
     /invalid downgrade|cannot be downgraded|version "\d+\.\d+\.\d+" is not supported/,
     otherVersion('go back to the newer etcd version that ran before'),

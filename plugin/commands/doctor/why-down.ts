@@ -22,7 +22,7 @@ const damage = new Set([
   'log-behind-database',
 ]);
 
-/** These may not be what keeps etcd down, so another start is worth a try. */
+/** These faults may not be why etcd is down, so another start is worth a try. */
 const inconclusive = new Set<Ailment>(['stopped', 'silent', 'disk-full']);
 
 /** Returns undefined if the member responds. */

@@ -2,7 +2,7 @@
 import type { StoredLink } from '../../snapshot-source/catalog.ts';
 import type { Timeline } from './timeline.ts';
 
-/** What a search still lacks: older changes, the whole state at a revision, or both. */
+/** The data that a search still needs: older changes, the full state at a revision, or both. */
 interface Lack {
   readonly changes: boolean;
   /** All changes after this revision are known. */
@@ -14,7 +14,7 @@ export type Need = Lack | 'nothing';
 /** Kubernetes compacts after five to ten minutes, so a backup from shortly after a change still has the state before it. */
 const historyMs = 10 * 60_000;
 
-/** The revision after which etcd and the backups have given every change. */
+/** Every change after this revision has been read from etcd or the backups. */
 export function unbrokenAfter(timeline: Timeline, { knownAfter }: Lack): number {
   return timeline.reachBackFrom(knownAfter ?? timeline.sources[0]?.span.to ?? 0);
 }

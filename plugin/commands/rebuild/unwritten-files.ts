@@ -29,7 +29,7 @@ export function unwrittenFiles(files: BundleFiles, cluster: RecordedCluster): st
   );
 }
 
-/** The files that each machine gets anew: from kubeadm or `issueFiles`, from `reissueFiles`, and from set-up.sh. */
+/** The files that are issued separately for each machine: from kubeadm or `issueFiles`, from `reissueFiles`, and from set-up.sh. */
 function issuedPaths({ units, pki, kubeletConf }: OldNode): string[] {
   const ofKubelet = kubeletConf === undefined ? [] : [kubeletConf, '/var/lib/kubelet/pki/kubelet-client-current.pem'];
   if (units.length > 0) return ['/etc/kubernetes/admin.conf', ...ofKubelet];
@@ -49,7 +49,7 @@ function podNeeds(name: string, manifest: string, files: BundleFiles, copied: Bu
       (inside) => copied.get(hostPath(inside) ?? ''),
     ).flatMap((inside) => hostPath(inside) ?? []),
   );
-  // The flags of an unknown program may also name its output, so only files that the old node had count.
+  // An unknown program's flags may also name output files, so require only files that existed on the old node.
   const isKnown = name === 'etcd' || controlPlane.includes(name);
   return [...(isKnown ? read : []), ...[...read, ...mounts.map(({ path }) => path)].filter((path) => files.has(path))];
 }
