@@ -9,6 +9,7 @@ import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { ListedMember, MemberStatus } from '../../core/protocol/messages.ts';
 import type { Inspection, InspectedNode } from './inspection.ts';
 import { nodeByAddress } from './join-nodes.ts';
+import { withFences } from './left-out.ts';
 
 /** A node whose agent answered. */
 export type ReachedNode = InspectedNode & { readonly details: NodeDetails };
@@ -45,7 +46,8 @@ export function reachedNodes({ nodes }: Pick<Inspection, 'nodes'>): ReachedNode[
 
 export function factsOf(inspection: Inspection): Facts {
   const { nodes } = inspection;
-  const accounts = nodes.map(accountOf);
+  const states = nodes.map(({ access }) => access);
+  const accounts = withFences(nodes.map(accountOf), states);
   const view = clusterView(accounts);
   const { cluster: main, quorum } = view;
   if (main === undefined) {

@@ -1,6 +1,5 @@
 /** Asks as many agents as needed to tell which members form the cluster. In a healthy cluster, one is enough. */
 import type { AccessState } from '../../core/access/messages.ts';
-import { standingFences } from '../../core/access/register.ts';
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
 import { fromMembers, fromReport } from '../../core/cluster-view/read-account.ts';
 import { hasMajority } from '../../core/cluster-view/sides.ts';
@@ -10,6 +9,7 @@ import type { AgentReport, MemberAnswer, MembersReply } from '../../core/protoco
 import type { NodeView, Reach } from '../connect/agent/reach.ts';
 import { accessFrom, askNode, membersFrom, noAnswer, reportFrom } from './ask-agent.ts';
 import { firstAnswer } from './first-answer.ts';
+import { withFences } from './left-out.ts';
 
 /** One agent's answers: the member list, the access state (which has the fences), and the report on its node. */
 export interface Told {
@@ -91,9 +91,7 @@ export function hasNoSuchEtcd(answer: unknown): boolean {
 }
 
 function accountsOf({ nodes }: Reach, told: ReadonlyMap<string, Told>): NodeAccount[] {
-  const registers = [...told.values()].flatMap(({ access }) => access?.register ?? []);
-  const fenced = new Set(registers.flatMap(standingFences).map(({ node }) => node));
-  return nodes.flatMap(({ name: node, addresses }): NodeAccount[] => {
+  const accounts = nodes.flatMap(({ name: node, addresses }): NodeAccount[] => {
     const { reply, report } = told.get(node) ?? {};
     // Nodes that weren't asked could not have changed the result.
     if (reply === undefined || hasNoSuchEtcd(reply)) return [];
@@ -101,9 +99,10 @@ function accountsOf({ nodes }: Reach, told: ReadonlyMap<string, Told>): NodeAcco
       reply instanceof Failure && report !== undefined && !(report instanceof Failure)
         ? fromReport(node, report, reply)
         : fromMembers(node, reply);
-    const isLeftOut = fenced.has(node) && account.etcd.state !== 'answering';
-    return [{ ...account, addresses, ...(isLeftOut ? { etcd: { state: 'left-out' } } : {}) }];
+    return [{ ...account, addresses }];
   });
+  const states = [...told.values()].map(({ access }) => access);
+  return withFences(accounts, states);
 }
 
 async function askForEverything(reach: Reach, node: NodeView, signal: AbortSignal): Promise<Told> {

@@ -1,0 +1,20 @@
+import type { AccessState } from '../../core/access/messages.ts';
+import { standingFences } from '../../core/access/register.ts';
+import type { NodeAccount } from '../../core/cluster-view/account.ts';
+
+/**
+ * Marks the nodes that any agent knows to be fenced. The cluster can't be on such a node, so a lone survivor isn't in
+ * doubt just because the machines that it left behind don't answer.
+ */
+export function withFences(
+  accounts: readonly NodeAccount[],
+  states: readonly (AccessState | undefined)[],
+): NodeAccount[] {
+  const registers = states.flatMap((state) => state?.register ?? []);
+  const fenced = new Set(registers.flatMap(standingFences).map(({ node }) => node));
+  return accounts.map((account) =>
+    fenced.has(account.node) && account.etcd.state !== 'answering'
+      ? { ...account, etcd: { state: 'left-out' } }
+      : account,
+  );
+}
