@@ -53,7 +53,7 @@ function lackOf(node: string, { what, why, next }: Lack): Failure {
 }
 
 function lacksOf(machine: Machine, wanted: Wanted): Lack[] {
-  const { cluster, old, sizeBytes } = wanted;
+  const { old, sizeBytes } = wanted;
   const { runtimes, ports, swap, left, begun, aheadMs } = machine;
   const lacks = old.units.length === 0 ? kubeadmLacks(machine, wanted) : unitLacks(machine, wanted);
   if (runtimes.length === 0 && old.images.length > 0)
@@ -71,7 +71,7 @@ function lacksOf(machine: Machine, wanted: Wanted): Lack[] {
       what: `something listens on port ${taken.join(', ')}`,
       next: shell`ss -ltnp shows the process: stop it`,
     });
-  if (swap.length > 0 && old.kubeletConf !== undefined && !/^failSwapOn: false$/m.test(cluster.kubelet ?? ''))
+  if (swap.length > 0 && old.kubeletConf !== undefined && !allowsSwap(wanted))
     lacks.push({ what: `swap is on (${swap.join(', ')})`, next: 'swapoff -a, and take it out of /etc/fstab' });
   lacks.push(...diskLacks(machine, sizeBytes));
   if (Math.abs(aheadMs) > mostAheadMs)
@@ -80,6 +80,13 @@ function lacksOf(machine: Machine, wanted: Wanted): Lack[] {
       next: 'set it: certificates and elections depend on it',
     });
   return lacks;
+}
+
+/** A kubelet that was set up by hand has its settings in its unit and its own file, not in kubeadm's ConfigMap. */
+function allowsSwap({ cluster, old, files }: Wanted): boolean {
+  const flags = old.units.find(({ component }) => component === 'kubelet')?.flags;
+  const configuration = files.get(flags?.['config'] ?? '')?.toString('utf8') ?? cluster.kubelet ?? '';
+  return flags?.['fail-swap-on'] === 'false' || /^failSwapOn: false\s*$/m.test(configuration);
 }
 
 function kubeadmLacks(machine: Machine, { cluster, old, files }: Wanted): Lack[] {

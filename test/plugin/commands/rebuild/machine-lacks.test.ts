@@ -80,6 +80,18 @@ test.each<[what: string, change: (text: string) => string, lacks: readonly RegEx
   expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
 });
 
+test.each([
+  ['its unit', { 'fail-swap-on': 'false' }, 0],
+  ['its configuration file', { config: '/kubelet.yaml' }, 0],
+  ['a file that it does not use', {}, 1],
+])('accepts swap only if a kubelet that was set up by hand does; allowed in %s', (_where, flags, count) => {
+  const units = [{ component: 'kubelet', name: 'kubelet.service', program: '/usr/bin/kubelet', flags, files: [] }];
+  const files = new Map([['/kubelet.yaml', Buffer.from('failSwapOn: false\n')]]);
+  const swapping = machine(`${said('cp1', '10.0.0.11')}swap /dev/sda2\n`);
+  const found = lacksOfMachines([swapping], { ...wanted, files, old: { ...old, units } });
+  expect(found.filter(({ what }) => what.startsWith('swap is on'))).toHaveLength(count);
+});
+
 test('refuses an endpoint that points to a lost machine', () => {
   const [lack] = lacksOfMachines([machine(said('new1', '10.0.0.99'))], wanted);
   expect(lack).toMatchObject({
