@@ -119,7 +119,7 @@ export const membership: readonly Disaster[] = [
     members: 3,
     cure: 'Finishes the operation, and starts the other members.',
     injure: async (scene) => {
-      await scene.killIn('restart-', 'config', 'set', 'snapshot-count=30');
+      await scene.killIn('restart-', 'config', 'set', 'snapshot-count=100');
       await scene.powerCut();
     },
   },

@@ -5,7 +5,8 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdir, open, readFile, rm, writeFile } from 'node:fs/promises';
+import { existsSync } from 'node:fs';
+import { mkdir, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProcessDescription } from '../../agent/host/process.ts';
@@ -146,7 +147,11 @@ export class LocalCluster implements AsyncDisposable {
   /** Kills etcd and deletes its data directory. */
   async loseData(name: string): Promise<void> {
     await this.killEtcd(name);
-    await rm(join(this.member(name).directory, 'data'), { recursive: true, force: true });
+    // Move it away in one step, because the agent writes into a data directory as soon as it finds it empty.
+    const data = join(this.member(name).directory, 'data');
+    if (!existsSync(data)) return;
+    await rename(data, `${data}.lost`);
+    await rm(`${data}.lost`, { recursive: true });
   }
 
   async restartEtcd(name: string): Promise<void> {
