@@ -24,11 +24,11 @@ const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
 
-async function firstTier(run: TestRun): Promise<void> {
+async function checkSource(run: TestRun): Promise<void> {
   await run.check('format', tool('oxfmt/bin/oxfmt', '--check'));
   await run.check('types', tool('@typescript/native/bin/tsc', '-p', '.'));
   await run.check('lint', tool('oxlint/bin/oxlint'));
-  await Promise.all([run.check('promises are observed', [node, 'hack/unobserved-promises.ts']), unitTests(run)]);
+  await run.check('promises are observed', [node, 'hack/unobserved-promises.ts']);
 }
 
 async function unitTests(run: TestRun): Promise<void> {
@@ -57,12 +57,26 @@ async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
   );
   // Use more workers than cores, because these tests spend most of their time waiting for elections.
   await run.tests('integration tests', files.filter(runsHere), cores + 1);
-  await run.check('compatible with the last release', ['test/released/check']);
 }
 
-async function onLab(run: TestRun, files: readonly string[], ...flags: readonly string[]): Promise<void> {
-  if (await run.check(['lab is up', ...flags].join(' '), ['hack/lab', 'up', ...flags]))
-    for (const file of files) await run.tests([basename(file), ...flags].join(' '), [file], 1);
+function checkCompatibility(run: TestRun): Promise<boolean> {
+  return run.check('compatible with the last release', ['test/released/check']);
+}
+
+/** @param options.meanwhile runs while the lab starts. On a new machine that takes minutes, mostly on one core. */
+async function onLab(
+  run: TestRun,
+  files: readonly string[],
+  {
+    flags = [],
+    meanwhile,
+  }: { readonly flags?: readonly string[]; readonly meanwhile?: typeof checkCompatibility } = {},
+): Promise<void> {
+  const [isUp] = await Promise.all([
+    run.check(['lab is up', ...flags].join(' '), ['hack/lab', 'up', ...flags]),
+    meanwhile?.(run),
+  ]);
+  if (isUp) for (const file of files) await run.tests([basename(file), ...flags].join(' '), [file], 1);
   else run.skip(files, 'the lab did not start');
   await run.check('lab is down', ['hack/lab', 'down']);
 }
@@ -78,19 +92,20 @@ async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
     await timed(run);
     return;
   }
-  await firstTier(run);
+  await Promise.all([checkSource(run), unitTests(run)]);
   if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
   else await integration(run, tier);
 
   const stories = labStories.map((name) => `test/e2e/${name}.test.ts`);
   const others = filesOf('e2e').filter((file) => !stories.includes(file));
   if (tier === 'all') {
-    await onLab(run, [...stories, ...others]);
-    await onLab(run, [...stories, ...others], '--kubernetes', '1.20');
+    await onLab(run, [...stories, ...others], { meanwhile: checkCompatibility });
+    await onLab(run, [...stories, ...others], { flags: ['--kubernetes', '1.20'] });
     await run.check('the image builds, and has the files that the lab tests', ['hack/image-check']);
     return;
   }
-  if (tier === 'lab') await onLab(run, stories);
+  if (tier === 'integration') await checkCompatibility(run);
+  if (tier === 'lab') await onLab(run, stories, { meanwhile: checkCompatibility });
   else run.skip(stories, 'left to --lab');
   run.skip(others, 'left to --all');
 }
