@@ -11,6 +11,12 @@ const unknownBump = 1_000_000_000;
 const margin = 1.2;
 /** Allows for writes while the user reads the plan. */
 const leastBump = 1_000_000;
+/** More writes than a Kubernetes cluster sustains: 10,000 per second. */
+const revisionsPerMs = 10;
+
+interface Snapshot extends Pick<SnapshotFacts, 'revision'> {
+  readonly manifest?: { readonly time: string } | undefined;
+}
 
 /** The bump that takes `revision` safely above `highest`, with extra room if some revisions are unknown. */
 export function bumpAbove(known: {
@@ -29,8 +35,9 @@ export function bumpAbove(known: {
  */
 export function chooseBump(
   flag: string,
-  snapshot: Pick<SnapshotFacts, 'revision'>,
+  snapshot: Snapshot,
   nodes: readonly Pick<ReadyNode, 'name' | 'nodeState'>[],
+  nowMs = Date.now(),
 ): { readonly bump: number | undefined; readonly warnings: readonly string[] } {
   if (flag !== 'auto' && !/^\d{1,15}$/.test(flag))
     throw wrongUsage({
@@ -57,7 +64,7 @@ export function chooseBump(
   if (flag !== 'auto') return { bump: Number(flag), warnings: warnIfTooLow(Number(flag), snapshot, nodes) };
   const highest = Math.max(0, ...nodes.flatMap(({ nodeState }) => nodeState.status?.revision ?? []));
   // If all members are behind the snapshot, they must have been recreated, so the cluster's last revision is unknown.
-  const least = highest < snapshot.revision ? unknownBump : leastBump;
+  const least = highest < snapshot.revision ? unknownBump + writtenSince(snapshot, nowMs) : leastBump;
   // A stopped member may be ahead of the running ones, and an earlier restore may have bumped by more than this one
   // would.
   const onDisk = Math.max(
@@ -74,6 +81,15 @@ export function chooseBump(
   // A fenced node never saw the bump of the restore that left it out.
   const unseen = nodes.some(({ nodeState }) => nodeState.fencedBy !== undefined) ? unknownBump : 0;
   return { bump: Math.max(above - snapshot.revision, least) + unseen, warnings: [] };
+}
+
+/**
+ * The most revisions that can have been used since the snapshot was taken. New machines don't know that the same
+ * snapshot was restored before. With a fixed bump they would repeat that cluster's revisions, and kubelets and
+ * kube-proxy would resume their watches and miss changes without any error.
+ */
+function writtenSince({ manifest }: Snapshot, nowMs: number): number {
+  return manifest === undefined ? 0 : Math.max(0, nowMs - Date.parse(manifest.time)) * revisionsPerMs;
 }
 
 /** An explicit bump is used as given, with a warning if it doesn't reach the cluster's current revision. */

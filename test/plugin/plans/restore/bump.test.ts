@@ -40,6 +40,16 @@ describe('an automatic revision bump', () => {
     expect(chooseBump('auto', snapshot, nodesAt(...revisions))).toEqual({ bump, warnings: [] });
   });
 
+  test.each<[what: string, revisions: number[], ageMs: number, bump: number]>([
+    ["grows with the snapshot's age on new machines", [1, 1, 1], 60_000, 1_000_600_000],
+    ['is still one billion if the clock is behind the snapshot', [1, 1, 1], -60_000, 1_000_000_000],
+    ["ignores the snapshot's age if a member knows the revision", [100_000_000], 60_000, 20_000_000],
+  ])('%s', (_what, revisions, ageMs, bump) => {
+    const time = '2026-11-21T10:00:00Z';
+    const dated = { ...snapshot, manifest: { time } };
+    expect(chooseBump('auto', dated, nodesAt(...revisions), Date.parse(time) + ageMs).bump).toBe(bump);
+  });
+
   test.each<[what: string, onDisk: number, bump: number]>([
     ["exceeds an earlier restore's bump that is found on disk", 1_500_000_000, 1_700_000_000],
     ['is one billion even if the data on disk is only slightly ahead', 200_000_000, 1_000_000_000],
