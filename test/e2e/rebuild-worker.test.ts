@@ -7,6 +7,7 @@ import { encrypts } from './encrypts.ts';
 import { becomesAnother, openRebuilding, type Rebuilding } from './rebuilding.ts';
 import { restoreCaseMs as caseMs } from './restoring.ts';
 import { testAll } from './stage.ts';
+import { upgradePlan } from './upgrade-plan.ts';
 
 const kubeletClient = '/etc/kubernetes/pki/apiserver-kubelet-client';
 const ownFiles = {
@@ -60,13 +61,8 @@ async function expectLasting(): Promise<void> {
     expect(kubeconfig).toContain('client-certificate: /var/lib/kubelet/pki/kubelet-client-current.pem');
     expect(kubeconfig).not.toContain('client-certificate-data');
   }
-  // kubeadm's health check runs the pause image that matches kubeadm's version. Passing a Kubernetes version stops
-  // kubeadm from looking one up.
-  const pause = `$(kubeadm config images list --kubernetes-version ${stage.lab.kubernetesVersion} | grep -o pause:.*)`;
-  for (const name of [...names, worker.name])
-    await stage.shell(name, `ctr -n k8s.io images tag --force k8s.gcr.io/pause:3.2 k8s.gcr.io/${pause}`);
   await kubectl('wait nodes --all --for condition=Ready --timeout 120s');
-  expect(await stage.shell('cp1', `kubeadm upgrade plan ${stage.lab.kubernetesVersion}`)).toContain('Cluster version');
+  expect(await upgradePlan(stage)).toContain('Cluster version');
 }
 
 testAll(
