@@ -15,6 +15,7 @@ import { aftermathOfGone, startControlPlane } from '../restore/api-server-nodes.
 import { wantedPeerUrls } from '../readdress/moves.ts';
 import { workloadsOf, type ReadyNode } from '../restore/ready-node.ts';
 import { fencePhase, stopPhases } from '../restore/stop-and-fence.ts';
+import { aftermathOfPods } from '../restore/stranded-pods.ts';
 import { holdsCommittedOf, knownCommitted, newestEntry } from './rank.ts';
 import type { Recoverable } from './refusals.ts';
 
@@ -70,7 +71,11 @@ export function planRecover(facts: RecoverFacts): Plan {
       phases.filter(({ steps }) => steps.length > 0),
       ({ name }) => assumedBy(name, facts, nodes),
     ),
-    aftermath: [...aftermathOf(facts), ...aftermathOfGone(apiServerNodes, shrinking)],
+    aftermath: [
+      ...aftermathOf(facts),
+      ...aftermathOfPods(leftOut, [survivor]),
+      ...aftermathOfGone(apiServerNodes, shrinking),
+    ],
   };
 }
 

@@ -13,6 +13,7 @@ import { aftermathOfGone, startControlPlane, type Shrinking } from './api-server
 import type { LeftOut } from './left-out.ts';
 import { onEach, servesAt, startInTurn, workloadsOf, type ReadyNode } from './ready-node.ts';
 import { fencePhase, stopPhases } from './stop-and-fence.ts';
+import { aftermathOfPods } from './stranded-pods.ts';
 
 export interface RestoreFacts {
   readonly id: string;
@@ -102,6 +103,7 @@ export function planRestore(facts: RestoreFacts): Plan {
     ),
     aftermath: [
       ...facts.leftOut.map(aftermathOfFence),
+      ...aftermathOfPods(facts.leftOut, nodes),
       ...aftermathOfGone(apiServerNodes, shrinking),
       ...facts.aftermath,
       ...aftermathOfUnits(nodes),

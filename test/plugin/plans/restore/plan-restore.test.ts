@@ -122,6 +122,7 @@ describe('phases', () => {
     for (const { does } of stepsOf(plan, 'start'))
       if (does.etcdFlags !== undefined) expect(does.etcdFlags['initial-cluster']).not.toContain('cp3');
     expect(plan.aftermath?.[0]?.what).toMatch(/^cp3 was left out, and is fenced/);
+    expect(plan.aftermath?.[1]?.what).toMatch(/^pods on cp3 move to other nodes only after five minutes/);
   });
 
   test('lifts an earlier fence once the data has been exchanged, and uses the manifests that the fence set aside', () => {
