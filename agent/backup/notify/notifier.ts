@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import { readSchedules, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { messageOf } from '../../../core/failure.ts';
+import { scaled } from '../../../core/time-scale.ts';
 import type { Backups } from '../backups.ts';
 import { askOthers } from '../others.ts';
 import { backupStateOf } from '../state.ts';
@@ -9,7 +10,7 @@ import { deliverNews } from './deliver-news.ts';
 import { judgeNews } from './judge-news.ts';
 import { tellDamage } from './tell-damage.ts';
 
-const everyMs = 30_000;
+const everyMs = scaled(30_000);
 const othersAnswerWithinMs = 10_000;
 /** After a failed delivery, this node waits this long before trying again, and lets other nodes notify meanwhile. */
 const triesAgainAfterMs = 120_000;
