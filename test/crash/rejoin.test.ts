@@ -63,16 +63,20 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     await expectBack(await rejoin());
   }, 60_000);
 
-  test('rejoins a member with a corrupt database', async () => {
-    await scene.cluster.killEtcd('n3');
-    const file = openSync(join(scene.folder('n3'), 'data/member/snap/db'), 'r+');
-    for (const at of [0, 4096, 8192]) writeSync(file, Buffer.alloc(512, 0xa5), 0, 512, at);
-    await expectBack(await rejoin());
-    const { kept } = JSON.parse((await plugin('kept', 'list', '-o', 'json')).stdout) as {
-      kept: { node: string; what: string }[];
-    };
-    expect(kept.filter(({ node, what }) => node === 'n3' && what === 'old data').length).toBeGreaterThan(0);
-  }, 60_000);
+  testAll(
+    'rejoins a member with a corrupt database',
+    async () => {
+      await scene.cluster.killEtcd('n3');
+      const file = openSync(join(scene.folder('n3'), 'data/member/snap/db'), 'r+');
+      for (const at of [0, 4096, 8192]) writeSync(file, Buffer.alloc(512, 0xa5), 0, 512, at);
+      await expectBack(await rejoin());
+      const { kept } = JSON.parse((await plugin('kept', 'list', '-o', 'json')).stdout) as {
+        kept: { node: string; what: string }[];
+      };
+      expect(kept.filter(({ node, what }) => node === 'n3' && what === 'old data').length).toBeGreaterThan(0);
+    },
+    60_000,
+  );
 
   test('rejoins a healthy leader', async () => {
     done(await plugin('member', 'move-leader', 'n3'));
@@ -104,10 +108,10 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
     await scene.untilWell();
   }, 60_000);
 
-  // An operation can only be resumed once it has stopped something.
+  // An operation can only be resumed once it has stopped something. A later case resumes one without --all too.
   testEach(
     phases.filter((phase) => phase !== 'prepare'),
-    ['set-aside'],
+    [],
   )(
     'resumes after the plugin is killed during the %s phase',
     async (phase) => {

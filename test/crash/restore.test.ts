@@ -125,7 +125,7 @@ describe('an interrupted restore', () => {
     90_000,
   );
 
-  testEach(steps, ['stop-etcd.n3.stop', 'exchange.n2.exchange'])(
+  testEach(steps, ['exchange.n2.exchange'])(
     'rolls back after the plugin is killed during the step %s',
     async (step) => {
       const later = writeLater();

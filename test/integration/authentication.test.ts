@@ -2,7 +2,7 @@
  * With authentication enabled, a current etcd refuses even the agent's status request. The cluster still has quorum,
  * and no command may claim otherwise.
  */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,14 +12,14 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { describeEach } from '../local/tier.ts';
 
 const consent = '--yes --cluster-name local';
 
 // etcd uses the client certificate's name as the user name, and its error for an unknown user differs between versions.
-describe.each([
-  ['without a certificate', false],
-  ['with a certificate that names no user', true],
-])('an agent %s', (_, etcdTls) => {
+const withCertificate = 'with a certificate that names no user';
+describeEach(['without a certificate', withCertificate], [withCertificate])('an agent %s', (how) => {
+  const etcdTls = how === withCertificate;
   let work: string;
   let cluster: LocalCluster;
   const plugin = (line: string) => runPlugin(line.split(' '), { environment: cluster.environment, cwd: work });

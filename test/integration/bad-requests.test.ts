@@ -10,6 +10,7 @@ import { afterAll, afterEach, beforeAll, expect, test } from '@jest/globals';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testEach } from '../local/tier.ts';
 
 interface Route {
   readonly method: string;
@@ -120,7 +121,7 @@ test.each<[what: string, body: string | Buffer]>([
   await Promise.all(routes.map((route) => send(route, { body })));
 });
 
-test.each(['', '-1', '1e99', 'no/such/../thing', '%00', '%ff%'])(
+testEach(['', '-1', '1e99', 'no/such/../thing', '%00', '%ff%'], ['-1', '%ff%'])(
   'the agent survives "%s" in every parameter',
   async (value) => {
     const query = parameters.map((name) => `${name}=${value}`).join('&');
@@ -142,15 +143,16 @@ test('survives callers that cancel before the answer', async () => {
 });
 
 const mistypedStores = ['node://WORK/missing/parent/dir', 'node://WORK/file/below', 'exec://no-such-program'];
+const testStores = testEach(mistypedStores, mistypedStores.slice(0, 1));
 
-test.each(mistypedStores)('the agent survives well-formed requests for the unusable store %s', async (url) => {
+testStores('the agent survives well-formed requests for the unusable store %s', async (url) => {
   const store = { definition: { url: url.replace('WORK', work) } };
   const names = { name: 'missing.db', names: ['missing.db'], snapshot: 'latest' };
   const body = JSON.stringify({ store, ...names, rules: { keepLast: 1 }, dryRun: true, cluster: { name: 'local' } });
   for (const route of routes) if (route.method === 'POST') await send(route, { body });
 });
 
-test.each(mistypedStores)('snapshot save %s fails with a specific error', async (url) => {
+testStores('snapshot save %s fails with a specific error', async (url) => {
   const { code, stderr } = await plugin('snapshot', 'save', url.replace('WORK', work));
   expect(code).not.toBe(0);
   expect(stderr).toMatch(/^error: .*(?:missing|below|no-such-program)/m);

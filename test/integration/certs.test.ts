@@ -8,13 +8,15 @@ import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { renewIn } from '../local/etcd-pki.ts';
+import { healthOverTls, renewIn } from '../local/etcd-pki.ts';
 import { expired } from '../local/expired-pki.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { testAll, testRows } from '../local/tier.ts';
 
 const yearMs = 365 * 24 * 3_600_000;
 const names = ['n1', 'n2', 'n3'];
@@ -138,21 +140,25 @@ test('renew brings back a cluster whose certificates have expired on all nodes',
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 120_000);
 
-test("extends an expired CA on doctor's advice, with the same certificate on every node", async () => {
-  const read = (node: string, name: string) => readFileSync(file(node, name), 'utf8');
-  const authority = { certificate: read('n1', 'ca.crt'), key: read('n1', 'ca.key') };
-  const old = expired(authority.certificate, [authority], () => true);
-  for (const name of names) writeFileSync(file(name, 'ca.crt'), old);
-  const { findings } = JSON.parse((await plugin('doctor', '-o', 'json')).stdout) as {
-    findings: { rule: string; commands: string[] }[];
-  };
-  expect(findings.find(({ rule }) => rule === 'authority-expired')?.commands).toEqual(['kubectl etcd certs renew']);
-  const { code, stderr } = await plugin('certs', 'renew', ...agreed);
-  expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('first extend the CA') });
-  expect(new Set(names.map((name) => read(name, 'ca.crt'))).size).toBe(1);
-  expect(etcdctl('endpoint', 'health')).toMatch(/is healthy/);
-  expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
-}, 120_000);
+testAll(
+  "extends an expired CA on doctor's advice, with the same certificate on every node",
+  async () => {
+    const read = (node: string, name: string) => readFileSync(file(node, name), 'utf8');
+    const authority = { certificate: read('n1', 'ca.crt'), key: read('n1', 'ca.key') };
+    const old = expired(authority.certificate, [authority], () => true);
+    for (const name of names) writeFileSync(file(name, 'ca.crt'), old);
+    const { findings } = JSON.parse((await plugin('doctor', '-o', 'json')).stdout) as {
+      findings: { rule: string; commands: string[] }[];
+    };
+    expect(findings.find(({ rule }) => rule === 'authority-expired')?.commands).toEqual(['kubectl etcd certs renew']);
+    const { code, stderr } = await plugin('certs', 'renew', ...agreed);
+    expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('first extend the CA') });
+    expect(new Set(names.map((name) => read(name, 'ca.crt'))).size).toBe(1);
+    expect(etcdctl('endpoint', 'health')).toMatch(/is healthy/);
+    expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
+  },
+  120_000,
+);
 
 test('changes nothing if one node lacks the CA key', async () => {
   const before = names.map((node) => ({ serial: serial(node), mode: statSync(file(node, 'server.crt')).mode }));
@@ -174,10 +180,10 @@ test('changes nothing if one node lacks the CA key', async () => {
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 60_000);
 
-test.each([
-  ['resumed', 'resume', [], true],
-  ['rolled back', 'rollback', agreed, false],
-])(
+testRows<[outcome: string, verb: string, words: string[], renewed: boolean]>({
+  usual: [['rolled back', 'rollback', agreed, false]],
+  others: [['resumed', 'resume', [], true]],
+})(
   'a renewal whose plugin is killed halfway can be %s',
   async (_, verb, words, renewed) => {
     const before = serials();
@@ -212,20 +218,16 @@ test.each([
 });
 
 test('with one member down, refuses to renew a healthy member but renews the member that is down', async () => {
-  const pid = describedPid('n3');
-  process.kill(pid, 'SIGKILL');
-  await sleep(1_000);
+  await cluster.killEtcd('n3');
+  // n3 may have been the leader, so wait for an election.
+  for (const { clientUrl, directory } of cluster.members.slice(0, 2)) {
+    const isHealthy = async () =>
+      (await healthOverTls(clientUrl, join(directory, 'pki')))?.health === 'true' || 'not yet';
+    await until('a leader', isHealthy, { timeoutMs: 30_000 });
+  }
   const all = await plugin('-v', 'certs', 'renew', 'n1', ...agreed);
   expect({ code: all.code, told: all.stderr.includes('no-member-to-spare') }).toEqual({ code: 5, told: true });
   const own = await plugin('certs', 'renew', 'n3', ...agreed);
   expect({ code: own.code, stderr: own.stderr }).toMatchObject({ code: 0 });
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 60_000);
-
-/** Reads the PID from etcd.json, because an etcd started by an agent is not a child of this process. */
-function describedPid(name: string): number {
-  const { process: described } = JSON.parse(
-    readFileSync(join(cluster.member(name).directory, 'etcd.json'), 'utf8'),
-  ) as { process: { pid: number } };
-  return described.pid;
-}

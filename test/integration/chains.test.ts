@@ -34,6 +34,7 @@ import { asking, lastOf } from '../local/ask-agents.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 
 jest.setTimeout(120_000);
 
@@ -173,7 +174,7 @@ test('every command reports a chain with a missing increment as broken, until th
   expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name }, broken: [] });
 });
 
-test('detects an overwritten increment without a drill, and accepts it again once it is repaired', async () => {
+testAll('detects an overwritten increment without a drill, and accepts it again once it is repaired', async () => {
   const { one, two, three } = await chain('changed');
   const file = join(work, 'changed', two);
   const good = readFileSync(file);
@@ -206,7 +207,7 @@ test('verify reports silent corruption and names the newest unaffected backup, a
   expect(early.stderr).toContain(manifestOf('rotten', full).time);
 });
 
-test("an agent's own drill finds the damaged increment, and the next increment does not build on it", async () => {
+testAll("an agent's own drill finds the damaged increment, and the next increment does not build on it", async () => {
   const { full, three } = await chain('drilled');
   damage(join(work, 'drilled', full), { isSilent: true });
   const drill = await drills.ofStore({ store: { name: 'drilled' }, snapshot: 'latest' }, ended.signal, () => undefined);
@@ -217,7 +218,7 @@ test("an agent's own drill finds the damaged increment, and the next increment d
   done(await plugin('snapshot', 'verify', await increment('drilled'), '--store', 'drilled'));
 });
 
-test('starts a new chain at once when the key is changed or removed, or the store changes', async () => {
+testAll('starts a new chain at once when the key is changed or removed, or the store changes', async () => {
   await chain('keys', { encryptTo: [await newKey('old.txt')] });
   await nextFull('keys', '--encrypt-to', await newKey('new.txt'));
   const sealed = await increment('keys');
@@ -236,7 +237,7 @@ test('starts a new chain at once when the key is changed or removed, or the stor
   expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
 });
 
-test('names the damaged file when the fallback backup is encrypted to an earlier key', async () => {
+testAll('names the damaged file when the fallback backup is encrypted to an earlier key', async () => {
   await chain('rekeyed', { encryptTo: [await newKey('a.txt')] });
   done(await plugin('schedule', 'run', 'rekeyed'));
   done(await plugin('schedule', 'set', 'rekeyed', '--encrypt-to', await newKey('b.txt')));
@@ -249,7 +250,7 @@ test('names the damaged file when the fallback backup is encrypted to an earlier
   expect(stderr).toMatch(new RegExp(`cannot decrypt[^]*${name} cannot be used: it is damaged`));
 });
 
-test("doesn't list a backup as kept if its file is missing, and lets it be deleted", async () => {
+testAll("doesn't list a backup as kept if its file is missing, and lets it be deleted", async () => {
   const etcdctl = join(etcdDirectory, 'etcdctl');
   const endpoint = ['--endpoints', cluster.member('n1').clientUrl];
   const puts = Array.from({ length: 100 }, (_, key) => `put /many/${key} v`).join('\n');

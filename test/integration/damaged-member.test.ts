@@ -21,6 +21,7 @@ import { done, expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
+import { testAll, testRows } from '../local/tier.ts';
 
 const caseMs = 180_000;
 const nodes = ['n1', 'n2', 'n3'];
@@ -135,7 +136,7 @@ test(
   caseMs,
 );
 
-test(
+testAll(
   'a store whose parent directory is missing is an error, and the agent keeps running',
   async () => {
     const ran = expectCode(await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--from', 'n1'), 1);
@@ -147,11 +148,13 @@ test(
 );
 
 describe('a member selected with --from', () => {
-  test.each([
-    ['page', 'named.db'],
-    ['record', 'disk'],
-    ['record', './named/ --compress zstd'],
-  ] as const)(
+  testRows<[how: 'page' | 'record', to: string]>({
+    usual: [['record', 'disk']],
+    others: [
+      ['page', 'named.db'],
+      ['record', './named/ --compress zstd'],
+    ],
+  })(
     'with a damaged database %s is not saved to "%s", and is marked as damaged until a check passes',
     async (how, to) => {
       const before = stored();
@@ -194,7 +197,7 @@ describe('a member selected with --from', () => {
   );
 });
 
-test(
+testAll(
   'checks a temporary copy of the database if the agent cannot find its file and there is enough space',
   async () => {
     await Promise.all(Array.from({ length: 12 }, (_, round) => putHundred(`/ballast/${round}/`, 14_000)));
@@ -244,7 +247,7 @@ test(
   2 * caseMs,
 );
 
-test(
+testAll(
   'doctor finds the damage without crashing etcd, and the next scheduled backup comes from another member',
   async () => {
     const [damaged = ''] = await followers();

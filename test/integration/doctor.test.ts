@@ -9,6 +9,7 @@ import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
+import { testAll } from '../local/tier.ts';
 
 let work = '';
 let cluster: LocalCluster;
@@ -67,6 +68,8 @@ test('finds a key that does not match its certificate before etcd restarts with 
 
 test('reports a killed member as down, without suggesting recover or restore', async () => {
   await cluster.killEtcd('n3');
+  // n3 may have been the leader, so wait for an election.
+  await cluster.untilHealthy('n1', 'n2');
   const { code, rules, said } = await doctor();
   expect({ code, first: rules[0], state: said.quorum.state }).toEqual({
     code: 1,
@@ -81,23 +84,27 @@ test('reports a killed member as down, without suggesting recover or restore', a
   await cluster.restartEtcd('n3');
 });
 
-test("names the process that has locked a member's database instead of blaming the disk", async () => {
-  await cluster.killEtcd('n3');
-  const database = join(cluster.member('n3').directory, 'data/member/snap/db');
-  const holder = spawn('flock', ['--exclusive', '--no-fork', database, 'sleep', '60'], { stdio: 'ignore' });
-  try {
-    await sleep(500);
-    await cluster.launchEtcd('n3');
-    await sleep(1_000);
-    const { rules, said } = await doctor();
-    expect(rules[0]).toBe('critical member-down n3');
-    expect(said.findings[0]?.what).toContain(`process ${holder.pid ?? 0} (sleep) has locked ${database}`);
-    expect(said.findings[0]?.commands.join()).not.toContain('iostat');
-  } finally {
-    holder.kill();
-  }
-  await cluster.untilHealthy('n3');
-}, 60_000);
+testAll(
+  "names the process that has locked a member's database instead of blaming the disk",
+  async () => {
+    await cluster.killEtcd('n3');
+    const database = join(cluster.member('n3').directory, 'data/member/snap/db');
+    const holder = spawn('flock', ['--exclusive', '--no-fork', database, 'sleep', '60'], { stdio: 'ignore' });
+    try {
+      await sleep(500);
+      await cluster.launchEtcd('n3');
+      await sleep(1_000);
+      const { rules, said } = await doctor();
+      expect(rules[0]).toBe('critical member-down n3');
+      expect(said.findings[0]?.what).toContain(`process ${holder.pid ?? 0} (sleep) has locked ${database}`);
+      expect(said.findings[0]?.commands.join()).not.toContain('iostat');
+    } finally {
+      holder.kill();
+    }
+    await cluster.untilHealthy('n3');
+  },
+  60_000,
+);
 
 test('reports lost quorum promptly with two members paused, and suggests saving the survivor first', async () => {
   const paused = ['n2', 'n3'].map((name) => cluster.member(name).etcd.pid ?? 0);
@@ -116,7 +123,7 @@ test('reports lost quorum promptly with two members paused, and suggests saving 
 test('reports a node on which neither etcd nor the agent responds', async () => {
   await cluster.killEtcd('n3');
   await cluster.killAgent('n3');
-  await sleep(2_000);
+  await cluster.untilHealthy('n1', 'n2');
   const { code, said } = await doctor();
   expect(code).toBe(1);
   expect(said.findings[0]).toMatchObject({

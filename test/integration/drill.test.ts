@@ -1,5 +1,5 @@
 /** Drills real snapshots with etcd's own tools and a real etcd, and checks that bad snapshots fail. */
-import { afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -18,6 +18,7 @@ import { readStatus } from '../../core/snapshot/file/status.ts';
 import { realEtcd } from '../agent/etcd/tools/real-etcd.ts';
 import { fixtures, flipped } from '../core/snapshot/fixtures/fixtures.ts';
 import type { EtcdVersion } from '../lab/where.ts';
+import { describeEach } from '../local/tier.ts';
 
 const root = new HostRoot('/');
 let stateDirectory: string;
@@ -34,10 +35,8 @@ async function* inPieces(bytes: Buffer): AsyncGenerator<Buffer> {
   }
 }
 
-describe.each<[EtcdVersion, string]>([
-  ['3.5', fixtures.etcd35],
-  ['3.4', fixtures.etcd34],
-])('etcd %s', (suite, file) => {
+describeEach<EtcdVersion>(['3.5', '3.4'], ['3.5'])('etcd %s', (suite) => {
+  const file = suite === '3.4' ? fixtures.etcd34 : fixtures.etcd35;
   let etcd: Awaited<ReturnType<typeof realEtcd>>;
   let events: DrillEvent[];
   beforeAll(async () => {

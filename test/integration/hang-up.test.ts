@@ -1,5 +1,5 @@
 /** The agent must survive a client that disconnects at any moment, for example on Ctrl-C or when a laptop sleeps. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,6 +9,7 @@ import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
+import { testRows } from '../local/tier.ts';
 
 const members = ['n1', 'n2', 'n3'];
 /** Kill times that span from before the first connection to after the last response. */
@@ -38,14 +39,18 @@ describe('the agents survive a plugin killed at any moment', () => {
   const plugin = (argv: readonly string[], options: RunOptions = {}) =>
     runPlugin(argv, { environment: { ...cluster.environment, HOME: work }, cwd: work, ...options });
 
-  test.each([
-    ['snapshot save', (at: number) => ['snapshot', 'save', `${at}.db`]],
-    ['snapshot save to a node', () => ['snapshot', 'save', `node://${join(work, 'backups')}`]],
-    ['snapshot diff', () => ['snapshot', 'diff', 'good.db']],
-    ['status', () => ['status']],
-    ['doctor', () => ['doctor']],
-    ['logs', () => ['logs', 'n1', '--follow']],
-  ])(
+  testRows<[what: string, argv: (at: number) => string[]]>({
+    usual: [
+      ['snapshot save', (at: number) => ['snapshot', 'save', `${at}.db`]],
+      ['snapshot save to a node', () => ['snapshot', 'save', `node://${join(work, 'backups')}`]],
+    ],
+    others: [
+      ['snapshot diff', () => ['snapshot', 'diff', 'good.db']],
+      ['status', () => ['status']],
+      ['doctor', () => ['doctor']],
+      ['logs', () => ['logs', 'n1', '--follow']],
+    ],
+  })(
     'during %s',
     async (_, argv) => {
       for (const [at, momentMs] of momentsMs.entries())

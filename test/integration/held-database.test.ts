@@ -18,7 +18,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster, LocalMember } from '../local/local-cluster.ts';
-import { describeEach } from '../local/tier.ts';
+import { describeEach, testAll, testRows } from '../local/tier.ts';
 
 const databaseBytes = 24e6;
 /** Total duration of the slow read. etcd commits ten times per second. */
@@ -110,7 +110,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     expect({ sound, trailer, problems }).toEqual({ sound: true, trailer: 'matches', problems: [] });
   });
 
-  test('the same read without a held transaction gives a damaged file', async () => {
+  testAll('the same read without a held transaction gives a damaged file', async () => {
     await using _ = churn();
     const { sound } = await verdictOn(await keepSlowly(unheld(database)));
     expect(sound).toBe(false);
@@ -140,11 +140,13 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     expect(statSync(join(work, 'slow.db')).size).toBeLessThan(databaseBytes / 2);
   });
 
-  test.each([
-    ['an older copy', () => copyFileSync(database, join(work, 'other'))],
-    ['not a database', () => writeFileSync(join(work, 'other'), Buffer.alloc(1e6))],
-    ['missing', () => rmSync(join(work, 'other'), { force: true })],
-  ])('rejects a file that is %s', async (_, make) => {
+  testRows({
+    usual: [['an older copy', () => copyFileSync(database, join(work, 'other'))]],
+    others: [
+      ['not a database', () => writeFileSync(join(work, 'other'), Buffer.alloc(1e6))],
+      ['missing', () => rmSync(join(work, 'other'), { force: true })],
+    ],
+  })('rejects a file that is %s', async (_, make) => {
     make();
     await fetch(`${member.clientUrl}/v3/kv/put`, { method: 'POST', body: JSON.stringify({ key: 'YQ==' }) });
     expect(await hold(join(work, 'other'))).toBeUndefined();

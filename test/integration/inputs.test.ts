@@ -9,6 +9,7 @@ import { done, expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testEach, testRows } from '../local/tier.ts';
 
 let work: string;
 let cluster: LocalCluster;
@@ -52,7 +53,7 @@ afterAll(async () => {
 });
 
 describe('snapshots', () => {
-  test.each(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift'])(
+  testEach(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift'], ['s.tar.bz2', 'openshift'])(
     'snapshot verify accepts the input "%s"',
     async (given) => {
       const { stdout, stderr } = done(await plugin('snapshot', 'verify', given));
@@ -61,16 +62,16 @@ describe('snapshots', () => {
     },
   );
 
-  test.each(['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'])(
-    'reads a member\'s data from "%s", including writes that are only in its write-ahead log',
-    async (given) => {
-      const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
-      expect(stdout).toContain('/early');
-      expect(stdout).toContain('/late3');
-      expect(stderr).toContain('its write-ahead log was replayed');
-      expect(stderr).not.toContain('still running');
-    },
-  );
+  testEach(
+    ['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'],
+    ['data/member/snap/db'],
+  )('reads a member\'s data from "%s", including writes that are only in its write-ahead log', async (given) => {
+    const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
+    expect(stdout).toContain('/early');
+    expect(stdout).toContain('/late3');
+    expect(stderr).toContain('its write-ahead log was replayed');
+    expect(stderr).not.toContain('still running');
+  });
 
   test('reads a copy of the database while its etcd runs', async () => {
     const { stdout, stderr } = done(await plugin('snapshot', 'verify', dataDirectory));
@@ -78,11 +79,13 @@ describe('snapshots', () => {
     expect(stderr).toContain('etcd is still running');
   });
 
-  test.each([
-    ['snapshot status -', /LIVE KEYS +1 /],
-    ['snapshot diff -', /late1, .late2, .late3/],
-    ['restore - --dry-run', /^Restore standard input/m],
-  ])('"%s" reads the snapshot from standard input', async (command, expected) => {
+  testRows({
+    usual: [['snapshot status -', /LIVE KEYS +1 /]],
+    others: [
+      ['snapshot diff -', /late1, .late2, .late3/],
+      ['restore - --dry-run', /^Restore standard input/m],
+    ],
+  })('"%s" reads the snapshot from standard input', async (command, expected) => {
     expect(done(await piped('s.tar.xz', ...command.split(' '))).stdout).toMatch(expected);
   });
 
@@ -111,12 +114,16 @@ describe('snapshots', () => {
     expect(ran).toMatchObject({ code: 2, screen: expect.stringContaining('nothing is piped in') as unknown });
   });
 
-  test.each([
-    ['a directory with two snapshots', 'two', 5, 'two/snapshot_1.db, two/snapshot_2.db'],
-    ['an empty directory', 'empty', 1, 'without member/snap/db'],
-    ['a truncated xz file', 'cut.db.xz', 1, 'cut off'],
-    ['empty standard input', '-', 1, 'it is empty'],
-  ])('refuses %s and says why', async (_, given, code, words) => {
+  testRows({
+    usual: [
+      ['a directory with two snapshots', 'two', 5, 'two/snapshot_1.db, two/snapshot_2.db'],
+      ['a truncated xz file', 'cut.db.xz', 1, 'cut off'],
+    ],
+    others: [
+      ['an empty directory', 'empty', 1, 'without member/snap/db'],
+      ['empty standard input', '-', 1, 'it is empty'],
+    ],
+  })('refuses %s and says why', async (_, given, code, words) => {
     expect(expectCode(await plugin('snapshot', 'status', given), code).stderr).toContain(words);
   });
 

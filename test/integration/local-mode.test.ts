@@ -8,6 +8,7 @@ import {
   mkdtempSync,
   readFileSync,
   readdirSync,
+  readlinkSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -22,10 +23,10 @@ import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
-import { describeEach } from '../local/tier.ts';
+import { describeEach, testAll } from '../local/tier.ts';
 
 /** Runs each case with real etcd, real agents and the real plugin, for each etcd version in Debian. */
-describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) => {
+describeEach(etcdVersions, ['3.5'])('etcd %s, three members', (version) => {
   let work: string;
   let etcdDirectory: string;
   let exactVersion: string;
@@ -53,7 +54,10 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     const said = execFileSync(join(etcdDirectory, 'etcd'), ['--version'], { encoding: 'utf8' });
     exactVersion = /^etcd Version: (\S+)$/m.exec(said)?.[1] ?? '';
     cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory });
-    for (let key = 0; key < 50; key += 1) etcdctl('put', `/registry/things/${key}`, 'v'.repeat(key));
+    for (let key = 0; key < 50; key += 1) {
+      const body = JSON.stringify({ key: btoa(`/registry/things/${key}`), value: btoa('v'.repeat(key)) });
+      await (await fetch(`${cluster.member('n1').clientUrl}/v3/kv/put`, { method: 'POST', body })).text();
+    }
   }, 60_000);
   afterAll(async () => {
     await cluster.stop();
@@ -132,7 +136,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expect(readdirSync(work).filter((name) => name.includes('.part'))).toEqual([]);
   });
 
-  test('verify explains what is wrong with an altered, truncated or foreign file', async () => {
+  testAll('verify explains what is wrong with an altered, truncated or foreign file', async () => {
     await plugin(['snapshot', 'save', 'good.db']);
     const good = readFileSync(join(work, 'good.db'));
     const altered = Buffer.from(good);
@@ -191,7 +195,15 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     const stopped = cluster.members.map(({ etcd }) => etcd);
     stopped.forEach((etcd) => etcd.kill('SIGSTOP'));
     try {
-      const interrupt = (child: ChildProcess) => setTimeout(() => child.kill('SIGINT'), 1_000);
+      // The plugin installs its signal handlers before it connects.
+      const interrupt = (child: ChildProcess) => {
+        const poll = setInterval(() => {
+          if (!hasConnected(child)) return;
+          clearInterval(poll);
+          child.kill('SIGINT');
+        }, 20);
+        child.once('exit', () => clearInterval(poll));
+      };
       const ran = await plugin(['snapshot', 'save', 'interrupted.db'], { meanwhile: interrupt });
       expect(ran).toMatchObject({ code: 130, stdout: '' });
       expect(ran.stderr).toContain('interrupted');
@@ -202,7 +214,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     }
   });
 
-  test('exits 0 when the reader of its output closes the pipe', async () => {
+  testAll('exits 0 when the reader of its output closes the pipe', async () => {
     const ran = await plugin(['logs', 'n1', '-f'], {
       meanwhile: (child) =>
         child.stdout?.once('data', () => {
@@ -302,6 +314,17 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     await cluster.restartEtcd('n2');
   }, 120_000);
 });
+
+/** Whether the process has a socket open, apart from its standard streams. */
+function hasConnected({ pid }: ChildProcess): boolean {
+  const folder = `/proc/${pid ?? 0}/fd`;
+  try {
+    return readdirSync(folder).some((fd) => Number(fd) > 2 && readlinkSync(join(folder, fd)).startsWith('socket:'));
+  } catch {
+    // A file was closed since the listing.
+    return false;
+  }
+}
 
 interface StatusJson {
   readonly quorum: {

@@ -15,6 +15,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll, testEach } from '../local/tier.ts';
 
 const mib = 1024 ** 2;
 const confirmed = ['--yes', '--cluster-name', 'local'];
@@ -91,7 +92,7 @@ describe('defrag', () => {
     expect((await plugin('operation', 'list')).stdout).not.toContain('defragment');
   });
 
-  test.each(['n2', 'n1'])(
+  testEach(['n2', 'n1'], ['n1'])(
     'of a member with a full disk is refused by the agent on %s even without an earlier check, as in a scheduled run',
     async (node) => {
       using _ = filledUp(4 * mib);
@@ -131,7 +132,7 @@ describe('defrag', () => {
     expectCode(await plugin('defrag', 'n2', ...confirmed), 0);
   });
 
-  test('is refused when the disk has no inodes left', async () => {
+  testAll('is refused when the disk has no inodes left', async () => {
     const folder = join(small, 'many');
     mkdirSync(folder);
     for (let left = statfsSync(small).ffree; left > 0; left -= 1) writeFileSync(join(folder, String(left)), '');
@@ -140,7 +141,7 @@ describe('defrag', () => {
     );
   });
 
-  test('mentions compact when there is nothing to do', async () => {
+  testAll('mentions compact when there is nothing to do', async () => {
     expect((await plugin('defrag')).stdout).toMatch(/^Nothing to do[^]*kubectl etcd compact --revision latest/);
   });
 });
@@ -153,14 +154,17 @@ test('compact is refused on a disk that is full', async () => {
 describe.each([
   ['member rejoin', ['member', 'rejoin', 'n3']],
   ['restore', ['restore', 'saved.db']],
-])('%s', (_, command) => {
+])('%s', (name, command) => {
+  // Without --all, rejoin runs only the first case.
+  const testForRestore = name === 'restore' ? test : testAll;
+
   test('is refused if the node has lost the address that etcd listens on', async () => {
     using _ = reconfigured('n3', { 'listen-peer-urls': `http://${foreignAddress}:${peerPortOf('n3')}` });
     await expectRefused([...command, ...confirmed], /listens on 192.0.2.77, which is not an address[^]*n3/);
     expect(etcdctl(['member', 'list'], '', 'n3')).toBe(members);
   });
 
-  test("is refused if another process holds one of etcd's ports", async () => {
+  testForRestore("is refused if another process holds one of etcd's ports", async () => {
     await using server = createServer().listen(0, '127.0.0.1');
     await once(server, 'listening');
     const { port } = server.address() as AddressInfo;
@@ -168,12 +172,12 @@ describe.each([
     await expectRefused([...command, '--dry-run'], new RegExp(`listens on port ${port}[^]*process ${process.pid} `));
   });
 
-  test("is refused if the database is larger than the member's quota", async () => {
+  testForRestore("is refused if the database is larger than the member's quota", async () => {
     using _ = reconfigured('n3', { 'quota-backend-bytes': String(4 * mib) });
     await expectRefused([...command, '--dry-run'], /larger than this member's quota[^]*the quota is 4.0 MiB/);
   });
 
-  test('is refused if the old data would have to move to a read-only mount', async () => {
+  testForRestore('is refused if the old data would have to move to a read-only mount', async () => {
     const beside = join(cluster.member('n3').directory, 'data-kubectl-etcd');
     mkdirSync(beside, { recursive: true });
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'ro', 'tmpfs', beside]);
@@ -182,16 +186,19 @@ describe.each([
     );
   });
 
-  test('accepts a wildcard listener on a port that the old etcd holds, and only warns about a NAT address', async () => {
-    const port = peerPortOf('n3');
-    using _ = reconfigured('n3', {
-      'listen-peer-urls': `http://0.0.0.0:${port}`,
-      'initial-advertise-peer-urls': `http://${foreignAddress}:${port}`,
-    });
-    const ran = await plugin(...command, '--dry-run');
-    expectCode(ran, 0);
-    expect(ran.stderr).toContain(`warning: n3: etcd advertises ${foreignAddress}`);
-  });
+  testForRestore(
+    'accepts a wildcard listener on a port that the old etcd holds, and only warns about a NAT address',
+    async () => {
+      const port = peerPortOf('n3');
+      using _ = reconfigured('n3', {
+        'listen-peer-urls': `http://0.0.0.0:${port}`,
+        'initial-advertise-peer-urls': `http://${foreignAddress}:${port}`,
+      });
+      const ran = await plugin(...command, '--dry-run');
+      expectCode(ran, 0);
+      expect(ran.stderr).toContain(`warning: n3: etcd advertises ${foreignAddress}`);
+    },
+  );
 });
 
 test('restore adds up its space requirements when they fall on the same file system', async () => {
@@ -208,7 +215,7 @@ describe('recover', () => {
   const lostAddress = (name: string) =>
     reconfigured(name, { 'listen-peer-urls': `http://${foreignAddress}:${peerPortOf(name)}` });
 
-  test.each(['force-new-cluster', 'restore'])(
+  testEach(['force-new-cluster', 'restore'], ['force-new-cluster'])(
     'with --method %s, refuses a survivor that could not start',
     async (method) => {
       using _ = lostAddress('n1');
@@ -217,7 +224,7 @@ describe('recover', () => {
     },
   );
 
-  test('leaves out a node other than the survivor if its etcd could not start', async () => {
+  testAll('leaves out a node other than the survivor if its etcd could not start', async () => {
     using _ = lostAddress('n3');
     const ran = await plugin('recover', '--from', 'n1', '--dry-run');
     expectCode(ran, 0);

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { done, expectCode } from '../local/expect-code.ts';
 import type { LocalKubernetes } from '../local/local-kubernetes.ts';
 import { object, pods, sceneOn, startForPutBack } from '../local/put-back-scene.ts';
+import { testAllConcurrent, testRows } from '../local/tier.ts';
 
 jest.setTimeout(180_000);
 
@@ -29,10 +30,11 @@ async function withBoundClaim(namespace: string, policy: string) {
 }
 
 describe('volumes', () => {
-  test.concurrent.each([
-    ['claim-first', 'pvc/data', 1, 'pv/claim-first'],
-    ['volume-first', 'pv/volume-first', 0, 'pvc/data'],
-  ])(
+  testRows({
+    concurrent: true,
+    usual: [['volume-first', 'pv/volume-first', 0, 'pvc/data']],
+    others: [['claim-first', 'pvc/data', 1, 'pv/claim-first']],
+  })(
     'rebinds a volume whose reclaim policy is Delete to its new claim (put-back order: %s)',
     async (namespace, first, code, second) => {
       const here = await withBoundClaim(namespace, 'Delete');
@@ -48,7 +50,7 @@ describe('volumes', () => {
     },
   );
 
-  test.concurrent('rebinds a claim that has lost its volume', async () => {
+  testAllConcurrent('rebinds a claim that has lost its volume', async () => {
     const here = await withBoundClaim('lost', 'Delete');
     await here.lose('pv');
     await here.until('pvc/data', '{.status.phase}', 'Lost');
@@ -56,7 +58,7 @@ describe('volumes', () => {
     await here.untilBound('data');
   });
 
-  test.concurrent('restoring a claim also restores its retained volume', async () => {
+  testAllConcurrent('restoring a claim also restores its retained volume', async () => {
     const here = await withBoundClaim('along', 'Retain');
     await here.kubectl('delete', 'pvc/data', 'pv/along');
     expect(done(await here.putBack('pvc/data')).stdout).toBe(
@@ -65,20 +67,23 @@ describe('volumes', () => {
     await here.untilBound('data');
   });
 
-  test.concurrent("--overwrite restores a released volume's Delete policy only after the volume is bound again", async () => {
-    const here = await withBoundClaim('rescued', 'Delete');
-    await here.patch('pv/rescued', { spec: { persistentVolumeReclaimPolicy: 'Retain' } });
-    await here.kubectl('delete', 'pvc/data');
-    await here.until('pv/rescued', '{.status.phase}', 'Released');
-    done(await here.putBack('pvc/data', '--dry-run'));
-    expect(expectCode(await here.putBack('pv/rescued', '--overwrite'), 1).stdout).toContain(
-      'keeps the reclaim policy Retain',
-    );
-    done(await here.putBack('pvc/data'));
-    await here.untilBound('data');
-    expect(done(await here.putBack('pv/rescued', '--overwrite')).stdout).toContain('"Retain" -> "Delete"');
-    await here.untilBound('data');
-  });
+  testAllConcurrent(
+    "--overwrite restores a released volume's Delete policy only after the volume is bound again",
+    async () => {
+      const here = await withBoundClaim('rescued', 'Delete');
+      await here.patch('pv/rescued', { spec: { persistentVolumeReclaimPolicy: 'Retain' } });
+      await here.kubectl('delete', 'pvc/data');
+      await here.until('pv/rescued', '{.status.phase}', 'Released');
+      done(await here.putBack('pvc/data', '--dry-run'));
+      expect(expectCode(await here.putBack('pv/rescued', '--overwrite'), 1).stdout).toContain(
+        'keeps the reclaim policy Retain',
+      );
+      done(await here.putBack('pvc/data'));
+      await here.untilBound('data');
+      expect(done(await here.putBack('pv/rescued', '--overwrite')).stdout).toContain('"Retain" -> "Delete"');
+      await here.untilBound('data');
+    },
+  );
 
   test.concurrent('a volume is never taken from another claim', async () => {
     const here = await withBoundClaim('taken', 'Retain');
@@ -95,7 +100,7 @@ describe('volumes', () => {
     await here.untilBound('other');
   });
 
-  test.concurrent('a volume stays reserved if its claim is bound to a different volume', async () => {
+  testAllConcurrent('a volume stays reserved if its claim is bound to a different volume', async () => {
     const here = await withBoundClaim('moved', 'Delete');
     await here.lose('pv');
     await here.until('pvc/data', '{.status.phase}', 'Lost');
@@ -112,7 +117,7 @@ describe('volumes', () => {
     await here.untilBound('data');
   });
 
-  test.concurrent('a volume is not given to a claim that is being deleted', async () => {
+  testAllConcurrent('a volume is not given to a claim that is being deleted', async () => {
     const here = await withBoundClaim('going', 'Delete');
     await here.lose('pv');
     await here.patch('pvc/data', { metadata: { finalizers: ['example.com/hold'] } });
@@ -122,23 +127,23 @@ describe('volumes', () => {
     expect(await here.kubectl('get', 'pv/going', '--ignore-not-found')).toBe('');
   });
 
-  test.concurrent.each([
-    ['whole', 'namespace/whole'],
-    ['set', 'statefulset/db'],
-  ])('in the namespace "%s", a StatefulSet starts on its old volume after %s was deleted', async (namespace, name) => {
-    const here = await scene(namespace);
-    await here.create(here.volume('Retain'), here.statefulSet({ whenDeleted: 'Delete' }));
-    await here.untilBound('data-db-0');
-    await here.until('pvc/data-db-0', '{.metadata.ownerReferences[0].name}', 'db');
-    await here.save();
-    await here.kubectl('delete', name);
-    await here.until(`pv/${namespace}`, '{.status.phase}', 'Released');
-    await here.create(here.volume('Retain', `${namespace}-empty`));
-    expect(done(await here.putBack(name)).stdout).toContain(`persistentvolumes/${namespace} rebound`);
-    await here.untilBound('data-db-0');
-    const owner = await here.field('statefulset/db', '{.metadata.uid}');
-    expect(await here.field('pvc/data-db-0', '{.metadata.ownerReferences[*].uid}')).toBe(owner);
-  });
+  testRows({ concurrent: true, usual: [['set', 'statefulset/db']], others: [['whole', 'namespace/whole']] })(
+    'in the namespace "%s", a StatefulSet starts on its old volume after %s was deleted',
+    async (namespace, name) => {
+      const here = await scene(namespace);
+      await here.create(here.volume('Retain'), here.statefulSet({ whenDeleted: 'Delete' }));
+      await here.untilBound('data-db-0');
+      await here.until('pvc/data-db-0', '{.metadata.ownerReferences[0].name}', 'db');
+      await here.save();
+      await here.kubectl('delete', name);
+      await here.until(`pv/${namespace}`, '{.status.phase}', 'Released');
+      await here.create(here.volume('Retain', `${namespace}-empty`));
+      expect(done(await here.putBack(name)).stdout).toContain(`persistentvolumes/${namespace} rebound`);
+      await here.untilBound('data-db-0');
+      const owner = await here.field('statefulset/db', '{.metadata.uid}');
+      expect(await here.field('pvc/data-db-0', '{.metadata.ownerReferences[*].uid}')).toBe(owner);
+    },
+  );
 
   test.concurrent('--overwrite does not scale down a StatefulSet that would lose its claims', async () => {
     const here = await scene('scaled');
@@ -151,37 +156,40 @@ describe('volumes', () => {
     expect(await here.field('statefulset/db', '{.spec.replicas}')).toBe('2');
   });
 
-  test.concurrent('a VolumeSnapshot points to its old snapshot, and its VolumeSnapshotContent has no stale UID', async () => {
-    const here = await scene('snap');
-    const apiVersion = 'snapshot.storage.k8s.io/v1';
-    const volumeSnapshotRef = { name: 'night', namespace: 'snap' };
-    await here.create(
-      object('VolumeSnapshot', 'night', {
-        apiVersion,
-        spec: { source: { persistentVolumeClaimName: 'data' } },
-        status: { boundVolumeSnapshotContentName: 'content' },
-      }),
-      object('VolumeSnapshotContent', 'content', {
-        apiVersion,
-        spec: { source: { volumeHandle: 'disk' }, volumeSnapshotRef: { ...volumeSnapshotRef, uid: 'old' } },
-        status: { snapshotHandle: 'snap-1' },
-      }),
-    );
-    await here.save();
-    await here.kubectl('delete', 'volumesnapshot/night', 'volumesnapshotcontent/content');
-    expect(expectCode(await here.putBack('volumesnapshot/night'), 1).stdout).toContain(
-      'put-back volumesnapshotcontent/content',
-    );
-    done(await here.putBack('volumesnapshotcontent/content'));
-    done(await here.putBack('volumesnapshot/night'));
-    expect(JSON.parse(await here.field('volumesnapshot/night', '{.spec.source}'))).toEqual({
-      volumeSnapshotContentName: 'content',
-    });
-    expect(JSON.parse(await here.field('volumesnapshotcontent/content', '{.spec}'))).toEqual({
-      source: { snapshotHandle: 'snap-1' },
-      volumeSnapshotRef,
-    });
-  });
+  testAllConcurrent(
+    'a VolumeSnapshot points to its old snapshot, and its VolumeSnapshotContent has no stale UID',
+    async () => {
+      const here = await scene('snap');
+      const apiVersion = 'snapshot.storage.k8s.io/v1';
+      const volumeSnapshotRef = { name: 'night', namespace: 'snap' };
+      await here.create(
+        object('VolumeSnapshot', 'night', {
+          apiVersion,
+          spec: { source: { persistentVolumeClaimName: 'data' } },
+          status: { boundVolumeSnapshotContentName: 'content' },
+        }),
+        object('VolumeSnapshotContent', 'content', {
+          apiVersion,
+          spec: { source: { volumeHandle: 'disk' }, volumeSnapshotRef: { ...volumeSnapshotRef, uid: 'old' } },
+          status: { snapshotHandle: 'snap-1' },
+        }),
+      );
+      await here.save();
+      await here.kubectl('delete', 'volumesnapshot/night', 'volumesnapshotcontent/content');
+      expect(expectCode(await here.putBack('volumesnapshot/night'), 1).stdout).toContain(
+        'put-back volumesnapshotcontent/content',
+      );
+      done(await here.putBack('volumesnapshotcontent/content'));
+      done(await here.putBack('volumesnapshot/night'));
+      expect(JSON.parse(await here.field('volumesnapshot/night', '{.spec.source}'))).toEqual({
+        volumeSnapshotContentName: 'content',
+      });
+      expect(JSON.parse(await here.field('volumesnapshotcontent/content', '{.spec}'))).toEqual({
+        source: { snapshotHandle: 'snap-1' },
+        volumeSnapshotRef,
+      });
+    },
+  );
 });
 
 describe('other objects', () => {
@@ -190,7 +198,7 @@ describe('other objects', () => {
     ownerReferences: [{ apiVersion: 'example.com/v1', kind: 'Database', name: 'db', uid, controller: true }],
   });
 
-  test.concurrent('a namespace comes back with everything that controllers do not recreate', async () => {
+  testAllConcurrent('a namespace comes back with everything that controllers do not recreate', async () => {
     const here = await scene('shop');
     await here.create(database, object('ServiceAccount', 'ci'));
     const token = { annotations: { 'kubernetes.io/service-account.name': 'ci' } };
@@ -229,7 +237,7 @@ describe('other objects', () => {
     expect(done(await here.putBack('namespace/shop')).stdout).not.toMatch(/created|differs/);
   });
 
-  test.concurrent('64-bit integers and unusual text come back exactly, and are printed exactly', async () => {
+  testAllConcurrent('64-bit integers and unusual text come back exactly, and are printed exactly', async () => {
     const here = await scene('exact');
     const data = { tab: '\tindented\nnot indented\n', breaks: 'a\u0085b\u2028c', odd: '\u007f\ufeff\uffff😀' };
     const big = '1234567890123456789';
@@ -286,7 +294,7 @@ describe('other objects', () => {
     expect(await here.field('cm/settings', '{.metadata.ownerReferences}')).toBe('');
   });
 
-  test.concurrent('refuses a namespace that is terminating, either now or in the snapshot', async () => {
+  testAllConcurrent('refuses a namespace that is terminating, either now or in the snapshot', async () => {
     const here = await scene('ending');
     await here.create(
       object('ConfigMap', 'held', {}, { finalizers: ['example.com/hold'] }),

@@ -7,6 +7,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 
 jest.setTimeout(120_000);
 
@@ -60,7 +61,7 @@ test("uses the agents' records if the store cannot be listed", async () => {
   expect(stderr).toContain(backup);
 });
 
-test('a deleted backup does not block recover', async () => {
+testAll('a deleted backup does not block recover', async () => {
   rmSync(join(work, 'disk/backups'));
   mkdirSync(join(work, 'disk/backups'));
   done(await plugin('recover', '--dry-run'));

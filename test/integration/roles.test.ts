@@ -15,6 +15,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testEach, testRows } from '../local/tier.ts';
 
 const roles = ['read-only', 'backup'] as const;
 const yes = '-y --cluster-name local';
@@ -100,6 +101,24 @@ const onlyForAdmins = [
   `access replace-ca ${yes}`,
 ];
 
+/** The refusals that the second tier checks: commands that would destroy data, widen access or reveal keys. */
+const mostDangerous = [
+  'snapshot save',
+  'snapshot delete',
+  'store add',
+  'schedule set',
+  'bundle extract',
+  'restore',
+  'recover',
+  'member remove',
+  'operation rollback',
+  'kept delete',
+  'put',
+  'del',
+  'certs kubeconfig',
+  'access save',
+];
+
 /** Commands that need no access file: they use the API server or SSH, or make no connection. */
 const withoutAccessFile = ['undelete', 'install', 'uninstall', 'rebuild', 'completion'];
 const outageOrDrasticAdvice =
@@ -161,7 +180,7 @@ describe.each(roles)('with the role %s', (role) => {
     expect(helps.get(commandOf(line))).toMatch(new RegExp(`^ {2}${code} {2}`, 'm'));
   const isBackup = role === 'backup';
 
-  test.each(Object.entries({ ...allowed['read-only'], ...(isBackup ? allowed.backup : {}) }))(
+  testRows({ usual: Object.entries(allowed[role]), others: isBackup ? Object.entries(allowed['read-only']) : [] })(
     '%s works and shows the real state',
     async (line, state) => {
       const { code, stdout, stderr } = await run(line);
@@ -174,7 +193,11 @@ describe.each(roles)('with the role %s', (role) => {
     90_000,
   );
 
-  test.each([...onlyForAdmins, ...(isBackup ? [] : Object.keys(allowed.backup))])(
+  // Without --all, each role tries only commands of the next higher role.
+  testEach(
+    [...onlyForAdmins, ...(isBackup ? [] : Object.keys(allowed.backup))],
+    isBackup ? onlyForAdmins.filter((line) => mostDangerous.includes(commandOf(line))) : Object.keys(allowed.backup),
+  )(
     '%s is refused with an error that names the role',
     async (line) => {
       const { code, stdout, stderr } = await run(line);

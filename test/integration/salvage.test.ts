@@ -65,13 +65,17 @@ test('salvages a data directory exactly, using its log', async () => {
   expect(stdout).toMatch(/To restore this: kubectl etcd salvage \S+ --restore\n$/);
 });
 
-test('reads a tar of a data directory, even if the first pages of its database are destroyed', async () => {
-  cpSync(scene.path('n1', 'data'), join(work, 'copy'), { recursive: true });
-  await scene.overwrite(join(work, 'copy/member/snap/db'), 0, Buffer.alloc(8192));
-  execFileSync('sh', ['-c', 'rm -f copy/member/wal/*.tmp; tar -c copy | gzip -1 > copy.tgz'], { cwd: work });
-  expect((await plugin('salvage', 'copy.tgz', '--dry-run')).stdout).toMatch(/all \d+ keys are exact/);
-  expect(lines((await plugin('snapshot', 'keys', 'copy.tgz')).stdout)).toHaveLength(100);
-}, 120_000);
+testAll(
+  'reads a tar of a data directory, even if the first pages of its database are destroyed',
+  async () => {
+    cpSync(scene.path('n1', 'data'), join(work, 'copy'), { recursive: true });
+    await scene.overwrite(join(work, 'copy/member/snap/db'), 0, Buffer.alloc(8192));
+    execFileSync('sh', ['-c', 'rm -f copy/member/wal/*.tmp; tar -c copy | gzip -1 > copy.tgz'], { cwd: work });
+    expect((await plugin('salvage', 'copy.tgz', '--dry-run')).stdout).toMatch(/all \d+ keys are exact/);
+    expect(lines((await plugin('snapshot', 'keys', 'copy.tgz')).stdout)).toHaveLength(100);
+  },
+  120_000,
+);
 
 test('snapshot save --stopped saves a stopped member together with its log', async () => {
   expect(await plugin('snapshot', 'save', '--stopped', 'disk.db')).toMatchObject({ code: 0 });

@@ -33,6 +33,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 
 /** Where install saves its key, below the home directory. */
 const keys = '.kube/kubectl-etcd';
@@ -162,14 +163,18 @@ test('notifies a webhook once about failing backups, and reports a webhook that 
   server.close();
 }, 120_000);
 
-test('a manually started backup also prunes old ones', async () => {
-  expect(await plugin('schedule', 'set', 'main', '--keep-all', '--keep-last', '1')).toMatchObject({ code: 0 });
-  const names: string[] = [];
-  for (let run = 0; run < 2; run += 1) names.push((await plugin('schedule', 'run', 'main', '-o', 'name')).stdout);
-  // The agent prunes after the command has returned.
-  const left = async () => (await plugin('snapshot', 'list', '-o', 'name')).stdout;
-  await until('the last one is left', async () => (await left()) === names[1] || left(), { timeoutMs: 60_000 });
-}, 120_000);
+testAll(
+  'a manually started backup also prunes old ones',
+  async () => {
+    expect(await plugin('schedule', 'set', 'main', '--keep-all', '--keep-last', '1')).toMatchObject({ code: 0 });
+    const names: string[] = [];
+    for (let run = 0; run < 2; run += 1) names.push((await plugin('schedule', 'run', 'main', '-o', 'name')).stdout);
+    // The agent prunes after the command has returned.
+    const left = async () => (await plugin('snapshot', 'list', '-o', 'name')).stdout;
+    await until('the last one is left', async () => (await left()) === names[1] || left(), { timeoutMs: 60_000 });
+  },
+  120_000,
+);
 
 test('increments allow restoring any minute, and retention keeps everything they depend on', async () => {
   const done = async (...argv: string[]) => {

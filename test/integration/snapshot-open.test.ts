@@ -14,7 +14,7 @@ import { pluginProgram } from '../local/local-cluster.ts';
 import { eventually, LocalKubernetes } from '../local/local-kubernetes.ts';
 import { openSnapshot } from '../local/open-snapshot.ts';
 import { runPlugin } from '../local/run-plugin.ts';
-import { testAll } from '../local/tier.ts';
+import { testAll, testRows } from '../local/tier.ts';
 
 type Content = (message: ProtobufWriter) => unknown;
 
@@ -176,12 +176,14 @@ testAll(
   timeoutMs,
 );
 
-test.each([
-  [['before.db', '--idle', 'soon'], 2, /--idle takes a duration/],
-  [['before.db', '--shell', '-o', 'json'], 2, /--shell needs standard input/],
-  [['before.db', '--node', 'n9'], 2, /no control-plane node "n9"/],
-  [['missing.db'], 1, /missing\.db/],
-])('snapshot open rejects the arguments %j', async (argv, code, message) => {
+testRows({
+  usual: [[['before.db', '--node', 'n9'], 2, /no control-plane node "n9"/]],
+  others: [
+    [['before.db', '--idle', 'soon'], 2, /--idle takes a duration/],
+    [['before.db', '--shell', '-o', 'json'], 2, /--shell needs standard input/],
+    [['missing.db'], 1, /missing\.db/],
+  ],
+})('snapshot open rejects the arguments %j', async (argv, code, message) => {
   const ran = await plugin(['snapshot', 'open', ...argv]);
   expectCode(ran, code);
   expect(ran.stderr).toMatch(message);

@@ -8,6 +8,7 @@ import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { testAll } from '../local/tier.ts';
 
 let work = '';
 let etcdDirectory = '';
@@ -74,15 +75,19 @@ test('still saves the main cluster after it loses quorum', async () => {
   expect(manifestOf('left.db').node).toBe('n2');
 }, 60_000);
 
-test('reports three single-member clusters as divided, and saves only from a named node', async () => {
-  await foundOwnCluster('n2');
-  await foundOwnCluster('n3');
-  const status = await plugin('status');
-  expect(status).toMatchObject({ code: 1, stdout: expect.stringMatching(/^CLUSTER local {3}DIVIDED/) });
-  const refused = await plugin('-v', 'snapshot', 'save', 'which.db');
-  expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('cluster-unclear') });
-  expectCode(await plugin('snapshot', 'save', 'n2.db', '--from', 'n2'), 0);
-  expect(manifestOf('n2.db').outside).toMatch(/there are 3 clusters/);
-  const { code, stdout } = await plugin('doctor');
-  expect({ code, advised: /member rejoin|recover|restore/.test(stdout) }).toEqual({ code: 1, advised: false });
-}, 60_000);
+testAll(
+  'reports three single-member clusters as divided, and saves only from a named node',
+  async () => {
+    await foundOwnCluster('n2');
+    await foundOwnCluster('n3');
+    const status = await plugin('status');
+    expect(status).toMatchObject({ code: 1, stdout: expect.stringMatching(/^CLUSTER local {3}DIVIDED/) });
+    const refused = await plugin('-v', 'snapshot', 'save', 'which.db');
+    expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('cluster-unclear') });
+    expectCode(await plugin('snapshot', 'save', 'n2.db', '--from', 'n2'), 0);
+    expect(manifestOf('n2.db').outside).toMatch(/there are 3 clusters/);
+    const { code, stdout } = await plugin('doctor');
+    expect({ code, advised: /member rejoin|recover|restore/.test(stdout) }).toEqual({ code: 1, advised: false });
+  },
+  60_000,
+);

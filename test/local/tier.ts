@@ -2,17 +2,37 @@
  * Declares test cases that only `hack/test.sh --all` runs. They are declared in every run, so that the faster runs
  * count them as skipped.
  */
+import { format } from 'node:util';
 import { describe, test } from '@jest/globals';
 
 export const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 
 export const testAll = everything ? test : test.skip;
+export const testAllConcurrent = everything ? test.concurrent : test.concurrent.skip;
 
 /** Like `test.each(all)`, but without `--all` only the `usual` cases run. */
 export function testEach<Case extends string>(all: readonly Case[], usual: readonly Case[]) {
-  return (title: string, body: (each: Case) => Promise<void>, timeoutMs: number): void => {
+  return (title: string, body: (each: Case) => Promise<void>, timeoutMs?: number): void => {
     for (const each of all)
       (everything || usual.includes(each) ? test : test.skip)(title.replace('%s', each), () => body(each), timeoutMs);
+  };
+}
+
+/** Like `test.each` for a table with several columns. The rows in `others` run only with `--all`. */
+export function testRows<Row extends readonly [unknown, ...unknown[]]>(table: {
+  readonly usual: readonly Row[];
+  readonly others: readonly Row[];
+  readonly concurrent?: boolean;
+}) {
+  return (title: string, body: (...row: Row) => Promise<void> | void, timeoutMs?: number): void => {
+    const declare = table.concurrent === true ? test.concurrent : test;
+    const placeholders = title.match(/%[sj]/g)?.length ?? 0;
+    for (const row of [...table.usual, ...table.others])
+      (everything || table.usual.includes(row) ? declare : declare.skip)(
+        format(title, ...row.slice(0, placeholders)),
+        async () => body(...row),
+        timeoutMs,
+      );
   };
 }
 

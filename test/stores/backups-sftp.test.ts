@@ -10,6 +10,7 @@ import { runPlugin } from '../local/run-plugin.ts';
 import { makeKey, startSftp } from './sftp-server.ts';
 import type { SftpServer } from './sftp-server.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { testAll } from '../local/tier.ts';
 
 let work: string;
 let server: SftpServer;
@@ -57,8 +58,12 @@ test('every node logs in with the unlocked key, trusts the host key known to thi
   expect(JSON.parse(drill.stdout)).toMatchObject({ from: 'stored' });
 }, 120_000);
 
-test("saves to a URL with this machine's key, without giving the key to the nodes", async () => {
-  writeFileSync(join(work, '.ssh/id_ed25519'), server.privateKey, { mode: 0o600 });
-  const saved = await runPlugin(['snapshot', 'save', server.url('mine')], options());
-  expect(saved).toMatchObject({ code: 0, stderr: expect.stringContaining('saving via this machine') as unknown });
-}, 60_000);
+testAll(
+  "saves to a URL with this machine's key, without giving the key to the nodes",
+  async () => {
+    writeFileSync(join(work, '.ssh/id_ed25519'), server.privateKey, { mode: 0o600 });
+    const saved = await runPlugin(['snapshot', 'save', server.url('mine')], options());
+    expect(saved).toMatchObject({ code: 0, stderr: expect.stringContaining('saving via this machine') as unknown });
+  },
+  60_000,
+);

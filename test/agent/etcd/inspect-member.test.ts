@@ -8,6 +8,7 @@ import { memberListReply } from '../../../agent/etcd/messages.ts';
 import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
 import { realEtcd, startEtcd } from './tools/real-etcd.ts';
 import { freePort } from '../../local/free-ports.ts';
+import { testAll } from '../../local/tier.ts';
 
 let work = '';
 beforeEach(() => {
@@ -45,39 +46,43 @@ test("doesn't report a member as healthy if another member answers at its addres
   expect(await seen(n2.clientUrl)).toEqual({ n1: 'well', n2: 'well' });
 }, 60_000);
 
-test('detects a wiped member that founded its own cluster with the old IDs', async () => {
-  const { folder } = await realEtcd('3.5');
-  const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
-  const first = {
-    argv: [join(folder, 'etcd')],
-    folder,
-    dataDirectory: join(work, 'n1'),
-    name: 'n1',
-    peerUrl: one,
-    clientUrl: `http://127.0.0.1:${await freePort()}`,
-  };
-  await using before = await startEtcd(first);
-  before.ctl('member', 'add', 'n2', `--peer-urls=${other}`);
-  await using n2 = await startEtcd({
-    ...first,
-    dataDirectory: join(work, 'n2'),
-    name: 'n2',
-    peerUrl: other,
-    clientUrl: `http://127.0.0.1:${await freePort()}`,
-    flags: [`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
-  });
-  const ids = async (url: string) => {
-    const { etcdClusterId, memberId } = await inspectMembers({ url, credentials: {} }, 'n1');
-    return { etcdClusterId, memberId };
-  };
-  const old = await ids(first.clientUrl);
-  await before[Symbol.asyncDispose]();
-  rmSync(first.dataDirectory, { recursive: true });
-  await using after = await startEtcd(first);
-  expect(await ids(after.clientUrl)).toEqual(old);
-  const { members } = await inspectMembers({ url: n2.clientUrl, credentials: {} }, 'n2');
-  expect(members.find(({ name }) => name === 'n1')).toMatchObject({ error: 'it answers, but has its own cluster' });
-}, 60_000);
+testAll(
+  'detects a wiped member that founded its own cluster with the old IDs',
+  async () => {
+    const { folder } = await realEtcd('3.5');
+    const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
+    const first = {
+      argv: [join(folder, 'etcd')],
+      folder,
+      dataDirectory: join(work, 'n1'),
+      name: 'n1',
+      peerUrl: one,
+      clientUrl: `http://127.0.0.1:${await freePort()}`,
+    };
+    await using before = await startEtcd(first);
+    before.ctl('member', 'add', 'n2', `--peer-urls=${other}`);
+    await using n2 = await startEtcd({
+      ...first,
+      dataDirectory: join(work, 'n2'),
+      name: 'n2',
+      peerUrl: other,
+      clientUrl: `http://127.0.0.1:${await freePort()}`,
+      flags: [`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
+    });
+    const ids = async (url: string) => {
+      const { etcdClusterId, memberId } = await inspectMembers({ url, credentials: {} }, 'n1');
+      return { etcdClusterId, memberId };
+    };
+    const old = await ids(first.clientUrl);
+    await before[Symbol.asyncDispose]();
+    rmSync(first.dataDirectory, { recursive: true });
+    await using after = await startEtcd(first);
+    expect(await ids(after.clientUrl)).toEqual(old);
+    const { members } = await inspectMembers({ url: n2.clientUrl, credentials: {} }, 'n2');
+    expect(members.find(({ name }) => name === 'n1')).toMatchObject({ error: 'it answers, but has its own cluster' });
+  },
+  60_000,
+);
 
 test('reports the status of an older etcd with authentication enabled, and notes that it asks for a user', async () => {
   const folder = await directoryOfDebianEtcd('3.5');

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -9,7 +9,7 @@ import { salvage } from '../../../core/salvage/salvage.ts';
 import { readSummary } from '../../../core/snapshot/file/summary.ts';
 import { readIncrement } from '../../../core/snapshot/increment/increment.ts';
 import { joinFiles } from '../../../core/snapshot/increment/join.ts';
-import { everything, testAll } from '../../local/tier.ts';
+import { describeEach, everything, testAll } from '../../local/tier.ts';
 import { logInjuries, purged } from './injuries.ts';
 import { Shares } from './shares.ts';
 import { filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
@@ -24,10 +24,8 @@ afterAll(() => {
   if (everything) process.stderr.write(`${shares.table()}\netcd started on ${served.size} distinct results\n`);
 });
 
-describe.each([
-  ['3.4', 1],
-  ['3.5', 2],
-] as const)('salvaging etcd %s, workload %i', (version, seed) => {
+describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
+  const seed = version === '3.4' ? 1 : 2;
   let worked: Worked;
   beforeAll(async () => {
     worked = await work(version, seed, scratch);
@@ -113,7 +111,7 @@ describe.each([
     expect(exact + possiblyStale + possiblyDeleted).toBeGreaterThanOrEqual(worked.truth.kvs.length);
   });
 
-  // Without --all, test every third kind of damage, with a different selection for each etcd version.
+  // Without --all, test every third kind of damage.
   const chosen = kinds.filter((_, at) => everything || at % 3 === seed);
   test.each(chosen)(
     'reports only correct keys as exact (database damage: %s; write-ahead log: %s)',

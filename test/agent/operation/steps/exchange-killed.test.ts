@@ -9,6 +9,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, wr
 import { dirname, join } from 'node:path';
 import { besidePaths } from '../../../../agent/operation/steps/step.ts';
 import type { StepOf } from '../../../../core/operation/steps.ts';
+import { testAll } from '../../../local/tier.ts';
 
 const work = mkdtempSync('/tmp/killed-');
 afterAll(() => rmSync(work, { recursive: true, force: true }));
@@ -68,25 +69,35 @@ async function run(way: 'apply' | 'undo', root: string, changes: number): Promis
   return code === 0;
 }
 
-test('swapping the data directories can be resumed or rolled back after a kill at any file operation', async () => {
-  let ended = false;
-  let kills = 0;
-  for (; !ended; kills += 1) {
-    const [there, back] = [setUp(), setUp()];
-    const everything = Object.values(before).sort();
-    const ends = await Promise.all([there, back].map((root) => run('apply', root, kills)));
-    ended = ends.every(Boolean);
-    for (const root of [there, back]) expect(Object.values(files(root)).sort()).toEqual(everything);
-    await Promise.all([run('apply', there, Infinity), run('undo', back, 5)]);
-    await run('undo', back, Infinity);
-    expect(inUse(there)).toEqual(after);
-    expect(inUse(back)).toMatchObject({
-      '/etcd/member/snap/db': 'old db',
-      '/wal/0.wal': 'old 0.wal',
-      '/wal/1.wal': 'old 1.wal',
-    });
-    expect(Object.keys(inUse(back))).toHaveLength(3);
-    for (const root of [there, back]) expect(Object.values(files(root)).sort()).toEqual(everything);
-  }
-  expect(kills).toBeGreaterThan(8);
-}, 180_000);
+/** Kills two swaps before change number `changes`, resumes one and rolls back the other. @returns whether both had finished. */
+async function killAndRepair(changes: number): Promise<boolean> {
+  const [there, back] = [setUp(), setUp()];
+  const contents = Object.values(before).sort();
+  const ends = await Promise.all([there, back].map((root) => run('apply', root, changes)));
+  for (const root of [there, back]) expect(Object.values(files(root)).sort()).toEqual(contents);
+  await Promise.all([run('apply', there, Infinity), run('undo', back, 5)]);
+  await run('undo', back, Infinity);
+  expect(inUse(there)).toEqual(after);
+  expect(inUse(back)).toMatchObject({
+    '/etcd/member/snap/db': 'old db',
+    '/wal/0.wal': 'old 0.wal',
+    '/wal/1.wal': 'old 1.wal',
+  });
+  expect(Object.keys(inUse(back))).toHaveLength(3);
+  for (const root of [there, back]) expect(Object.values(files(root)).sort()).toEqual(contents);
+  return ends.every(Boolean);
+}
+
+test('swapping the data directories can be resumed or rolled back after a kill halfway through', async () => {
+  expect(await killAndRepair(7)).toBe(false);
+}, 60_000);
+
+testAll(
+  'swapping the data directories can be resumed or rolled back after a kill at any file operation',
+  async () => {
+    let kills = 0;
+    for (let ended = false; !ended; kills += 1) ended = await killAndRepair(kills);
+    expect(kills).toBeGreaterThan(8);
+  },
+  180_000,
+);

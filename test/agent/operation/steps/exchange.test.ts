@@ -13,6 +13,7 @@ import { besidePaths } from '../../../../agent/operation/steps/step.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { DataPlaces } from '../../../../core/operation/places.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
+import { testAll } from '../../../local/tier.ts';
 
 // These tests try every pair of interruptions, which takes thousands of file operations.
 jest.setTimeout(180_000);
@@ -191,7 +192,9 @@ describe.each(Object.entries(nodes))('swapping old and new data on a node with %
     expect(stop.done.length).toBeGreaterThanOrEqual(1);
   });
 
-  test('can be undone when both apply and undo are interrupted at any point', async () => {
+  // The number of pairs grows quickly with the number of files. The property below samples the other layouts.
+  const testPairs = node === nodes['the default layout'] ? test : testAll;
+  testPairs('can be undone when both apply and undo are interrupted at any point', async () => {
     for (let after = 0, ended = false; !ended; after += 1)
       for (let undoneAfter = 0, undone = false; !undone; undoneAfter += 1) {
         setUp(node);

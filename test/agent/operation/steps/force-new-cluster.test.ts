@@ -16,7 +16,7 @@ import { besidePaths } from '../../../../agent/operation/steps/step.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOf } from '../../../../core/operation/steps.ts';
 import { etcdVersions } from '../../../lab/where.ts';
-import { describeEach, testEach } from '../../../local/tier.ts';
+import { describeEach, testAll, testEach } from '../../../local/tier.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
 import type { Name } from './three-etcds.ts';
 
@@ -74,7 +74,7 @@ async function serve(cluster: ThreeEtcds, step: StepOf<'force-new-cluster'>): Pr
   await cluster.untilHealthy('n1');
 }
 
-describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one member of etcd %s', (version) => {
+describeEach(etcdVersions, ['3.5'])('forcing a new cluster from one member of etcd %s', (version) => {
   testEach(['SIGKILL', 'SIGTERM'], ['SIGKILL'])(
     'keeps every acknowledged write after %s, and accepts new writes',
     async (signal) => {
@@ -133,31 +133,39 @@ describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one membe
     expect(cluster.keys('n1')).toHaveLength(25);
   }, 120_000);
 
-  test('works with a separate WAL directory', async () => {
-    await using cluster = await ThreeEtcds.start(version, { walDir: true });
-    for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
-    await powerOff(cluster);
-    const step = await stepFor(cluster, 'n1');
-    await forceNewClusterStep.apply(step, contextOf(cluster));
-    await serve(cluster, step);
-    expect(cluster.keys('n1')).toHaveLength(20);
-    expect(cluster.members('n1').members).toHaveLength(1);
-  }, 120_000);
+  testAll(
+    'works with a separate WAL directory',
+    async () => {
+      await using cluster = await ThreeEtcds.start(version, { walDir: true });
+      for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
+      await powerOff(cluster);
+      const step = await stepFor(cluster, 'n1');
+      await forceNewClusterStep.apply(step, contextOf(cluster));
+      await serve(cluster, step);
+      expect(cluster.keys('n1')).toHaveLength(20);
+      expect(cluster.members('n1').members).toHaveLength(1);
+    },
+    120_000,
+  );
 
-  test('removes a leftover learner too, and leaves nothing behind on undo', async () => {
-    await using cluster = await ThreeEtcds.start(version);
-    await cluster.put('n1', '/key');
-    await addLearner(cluster);
-    await sleep(300);
-    await powerOff(cluster);
-    const step = await stepFor(cluster, 'n1');
-    await forceNewClusterStep.apply(step, contextOf(cluster));
-    await forceNewClusterStep.undo(step, contextOf(cluster));
-    expect(existsSync(`${cluster.place('n1').dataDir}-kubectl-etcd`)).toBe(false);
-    await forceNewClusterStep.apply(step, contextOf(cluster));
-    await serve(cluster, step);
-    expect(cluster.members('n1').members.map(({ name }) => name)).toEqual(['n1']);
-  }, 120_000);
+  testAll(
+    'removes a leftover learner too, and leaves nothing behind on undo',
+    async () => {
+      await using cluster = await ThreeEtcds.start(version);
+      await cluster.put('n1', '/key');
+      await addLearner(cluster);
+      await sleep(300);
+      await powerOff(cluster);
+      const step = await stepFor(cluster, 'n1');
+      await forceNewClusterStep.apply(step, contextOf(cluster));
+      await forceNewClusterStep.undo(step, contextOf(cluster));
+      expect(existsSync(`${cluster.place('n1').dataDir}-kubectl-etcd`)).toBe(false);
+      await forceNewClusterStep.apply(step, contextOf(cluster));
+      await serve(cluster, step);
+      expect(cluster.members('n1').members.map(({ name }) => name)).toEqual(['n1']);
+    },
+    120_000,
+  );
 });
 
 /** etcd rejects membership changes until the members have been connected for five seconds. */
