@@ -6,7 +6,7 @@ import type { KeysSource } from '../../core/protocol/messages.ts';
 import type { KeysQuery } from '../../core/protocol/paths.ts';
 import { openDatabase } from '../../core/snapshot/file/open-database.ts';
 import { keyValueOf } from '../../core/snapshot/keys/key-value-stream.ts';
-import { readKeys, readKeyValue } from '../../core/snapshot/keys/keyspace.ts';
+import { readKeyBatches, readKeyValue } from '../../core/snapshot/keys/keyspace.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 import { HeldDatabase } from './held-database.ts';
 import { MemberClient, type KeyRange, type MemberEndpoint } from './member-client.ts';
@@ -163,15 +163,16 @@ class Listing {
     const { values, timesOnly } = this.#wanted;
     const source = held.source();
     const database = await openDatabase(source);
-    for await (const record of readKeys({ database, prefixes: [prefix], revision, signal })) {
-      const { key, createdSeconds } = record;
-      if (key <= lastSent) continue;
-      if (values !== true) writer.add(record);
-      else if (timesOnly === true && createdSeconds !== undefined)
-        writer.addWithValue(record, onlyCreated(createdSeconds));
-      else this.#add(await readKeyValue(database, record));
-      if (writer.filledBytes >= pieceBytes) yield writer.take();
-    }
+    for await (const records of readKeyBatches({ database, prefixes: [prefix], revision, signal }))
+      for (const record of records) {
+        const { key, createdSeconds } = record;
+        if (key <= lastSent) continue;
+        if (values !== true) writer.add(record);
+        else if (timesOnly === true && createdSeconds !== undefined)
+          writer.addWithValue(record, onlyCreated(createdSeconds));
+        else this.#add(await readKeyValue(database, record));
+        if (writer.filledBytes >= pieceBytes) yield writer.take();
+      }
     await source.assertUnchanged();
     yield writer.take();
     return true;

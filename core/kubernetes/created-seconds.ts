@@ -1,11 +1,14 @@
 /** The prefix of every protobuf object (apimachinery's serializer). */
 const magic = [0x6b, 0x38, 0x73, 0x00];
+const magicText = String.fromCharCode(...magic);
 /** The tag of ObjectMeta's creationTimestamp, a length-delimited field. */
 const creationTimestamp = (8 << 3) | 2;
 
-const [openBrace, closeBrace, quote, backslash, newline] = Buffer.from('{}"\\\n');
+const [openBrace, closeBrace, quote, backslash, newline, zero = 0] = Buffer.from('{}"\\\n0');
 const metadataKey = Buffer.from('"metadata":{');
 const timestampKey = Buffer.from('"creationTimestamp":"');
+/** A zero stands for any digit. */
+const timestampShape = Buffer.from('0000-00-00T00:00:00Z"');
 
 /** The read position of `varint`. */
 let at = 0;
@@ -45,16 +48,35 @@ function createdInJson(bytes: Buffer, start: number, end: number): number | unde
     else if (byte === closeBrace && --depth < 2 && isInMetadata) return undefined;
     else if (byte === quote) {
       if (depth === 1) isInMetadata = standsAt(bytes, index, metadataKey);
-      if (depth === 2 && isInMetadata && standsAt(bytes, index, timestampKey)) {
-        const from = index + timestampKey.length;
-        const text = bytes.toString('latin1', from, Math.min(end, from + 21));
-        const seconds = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"$/.test(text) ? Date.parse(text.slice(0, -1)) / 1000 : NaN;
-        return seconds > 0 ? seconds : undefined;
-      }
+      if (depth === 2 && isInMetadata && standsAt(bytes, index, timestampKey))
+        return secondsAt(bytes, index + timestampKey.length, end);
       for (index += 1; index < end && bytes[index] !== quote; index += 1) if (bytes[index] === backslash) index += 1;
     }
   }
   return undefined;
+}
+
+/** Parses a timestamp as the API server writes it. `Date.parse` would need a string, and take several times as long. */
+function secondsAt(bytes: Buffer, from: number, end: number): number | undefined {
+  if (from + timestampShape.length > end) return undefined;
+  for (let offset = 0; offset < timestampShape.length; offset += 1) {
+    const above = (bytes[from + offset] ?? 0) - (timestampShape[offset] ?? 0);
+    if (above < 0 || above > (timestampShape[offset] === zero ? 9 : 0)) return undefined;
+  }
+  const year = 100 * twoDigits(bytes, from) + twoDigits(bytes, from + 2);
+  const month = twoDigits(bytes, from + 5);
+  const day = twoDigits(bytes, from + 8);
+  const hour = twoDigits(bytes, from + 11);
+  const minute = twoDigits(bytes, from + 14);
+  const second = twoDigits(bytes, from + 17);
+  const isDate = year >= 1970 && month >= 1 && month <= 12 && day >= 1 && day <= 31;
+  if (!isDate || hour > 23 || minute > 59 || second > 59) return undefined;
+  const seconds = Date.UTC(year, month - 1, day, hour, minute, second) / 1000;
+  return seconds > 0 ? seconds : undefined;
+}
+
+function twoDigits(bytes: Buffer, index: number): number {
+  return 10 * ((bytes[index] ?? 0) - zero) + (bytes[index + 1] ?? 0) - zero;
 }
 
 function standsAt(bytes: Buffer, index: number, text: ArrayLike<number>): boolean {
@@ -71,8 +93,10 @@ export function onlyCreated(seconds: number): string {
   let rest = seconds;
   for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) time.push((rest % 0x80) | 0x80);
   const length = time.push(rest);
-  const heads = [(2 << 3) | 2, length + 4, (1 << 3) | 2, length + 2, creationTimestamp, length];
-  return String.fromCharCode(...magic, ...heads, ...time);
+  return (
+    magicText +
+    String.fromCharCode((2 << 3) | 2, length + 4, (1 << 3) | 2, length + 2, creationTimestamp, length, ...time)
+  );
 }
 
 /**

@@ -57,14 +57,19 @@ export const defaultPrefix = '/registry';
 
 /** The object that a key names; undefined for other keys. */
 export function parseKeyName(key: string, prefix = defaultPrefix): KeyName | undefined {
-  if (!key.startsWith(`${prefix}/`)) return undefined;
-  const path = key.slice(prefix.length + 1);
-  for (const [begin, resource] of unusual)
-    if (path.startsWith(`${begin}/`)) return named(resource, path.slice(begin.length + 1).split('/'));
-  const [first = '', second, ...rest] = path.split('/');
-  if (second === undefined) return undefined;
+  // Slices only what it returns, because listings call this for each of a million keys.
+  if (key[prefix.length] !== '/' || !key.startsWith(prefix)) return undefined;
+  const start = prefix.length + 1;
+  const firstEnd = key.indexOf('/', start);
+  if (firstEnd < 0) return undefined;
+  for (const [path, resource] of unusual)
+    if (key[start + path.length] === '/' && key.startsWith(path, start))
+      return named(resource, key, start + path.length + 1);
+  const first = key.slice(start, firstEnd);
   // An API group's name contains a dot, and a built-in resource's name never does.
-  return first.includes('.') ? named(`${second}.${first}`, rest) : named(first, [second, ...rest]);
+  if (!first.includes('.')) return named(first, key, firstEnd + 1);
+  const secondEnd = key.indexOf('/', firstEnd + 1);
+  return secondEnd < 0 ? undefined : named(`${key.slice(firstEnd + 1, secondEnd)}.${first}`, key, secondEnd + 1);
 }
 
 /** Whether it is an event or a lease. Those change constantly and are never restored. */
@@ -72,12 +77,12 @@ export function isShortLived(name: KeyName | undefined): boolean {
   return ['events', 'leases', 'masterleases'].includes(name?.resource ?? '');
 }
 
-function named(resource: string, rest: readonly string[]): KeyName | undefined {
-  const [first, ...others] = rest;
-  if (first === undefined) return undefined;
-  return others.length === 0
-    ? { resource, namespace: undefined, name: first }
-    : { resource, namespace: first, name: others.join('/') };
+/** @param start where `[namespace/]name` begins in the key. */
+function named(resource: string, key: string, start: number): KeyName {
+  const slash = key.indexOf('/', start);
+  return slash < 0
+    ? { resource, namespace: undefined, name: key.slice(start) }
+    : { resource, namespace: key.slice(start, slash), name: key.slice(slash + 1) };
 }
 
 /** The plural resource names that the user's input may mean: `po`, `pod`, `pods`, `Pod`, `deployments.apps`. */

@@ -5,6 +5,7 @@
  */
 import { createHash } from 'node:crypto';
 import { Failure } from '../failure.ts';
+import { flatten } from '../flatten.ts';
 import { readBlocks } from './block-reader.ts';
 import type { From } from './decode.ts';
 
@@ -31,8 +32,7 @@ export class KeyRecordWriter {
 
   add({ key, createRevision, modRevision }: LiveKey): void {
     this.#makeRoom(key.length + 3 * longestNumberBytes);
-    this.#number(key.length);
-    this.#filledBytes += this.#bytes.write(key, this.#filledBytes, 'latin1');
+    this.#text(key);
     this.#number(createRevision);
     this.#number(modRevision);
   }
@@ -50,17 +50,21 @@ export class KeyRecordWriter {
     { key, createRevision, modRevision, version }: LiveKey & { readonly version: number },
     value: string,
   ): void {
-    const numbers = [key.length, createRevision, modRevision, version, value.length];
-    const lengthBytes = numbers.reduce((sum, each) => sum + 1 + numberBytes(each), key.length + value.length);
+    const numbersBytes = numberBytes(createRevision) + numberBytes(modRevision) + numberBytes(version);
+    const lengthBytes = 5 + textBytes(key) + numbersBytes + textBytes(value);
     this.#makeRoom(lengthBytes + longestNumberBytes);
     this.#number(lengthBytes);
-    // These numbers are fields 1 to 5 of the message.
-    for (const [at, number] of numbers.entries()) {
-      const text = at === 0 ? key : at === 4 ? value : undefined;
-      this.#number(((at + 1) << 3) | (text === undefined ? 0 : 2));
-      this.#number(number);
-      if (text !== undefined) this.#filledBytes += this.#bytes.write(text, this.#filledBytes, 'latin1');
-    }
+    // Each of the five fields begins with its tag.
+    this.#number(0x0a);
+    this.#text(key);
+    this.#number(0x10);
+    this.#number(createRevision);
+    this.#number(0x18);
+    this.#number(modRevision);
+    this.#number(0x20);
+    this.#number(version);
+    this.#number(0x2a);
+    this.#text(value);
   }
 
   /** The bytes added since the last call. Valid until the next add. */
@@ -78,11 +82,20 @@ export class KeyRecordWriter {
     this.#bytes = larger;
   }
 
+  #text(text: string): void {
+    this.#number(text.length);
+    this.#filledBytes += this.#bytes.write(text, this.#filledBytes, 'latin1');
+  }
+
   #number(value: number): void {
     let rest = value;
     for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) this.#bytes[this.#filledBytes++] = (rest % 0x80) | 0x80;
     this.#bytes[this.#filledBytes++] = rest;
   }
+}
+
+function textBytes({ length }: string): number {
+  return numberBytes(length) + length;
 }
 
 function numberBytes(value: number): number {
@@ -91,15 +104,15 @@ function numberBytes(value: number): number {
 
 /** The keys in an agent's reply. They are complete only if the generator ends without throwing. @throws {Failure} `stream-damaged`. */
 export function readKeyStream(chunks: AsyncIterable<Buffer>, from: From): AsyncGenerator<LiveKey, void, undefined> {
-  return readRecords(chunks, new KeyRecordReader(from), from);
+  return flatten(readRecords(chunks, new KeyRecordReader(from)));
 }
 
-/** Like `readKeyStream`, for any record type. */
+/** Like `readKeyStream`, for any record type, and in batches. Read each batch to its end before requesting the next. */
 export async function* readRecords<Key extends LiveKey>(
   chunks: AsyncIterable<Buffer>,
   records: RecordReader<Key>,
-  from: From,
-): AsyncGenerator<Key, void, undefined> {
+): AsyncGenerator<Iterable<Key>, void, undefined> {
+  const { from } = records;
   const hash = createHash('sha256');
   const blocks = readBlocks(chunks, from);
   try {
@@ -111,7 +124,7 @@ export async function* readRecords<Key extends LiveKey>(
         return;
       }
       hash.update(value);
-      yield* records.push(value);
+      yield records.push(value);
     }
   } finally {
     await blocks.return({ lengthBytes: 0, sha256: '' });
@@ -120,14 +133,14 @@ export async function* readRecords<Key extends LiveKey>(
 
 /** Parses records that may be split across chunks. Validates their order and bounds. */
 export abstract class RecordReader<Key extends LiveKey> {
-  readonly #from: From;
+  readonly from: From;
   /** The start of an incomplete record. */
   #begun: Buffer = Buffer.alloc(0);
   #last: string | undefined;
   protected at = 0;
 
   constructor(from: From) {
-    this.#from = from;
+    this.from = from;
   }
 
   /** Reads the record at `at` and advances `at` past it. Undefined if the record is incomplete. */
@@ -178,7 +191,7 @@ export abstract class RecordReader<Key extends LiveKey> {
   }
 
   protected damaged(why: string): Failure {
-    return damaged(this.#from, why);
+    return damaged(this.from, why);
   }
 
   #check({ key, createRevision, modRevision }: LiveKey): void {

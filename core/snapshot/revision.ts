@@ -18,22 +18,17 @@ export function mainRevision(bytes: Uint8Array, start: number, end: number): num
   const length = end - start;
   if (length !== plainBytes && length !== tombstoneBytes) return -1;
   if (bytes[start + 8] !== underscore || (length === tombstoneBytes && bytes[start + 17] !== letterT)) return -1;
-  let main = 0;
-  for (let at = start; at < start + 8; at++) main = main * 256 + (bytes[at] ?? 0);
-  // A valid sub-revision is also below 2^53.
+  const main = numberAt(bytes, start);
+  // Revisions count up from 1, so a value above 2^53 means corruption. The first two bytes tell for the sub-revision.
   const sub = (bytes[start + 9] ?? 0) * 256 + (bytes[start + 10] ?? 0);
   return main > Number.MAX_SAFE_INTEGER || sub >= 0x20 ? -1 : main;
 }
 
 /** Returns undefined if the key is malformed. */
-export function parseRevision(key: Uint8Array): Revision | undefined {
-  if (key.length !== plainBytes && key.length !== tombstoneBytes) return undefined;
-  if (key[8] !== underscore || (key.length === tombstoneBytes && key[17] !== letterT)) return undefined;
-  const view = new DataView(key.buffer, key.byteOffset, key.length);
-  const main = toNumber(view, 0);
-  const sub = toNumber(view, 9);
-  if (main === undefined || sub === undefined) return undefined;
-  return { main, sub, tombstone: key.length === tombstoneBytes };
+export function parseRevision(bytes: Uint8Array, start = 0, end = bytes.length): Revision | undefined {
+  const main = mainRevision(bytes, start, end);
+  if (main < 0) return undefined;
+  return { main, sub: numberAt(bytes, start + 9), tombstone: end - start === tombstoneBytes };
 }
 
 /** The smallest bucket key at or after a revision. */
@@ -45,8 +40,9 @@ export function revisionKey(main: number, sub = 0): Buffer {
   return key;
 }
 
-/** Revisions count up from 1, so a value above 2^53 means corruption. */
-function toNumber(view: DataView, offset: number): number | undefined {
-  const high = view.getUint32(offset);
-  return high > 0x1f_ffff ? undefined : high * 0x1_0000_0000 + view.getUint32(offset + 4);
+/** Reads 8 bytes, big endian. Inexact above 2^53. */
+function numberAt(bytes: Uint8Array, offset: number): number {
+  let value = 0;
+  for (let at = offset; at < offset + 8; at++) value = value * 256 + (bytes[at] ?? 0);
+  return value;
 }

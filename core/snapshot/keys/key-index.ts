@@ -12,6 +12,7 @@ import { crc32 } from 'node:zlib';
 import * as v from 'valibot';
 import { Failure, systemCode } from '../../failure.ts';
 import { openFile, type RandomAccess } from '../../files/source.ts';
+import { flatten } from '../../flatten.ts';
 import type { KeyRun } from './key-run.ts';
 import type { KeyRecord } from './revision-match.ts';
 import { mergeRuns, readRun, writeRun, type StoredRun } from './run-file.ts';
@@ -56,7 +57,7 @@ export class KeyIndex implements AsyncDisposable {
   /** Yields the keys with a prefix, ascending. @throws {Failure} if a block is damaged or unreadable. */
   range(prefix: string): AsyncGenerator<KeyRecord, void, undefined> {
     const read = async (offset: number, lengthBytes: number) => await this.#source.read(offset, lengthBytes);
-    return mergeRuns(this.#runs.map((run) => readRun(read, run, prefix)));
+    return flatten(mergeRuns(this.#runs.map((run) => readRun(read, run, prefix))));
   }
 
   /** @throws as `range`. */

@@ -16,6 +16,7 @@ export interface KeyBlock {
 export class KeyRun {
   readonly #fullBytes: number;
   #bytes: Buffer;
+  #view: DataView;
   #endBytes = 0;
   #starts = new Uint32Array(1024);
   #count = 0;
@@ -26,6 +27,7 @@ export class KeyRun {
   constructor(fullBytes: number) {
     this.#fullBytes = fullBytes;
     this.#bytes = Buffer.allocUnsafeSlow(fullBytes);
+    this.#view = viewOf(this.#bytes);
   }
 
   /** A full run still accepts keys, but should be flushed. */
@@ -37,14 +39,17 @@ export class KeyRun {
   add(record: KeyRecord): void {
     const start = this.#endBytes;
     this.#endBytes = start + headBytes + record.key.length;
-    if (this.#endBytes > this.#bytes.length) this.#bytes = growBuffer(this.#bytes, this.#endBytes);
+    if (this.#endBytes > this.#bytes.length) {
+      this.#bytes = growBuffer(this.#bytes, this.#endBytes);
+      this.#view = viewOf(this.#bytes);
+    }
     if (this.#count === this.#starts.length) {
       const starts = this.#starts;
       this.#starts = new Uint32Array(2 * starts.length);
       this.#starts.set(starts);
     }
     this.#starts[this.#count++] = start;
-    encode(record, this.#bytes, start);
+    encode(record, this.#bytes, this.#view, start);
     const bytes = this.#bytes;
     const most = Math.min(start === 0 ? Infinity : this.#sharedBytes, record.key.length);
     let shared = 0;
@@ -57,7 +62,7 @@ export class KeyRun {
   }
 
   *sorted(): Generator<KeyRecord, void, undefined> {
-    for (const start of this.#order()) yield decode(this.#bytes, start);
+    for (const start of this.#order()) yield decode(this.#bytes, this.#view, start);
   }
 
   /** The sorted entries, encoded as blocks for `recordsOf`. */
@@ -66,57 +71,65 @@ export class KeyRun {
     let firstKey = '';
     let filled = 0;
     for (const start of this.#order()) {
-      const end = entryEnd(this.#bytes, start);
+      const end = entryEnd(this.#view, start);
       if (filled > 0 && filled + end - start > bytes.length) {
         yield { bytes: bytes.subarray(0, filled), firstKey };
         filled = 0;
       }
       // Rare: a key longer than a block.
       if (end - start > bytes.length) bytes = Buffer.allocUnsafe(end - start);
-      if (filled === 0) firstKey = decode(this.#bytes, start).key;
+      if (filled === 0) firstKey = decode(this.#bytes, this.#view, start).key;
       filled += this.#bytes.copy(bytes, filled, start, end);
     }
     if (filled > 0) yield { bytes: bytes.subarray(0, filled), firstKey };
   }
 
   #order(): Uint32Array {
-    const bytes = this.#bytes;
+    const [bytes, view] = [this.#bytes, this.#view];
     const skipped = headBytes + this.#sharedBytes;
     return this.#starts
       .subarray(0, this.#count)
-      .sort((a, b) => compareRanges(bytes, a + skipped, entryEnd(bytes, a), bytes, b + skipped, entryEnd(bytes, b)));
+      .sort((a, b) => compareRanges(bytes, a + skipped, entryEnd(view, a), bytes, b + skipped, entryEnd(view, b)));
   }
 }
 
 /** Decodes the entries of a block. @throws {RangeError} if the block is malformed. */
 export function* recordsOf(bytes: Buffer): Generator<KeyRecord, void, undefined> {
-  for (let at = 0; at < bytes.length; at = entryEnd(bytes, at)) yield decode(bytes, at);
+  const view = viewOf(bytes);
+  for (let at = 0; at < bytes.length; at = entryEnd(view, at)) yield decode(bytes, view, at);
 }
 
-function entryEnd(bytes: Buffer, start: number): number {
-  return start + headBytes + bytes.readUInt32LE(start);
+/** Numbers go through a DataView, which is several times faster than Buffer's methods. */
+function viewOf(bytes: Buffer): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
-function encode(record: KeyRecord, into: Buffer, start: number): void {
-  const { key, createRevision, modRevision, sub, version, valueBytes, createdSeconds = 0, lease } = record;
-  let at = into.writeUInt32LE(key.length, start);
-  for (const number of [createRevision, modRevision, sub, version, valueBytes, createdSeconds])
-    at = into.writeDoubleLE(number, at);
-  at = into.writeBigUInt64LE(lease === undefined ? 0n : BigInt(`0x${lease}`), at);
-  into.write(key, at, 'latin1');
+function entryEnd(view: DataView, start: number): number {
+  return start + headBytes + view.getUint32(start, true);
 }
 
-function decode(bytes: Buffer, start: number): KeyRecord {
-  const numberAt = (index: number) => bytes.readDoubleLE(start + 4 + 8 * index);
-  const createdSeconds = numberAt(5);
-  const lease = bytes.readBigUInt64LE(start + 52);
+function encode(record: KeyRecord, into: Buffer, view: DataView, start: number): void {
+  view.setUint32(start, record.key.length, true);
+  view.setFloat64(start + 4, record.createRevision, true);
+  view.setFloat64(start + 12, record.modRevision, true);
+  view.setFloat64(start + 20, record.sub, true);
+  view.setFloat64(start + 28, record.version, true);
+  view.setFloat64(start + 36, record.valueBytes, true);
+  view.setFloat64(start + 44, record.createdSeconds ?? 0, true);
+  view.setBigUint64(start + 52, record.lease === undefined ? 0n : BigInt(`0x${record.lease}`), true);
+  into.write(record.key, start + headBytes, 'latin1');
+}
+
+function decode(bytes: Buffer, view: DataView, start: number): KeyRecord {
+  const createdSeconds = view.getFloat64(start + 44, true);
+  const lease = view.getBigUint64(start + 52, true);
   return {
-    key: bytes.toString('latin1', start + headBytes, entryEnd(bytes, start)),
-    createRevision: numberAt(0),
-    modRevision: numberAt(1),
-    sub: numberAt(2),
-    version: numberAt(3),
-    valueBytes: numberAt(4),
+    key: bytes.toString('latin1', start + headBytes, entryEnd(view, start)),
+    createRevision: view.getFloat64(start + 4, true),
+    modRevision: view.getFloat64(start + 12, true),
+    sub: view.getFloat64(start + 20, true),
+    version: view.getFloat64(start + 28, true),
+    valueBytes: view.getFloat64(start + 36, true),
     lease: lease === 0n ? undefined : lease.toString(16),
     createdSeconds: createdSeconds === 0 ? undefined : createdSeconds,
   };

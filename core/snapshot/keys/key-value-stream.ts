@@ -1,3 +1,4 @@
+import { flatten } from '../../flatten.ts';
 import type { From } from '../../protocol/decode.ts';
 import { readRecords, RecordReader, type LiveKey } from '../../protocol/key-records.ts';
 import { KeyValueParser } from './key-value.ts';
@@ -16,10 +17,10 @@ export function readKeyValueStream(
   chunks: AsyncIterable<Buffer>,
   from: From,
 ): AsyncGenerator<LiveKeyValue, void, undefined> {
-  return readRecords(chunks, new KeyValueReader(from), from);
+  return flatten(readRecords(chunks, new KeyValueReader(from)));
 }
 
-class KeyValueReader extends RecordReader<LiveKeyValue> {
+export class KeyValueReader extends RecordReader<LiveKeyValue> {
   readonly #parser = new KeyValueParser();
 
   protected record(bytes: Buffer): LiveKeyValue | undefined {

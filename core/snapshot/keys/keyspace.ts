@@ -6,6 +6,7 @@ import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';
 import { scanLeaves } from '../../bbolt/scan.ts';
 import { exitCode, Failure } from '../../failure.ts';
+import { flatten } from '../../flatten.ts';
 import { summarize } from '../file/summary.ts';
 import { revisionKey } from '../revision.ts';
 import { KeyRun } from './key-run.ts';
@@ -36,13 +37,18 @@ const defaultRunBytes = 4 * 1024 * 1024;
  * The keys that exist at a revision, ascending, without values: see `readValue`. @throws {Failure} `revision-compacted`, `revision-future`,
  * `snapshot-damaged`.
  */
-export async function* readKeys(options: KeyspaceOptions): AsyncGenerator<KeyRecord, void, undefined> {
+export function readKeys(options: KeyspaceOptions): AsyncGenerator<KeyRecord, void, undefined> {
+  return flatten(readKeyBatches(options));
+}
+
+/** Like `readKeys`, in small batches. */
+export async function* readKeyBatches(options: KeyspaceOptions): AsyncGenerator<KeyRecord[], void, undefined> {
   await using spilled = new SpilledRuns();
   const inMemory: KeyRun[] = [];
   for await (const run of readRuns(options))
     if (run.isFull) await spilled.write(run);
     else inMemory.push(run);
-  yield* mergeRuns([...spilled.read(), ...inMemory.map((run) => run.sorted())]);
+  yield* mergeRuns([...spilled.read(), ...inMemory.map((run) => [run.sorted()].values())]);
 }
 
 /**
@@ -56,13 +62,14 @@ export async function* readRuns(options: KeyspaceOptions): AsyncGenerator<KeyRun
   // merge drops them.
   const seen = new KeySet();
   const run = new KeyRun(runBytes);
-  for await (const record of matches(options, new RevisionMatch({ prefixes, limit, seen }))) {
-    run.add(record);
-    if (!run.isFull) continue;
-    yield run;
-    run.clear();
-    seen.clear();
-  }
+  for await (const records of matches(options, new RevisionMatch({ prefixes, limit, seen })))
+    for (const record of records) {
+      run.add(record);
+      if (!run.isFull) continue;
+      yield run;
+      run.clear();
+      seen.clear();
+    }
   yield run;
 }
 
@@ -79,7 +86,7 @@ export async function readKey(options: {
   const open = new Set(options.keys);
   const limit = await assertReadable(database, options.revision);
   const match = new RevisionMatch({ prefixes: options.keys, limit });
-  for await (const record of matches(options, match)) {
+  for await (const record of flatten(matches(options, match))) {
     if (!open.has(record.key)) continue;
     if (record.version > 0) return record;
     open.delete(record.key);
@@ -114,11 +121,14 @@ async function findRevision(database: Database, record: KeyRecord) {
   return { bytes, start, end, parser };
 }
 
-/** Yields the matching records of the `key` bucket, newest revision first. */
+/**
+ * Yields the matching records of the `key` bucket, page by page, newest revision first. Each is matched only when it is
+ * requested, so the caller may clear the match's `seen` between two records.
+ */
 async function* matches(
   { database, signal, onProgress }: Pick<KeyspaceOptions, 'database' | 'signal' | 'onProgress'>,
   match: RevisionMatch,
-): AsyncGenerator<KeyRecord, void, undefined> {
+): AsyncGenerator<Iterable<KeyRecord>, void, undefined> {
   const { pages } = database;
   const keys = await database.bucket('key');
   if (keys === undefined) return;
@@ -129,15 +139,17 @@ async function* matches(
     onProgress?.(pagesDone * pages.meta.pageBytes, database.sizeBytes);
     for (const leaf of leaves) {
       pagesDone += 1 + leaf.overflow;
-      let page = leaf;
-      for (let index = page.count - 1; index >= 0; index--) {
-        if (!page.isWhole) {
-          if (await isAnother(page, index)) continue;
-          page = await pages.load(page.id, (why) => leaf.damage(0, why));
-        }
-        const record = match.at(page, index);
-        if (record !== undefined) yield record;
-      }
+      let index = leaf.count - 1;
+      if (!leaf.isWhole) while (index >= 0 && (await isAnother(leaf, index))) index--;
+      if (index < 0) continue;
+      yield downFrom(leaf.isWhole ? leaf : await pages.load(leaf.id, (why) => leaf.damage(0, why)), index);
+    }
+  }
+
+  function* downFrom(page: Page, last: number): Generator<KeyRecord, void, undefined> {
+    for (let index = last; index >= 0; index--) {
+      const record = match.at(page, index);
+      if (record !== undefined) yield record;
     }
   }
 

@@ -83,7 +83,7 @@ export class RevisionMatch {
   }
 
   #revision(page: Page, index: number): Revision {
-    const revision = parseRevision(page.key(index));
+    const revision = parseRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
     if (revision === undefined)
       throw page.damageAt(index, `the key ${page.key(index).toString('hex')} is not a revision`);
     return revision;

@@ -56,52 +56,77 @@ export async function writeRun(handle: FileHandle, run: KeyRun): Promise<StoredR
 
 const writeBytes = 512 * 1024;
 
+/** Records in ascending order, decoded as they are requested. */
+type Records = Iterator<KeyRecord, void, undefined>;
+/** A sorted run, block by block, so that only reading a block takes an `await`. */
+export type SortedRun = Iterator<Records, void, undefined> | AsyncIterator<Records, void, undefined>;
+
 /**
- * Yields the records of a run whose keys begin with `prefix`, in ascending order.
+ * Yields the records of a run whose keys begin with `prefix`.
  * @throws {Failure} `sorted-keys-damaged`; any error from `read`.
  */
-export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): AsyncGenerator<KeyRecord, void, undefined> {
+export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): AsyncGenerator<Records, void, undefined> {
   // The last block that starts before the prefix may contain matching keys.
   const first = run.findLastIndex(({ firstKey }) => firstKey < prefix);
   for (const block of run.slice(Math.max(0, first))) {
     if (block.firstKey > prefix && !block.firstKey.startsWith(prefix)) return;
     const bytes = await read(block.offset, block.lengthBytes);
     if (bytes.length !== block.lengthBytes || crc32(bytes) !== block.crc) throw damaged(block.offset);
-    for (const record of recordsOf(bytes)) {
-      if (record.key < prefix) continue;
-      if (!record.key.startsWith(prefix)) return;
-      yield record;
-    }
+    yield prefix === '' ? recordsOf(bytes) : withPrefix(recordsOf(bytes), prefix);
   }
 }
 
-type Run = Generator<KeyRecord, void, undefined> | AsyncGenerator<KeyRecord, void, undefined>;
+function* withPrefix(records: Iterable<KeyRecord>, prefix: string): Records {
+  for (const record of records) {
+    if (record.key < prefix) continue;
+    if (!record.key.startsWith(prefix)) return;
+    yield record;
+  }
+}
 
-/** Merges sorted runs. For a duplicate key the earliest run wins. Deleted keys are dropped. */
-export async function* mergeRuns(runs: readonly Run[]): AsyncGenerator<KeyRecord, void, undefined> {
+/** Small, so that a batch is dropped before the garbage collector moves it to the old generation. */
+const batchKeys = 128;
+
+/** Merges sorted runs into batches. For a duplicate key the earliest run wins. Deleted keys are dropped. */
+export async function* mergeRuns(runs: readonly SortedRun[]): AsyncGenerator<KeyRecord[], void, undefined> {
   // The next record of each run, in descending order, so that pop() returns the smallest.
   const heads: Head[] = [];
-  const advance = async (run: Run, rank: number) => {
-    const { done, value: record } = await run.next();
-    if (done !== true) heads.splice(placeFor(heads, { record, run, rank }), 0, { record, run, rank });
+  /** @returns false at the end of the block. */
+  const advance = (records: Records, run: SortedRun, rank: number) => {
+    const { done, value: record } = records.next();
+    if (done === true) return false;
+    const head = { record, records, run, rank };
+    heads.splice(placeFor(heads, head), 0, head);
+    return true;
+  };
+  const nextBlock = async (run: SortedRun, rank: number) => {
+    for (let block = await run.next(); block.done !== true; block = await run.next())
+      if (advance(block.value, run, rank)) return;
   };
   try {
-    for (const [rank, run] of runs.entries()) await advance(run, rank);
+    for (const [rank, run] of runs.entries()) await nextBlock(run, rank);
     let last: string | undefined;
+    let batch: KeyRecord[] = [];
     for (let head = heads.pop(); head !== undefined; head = heads.pop()) {
-      const { record, run, rank } = head;
-      if (record.key !== last && record.version > 0) yield record;
+      const { record, records, run, rank } = head;
+      if (record.key !== last && record.version > 0) batch.push(record);
       last = record.key;
-      await advance(run, rank);
+      const isInBlock = advance(records, run, rank);
+      if (isInBlock && batch.length < batchKeys) continue;
+      yield batch;
+      batch = [];
+      if (!isInBlock) await nextBlock(run, rank);
     }
   } finally {
-    for (const run of runs) await run.return();
+    for (const run of runs) await run.return?.();
   }
 }
 
 interface Head {
   readonly record: KeyRecord;
-  readonly run: Run;
+  /** The rest of the record's block. */
+  readonly records: Records;
+  readonly run: SortedRun;
   /** Index of the run. For equal keys the lowest rank wins. */
   readonly rank: number;
 }

@@ -1,8 +1,7 @@
 import type { FileHandle } from 'node:fs/promises';
 import { openUnlinkedFile } from '../../files/unlinked-file.ts';
 import type { KeyRun } from './key-run.ts';
-import type { KeyRecord } from './revision-match.ts';
-import { readRun, writeRun, type StoredRun } from './run-file.ts';
+import { readRun, writeRun, type SortedRun, type StoredRun } from './run-file.ts';
 
 /** Holds runs that don't fit in memory, in a temporary file. */
 export class SpilledRuns implements AsyncDisposable {
@@ -15,7 +14,7 @@ export class SpilledRuns implements AsyncDisposable {
   }
 
   /** Returns one reader per run, in the order written, limited to keys with `prefix`. */
-  read(prefix = ''): AsyncGenerator<KeyRecord, void, undefined>[] {
+  read(prefix = ''): SortedRun[] {
     const read = async (offset: number, lengthBytes: number) => await this.#readAt(offset, lengthBytes);
     return this.#runs.map((run) => readRun(read, run, prefix));
   }

@@ -22,6 +22,16 @@ const vital: readonly (readonly [path: RegExp, why: string])[] = [
   [/^minions\//, 'Kubernetes deletes the pods of a deleted node'],
 ];
 
+/** Keys whose danger depends on other objects. */
+const dependedOn = /^(apiextensions\.k8s\.io\/customresourcedefinitions|persistentvolumes|persistentvolumeclaims)\//;
+const anyRule = new RegExp([...vital.map(([path]) => path), dependedOn].map(({ source }) => source).join('|'));
+const compactionKey = 'compact_rev_key';
+
+/** A quick filter for many keys: if it is false, `dangersOf` finds nothing. */
+export function mayBeDangerous(key: string, etcdPrefix: string): boolean {
+  return key === compactionKey || (anyRule.test(key.slice(etcdPrefix.length + 1)) && key.startsWith(`${etcdPrefix}/`));
+}
+
 export interface ChangeOfKey {
   /** The key, decoded as text. */
   readonly key: string;
@@ -35,8 +45,8 @@ export interface ChangeOfKey {
  */
 export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'keys' | 'find'>): Promise<string[]> {
   const { key, value, etcdPrefix } = change;
-  if (key === 'compact_rev_key') return ['the API servers use it to coordinate compaction'];
-  if (!key.startsWith(`${etcdPrefix}/`)) return [];
+  if (!mayBeDangerous(key, etcdPrefix)) return [];
+  if (key === compactionKey) return ['the API servers use it to coordinate compaction'];
   const path = key.slice(etcdPrefix.length + 1);
   const objectAt = async (other: string) =>
     objectIn(other === path ? value : (await reader.find([keyBytes(`${etcdPrefix}/${other}`)]))?.value);

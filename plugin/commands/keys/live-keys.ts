@@ -1,9 +1,10 @@
-import { decodeJson } from '../../../core/protocol/decode.ts';
-import { readKeyStream } from '../../../core/protocol/key-records.ts';
+import { flatten } from '../../../core/flatten.ts';
+import { decodeJson, type From } from '../../../core/protocol/decode.ts';
+import { KeyRecordReader, readRecords, type RecordReader } from '../../../core/protocol/key-records.ts';
 import { keysSource, type KeysSource } from '../../../core/protocol/messages.ts';
 import { keysSourceHeader, rangePath, type KeysQuery } from '../../../core/protocol/paths.ts';
 import { shell } from '../../../core/shell.ts';
-import { readKeyValueStream } from '../../../core/snapshot/keys/key-value-stream.ts';
+import { KeyValueReader } from '../../../core/snapshot/keys/key-value-stream.ts';
 import type { AgentSession, ByteReply } from '../../connect/agent/agent-session.ts';
 import { directOnceLetIn, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -61,33 +62,40 @@ export class LiveKeys implements KeyReader, Disposable {
   }
 
   keys(prefixes: readonly string[]): AsyncIterable<ListedKey> {
-    return this.#read({ prefixes }, readKeyStream);
+    return flatten(this.keyBatches(prefixes));
+  }
+
+  /** Like `keys`, but faster. Read each batch to its end before requesting the next. */
+  keyBatches(prefixes: readonly string[]): AsyncIterable<Iterable<ListedKey>> {
+    return this.#read({ prefixes }, KeyRecordReader);
   }
 
   keysWithValues(prefixes: readonly string[]): AsyncIterable<KeyWithValue> {
-    return this.#read({ prefixes, values: true }, readKeyValueStream);
+    return flatten(this.#read({ prefixes, values: true }, KeyValueReader));
   }
 
-  /** Like `keysWithValues`, but the agent may leave out everything except an object's creation time. */
-  timestamps(prefixes: readonly string[]) {
-    return this.#read({ prefixes, values: true, timesOnly: true }, readKeyValueStream);
+  /** Like `keyBatches` with values, but the agent may leave out everything except an object's creation time. */
+  timestampBatches(prefixes: readonly string[]) {
+    return this.#read({ prefixes, values: true, timesOnly: true }, KeyValueReader);
   }
 
   async *keysWithTimes(prefixes: readonly string[]) {
-    for await (const { key, createRevision, modRevision, version, lease, value } of this.timestamps(prefixes))
+    for await (const { key, createRevision, modRevision, version, lease, value } of flatten(
+      this.timestampBatches(prefixes),
+    ))
       yield { key, createRevision, modRevision, version, lease, created: createdText(value) };
   }
 
   async *withValues(listed: readonly ListedKey[]): AsyncGenerator<KeyWithValue, void, undefined> {
     for (let at = 0; at < listed.length; at += keysAtOnce) {
       const keys = listed.slice(at, at + keysAtOnce).map(({ key }) => key);
-      yield* this.#read({ keys, values: true }, readKeyValueStream);
+      yield* flatten(this.#read({ keys, values: true }, KeyValueReader));
     }
   }
 
   async find(keys: readonly string[]): Promise<KeyWithValue | undefined> {
     let found: KeyWithValue | undefined;
-    for await (const key of this.#read({ keys, values: true }, readKeyValueStream))
+    for await (const key of flatten(this.#read({ keys, values: true }, KeyValueReader)))
       if (found === undefined || key.modRevision > found.modRevision) found = key;
     return found;
   }
@@ -100,10 +108,10 @@ export class LiveKeys implements KeyReader, Disposable {
     this.session[Symbol.dispose]();
   }
 
-  async *#read<Key>(
+  async *#read<Key extends ListedKey>(
     query: KeysQuery,
-    read: (bytes: AsyncIterable<Buffer>, from: { what: string; node: string }) => AsyncIterable<Key>,
-  ): AsyncGenerator<Key, void, undefined> {
+    Reader: new (from: From) => RecordReader<Key>,
+  ): AsyncGenerator<Iterable<Key>, void, undefined> {
     const { revision, context } = this.#options;
     const { terminal, signal } = context;
     const { node } = this.session;
@@ -114,10 +122,10 @@ export class LiveKeys implements KeyReader, Disposable {
     this.#begun = undefined;
     const reply = begun ?? (await this.session.stream(target, signal));
     const source = sourceOf(reply, node);
-    for await (const key of read(counted(reply.bytes, progress), from)) {
+    for await (const keys of readRecords(counted(reply.bytes, progress), new Reader(from))) {
       // The progress line would get mixed into the results.
       if (terminal.isTerminal) progress.end();
-      yield key;
+      yield keys;
     }
     progress.end();
     warnUnlessConfirmed(source, terminal);

@@ -1,7 +1,7 @@
 /** Selects the keys for a bulk `del`, measures them, and splits them into batches. */
 import { createdSecondsOf } from '../../../core/kubernetes/created-seconds.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
-import { dangersOf } from './dangers.ts';
+import { dangersOf, mayBeDangerous } from './dangers.ts';
 import type { LiveKeys } from './live-keys.ts';
 import { createdText, keyText, type ListedKey } from './reader.ts';
 import type { SelectedKeys } from './selected-keys.ts';
@@ -58,29 +58,32 @@ export async function measure(selection: Selection, reader: LiveKeys, selected: 
   let stride = 1;
   /** The prefix of the previous key, if that key was selected. Keys that we didn't list lie between prefixes. */
   let prefix: string | undefined;
-  const listed: AsyncIterable<Found> = beforeMs === undefined ? reader.keys(prefixes) : reader.timestamps(prefixes);
-  for await (const found of listed) {
-    if (beforeMs !== undefined) {
-      const atMs = createdMs(found);
-      if (Number.isNaN(atMs)) sum.ageless += 1;
-      if (!(atMs < beforeMs)) {
-        prefix = undefined;
-        continue;
+  const listed: AsyncIterable<Iterable<Found>> =
+    beforeMs === undefined ? reader.keyBatches(prefixes) : reader.timestampBatches(prefixes);
+  for await (const batch of listed)
+    for (const found of batch) {
+      if (beforeMs !== undefined) {
+        const atMs = createdMs(found);
+        if (Number.isNaN(atMs)) sum.ageless += 1;
+        if (!(atMs < beforeMs)) {
+          prefix = undefined;
+          continue;
+        }
       }
+      const isAdjacent = prefix !== undefined && found.key.startsWith(prefix);
+      if (!isAdjacent) prefix = prefixes.find((each) => found.key.startsWith(each));
+      selected.add(found.key, isAdjacent);
+      if (selected.isFull) await selected.flush();
+      if (sum.keys % stride === 0) samples.push({ key: found.key, createRevision: 0, modRevision: 0 });
+      if (samples.length > mostSamples) [samples, stride] = [samples.filter((_, at) => at % 2 === 0), 2 * stride];
+      sum.keys += 1;
+      sum.revision = Math.max(sum.revision, found.modRevision);
+      const key = keyText(found);
+      if (resources.size < mostNamed) resources.add(parseKeyName(key, etcdPrefix)?.resource ?? 'other keys');
+      if (dangers.length < mostNamed && mayBeDangerous(key, etcdPrefix))
+        for (const why of await dangersOf({ key, value: undefined, etcdPrefix }, reader))
+          dangers.push(`${key}: ${why}`);
     }
-    const isAdjacent = prefix !== undefined && found.key.startsWith(prefix);
-    if (!isAdjacent) prefix = prefixes.find((each) => found.key.startsWith(each));
-    selected.add(found.key, isAdjacent);
-    if (selected.isFull) await selected.flush();
-    if (sum.keys % stride === 0) samples.push({ key: found.key, createRevision: 0, modRevision: 0 });
-    if (samples.length > mostSamples) [samples, stride] = [samples.filter((_, at) => at % 2 === 0), 2 * stride];
-    sum.keys += 1;
-    sum.revision = Math.max(sum.revision, found.modRevision);
-    const key = keyText(found);
-    if (resources.size < mostNamed) resources.add(parseKeyName(key, etcdPrefix)?.resource ?? 'other keys');
-    if (dangers.length < mostNamed)
-      for (const why of await dangersOf({ key, value: undefined, etcdPrefix }, reader)) dangers.push(`${key}: ${why}`);
-  }
   let sampledBytes = 0;
   for await (const { key, value } of reader.withValues(samples)) sampledBytes += key.length + value.length;
   const sizeBytes = Math.round((sampledBytes * sum.keys) / Math.max(1, samples.length));

@@ -36,7 +36,8 @@ export interface KeyReader {
 }
 
 export function keyText({ key }: Pick<LiveKey, 'key'>): string {
-  return Buffer.from(key, 'latin1').toString('utf8');
+  // Nearly all keys are ASCII, which needs no decoding.
+  return /[^ -~]/.test(key) ? Buffer.from(key, 'latin1').toString('utf8') : key;
 }
 
 /** Encodes text as a key: one character per UTF-8 byte. */

@@ -1,4 +1,5 @@
 import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
 import { createdSecondsOf, onlyCreated } from '../../../core/kubernetes/created-seconds.ts';
 import { KeyRecordWriter } from '../../../core/protocol/key-records.ts';
 import { keyValueOf } from '../../../core/snapshot/keys/key-value-stream.ts';
@@ -26,6 +27,23 @@ test.each([
   ['returns undefined if the JSON is truncated', `{"metadata":{${own},"na`, undefined],
 ])('reading creationTimestamp from JSON %s', (_, text, seconds) => {
   expect(createdSecondsOf(Buffer.from(`ab${text}}`), 2, 2 + text.length)).toBe(seconds);
+});
+
+test('reads a timestamp as Date.parse does, and never finds another time in a damaged one', () => {
+  const read = (time: string) => {
+    const bytes = Buffer.from(`{"metadata":{"creationTimestamp":"${time}"}}`);
+    return createdSecondsOf(bytes, 0, bytes.length);
+  };
+  const seconds = fc.integer({ min: 1, max: 250_000_000_000 });
+  fc.assert(
+    fc.property(seconds, fc.nat(19), fc.constantFrom('0', '1', '3', '6', '9', '/', ':', ' '), (created, at, character) => {
+      const time = `${new Date(1000 * created).toISOString().slice(0, -5)}Z`;
+      expect(read(time)).toBe(created);
+      const damaged = time.slice(0, at) + character + time.slice(at + 1);
+      expect([undefined, Date.parse(damaged) / 1000]).toContain(read(damaged));
+    }),
+    { numRuns: 1000 },
+  );
 });
 
 test.each([1, 127, 128, 1_700_000_000, 250_000_000_000])(

@@ -151,6 +151,11 @@ test.each([
   ['/registry/minions/cp1', { resource: 'nodes', namespace: undefined, name: 'cp1' }],
   ['/registry/example.com/widgets/shop/blue', { resource: 'widgets.example.com', namespace: 'shop', name: 'blue' }],
   ['/registry/clusterroles/shop:reader', { resource: 'clusterroles', namespace: undefined, name: 'shop:reader' }],
+  ['/registry/ingressclasses/nginx', { resource: 'ingressclasses', namespace: undefined, name: 'nginx' }],
+  ['/registry/pods/shop/a/b', { resource: 'pods', namespace: 'shop', name: 'a/b' }],
+  ['/registry/example.com/widgets', undefined],
+  ['/registry/health', undefined],
+  ['/registry2/pods/a/b', undefined],
   ['/other/pods/a/b', undefined],
   ['compact_rev_key', undefined],
 ])('parses the etcd key %s into resource, namespace and name, if it is a Kubernetes object', (key, name) =>

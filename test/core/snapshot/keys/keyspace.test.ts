@@ -140,7 +140,7 @@ test('the external sort merges its temporary files in key order, and takes a dup
         }
         for (const wanted of ['', prefix]) {
           const found: KeyRecord[] = [];
-          for await (const record of mergeRuns(spilled.read(wanted))) found.push(record);
+          for await (const records of mergeRuns(spilled.read(wanted))) found.push(...records);
           expect(found).toEqual(
             [...expected.values()]
               .filter((each) => each.version > 0 && each.key.startsWith(wanted))
