@@ -1,6 +1,7 @@
-/** Times `del` on a flood of custom resources, deleting either all of them or only the older half. */
+/** Times `del` on a flood of custom resources. */
 import { createHash } from 'node:crypto';
 import { rm } from 'node:fs/promises';
+import { getPriority, loadavg } from 'node:os';
 import { join } from 'node:path';
 import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -18,32 +19,43 @@ interface Flood {
   readonly signal: AbortSignal;
 }
 
+const olderThan = 'reports.example.io -n shop --older-than 1d';
+/** Each is a part of `hack/bench`. With half of the objects old, those to delete are scattered among the rest. */
+const forms = {
+  del: { what: '/registry/example.io/reports/ --prefix', oldShare: 1, title: 'by prefix' },
+  'del-older': { what: olderThan, oldShare: 1, title: 'by age' },
+  'del-scattered': { what: olderThan, oldShare: 0.5, title: 'the older half' },
+} as const;
+
 const aimSeconds = 120;
 const keysAtOnce = 125;
 
-export async function measureDeleteFlood(flood: Flood): Promise<Table> {
-  const runs = [await timed(flood, [], flood.keys), await timed(flood, ['--older-than', '1d'], flood.keys / 2)];
-  const slowest = Math.max(...runs.map(({ tookSeconds }) => tookSeconds));
+export async function measureDeleteFlood(flood: Flood, form: keyof typeof forms): Promise<Table> {
+  const { what, oldShare, title } = forms[form];
+  const { tookSeconds, cpuSeconds, row } = await timed(flood, what, flood.keys * oldShare);
   return {
-    title: `Deleting from a flood of ${flood.keys} objects under a NOSPACE alarm, the snapshot included`,
+    title: `Deleting from a flood of ${flood.keys} objects under a NOSPACE alarm, the snapshot included: ${title}`,
     columns: ['command', 'deleted', 'time', 'CPU: plugin', 'agent', 'etcd', 'memory: plugin', 'agent'],
-    rows: runs.map(({ row }) => row),
-    findings: [`The slower one takes ${seconds(slowest)}; the aim is ${aimSeconds} s for a million.`],
+    rows: [row],
+    findings: [
+      `It takes ${seconds(tookSeconds)}, and ${seconds(cpuSeconds)} of CPU in all; the aim is ${aimSeconds} s for a million.`,
+      `The load average was ${(loadavg()[0] ?? NaN).toFixed(1)} at the end, and the run had niceness ${getPriority()}.`,
+    ],
   };
 }
 
-async function timed(flood: Flood, flags: readonly string[], expected: number) {
+async function timed(flood: Flood, what: string, expected: number) {
   const directory = join(flood.directory, 'flood');
   try {
     const etcdDirectory = await directoryOfEtcd();
     await using cluster = await startLocalCluster({ directory, etcdDirectory, members: 1 });
     flood.say(`writing ${flood.keys} objects`);
-    await writeFlood(cluster.member('n1').clientUrl, flood);
+    await writeFlood(cluster.member('n1').clientUrl, { ...flood, oldKeys: expected });
     await new Scene(cluster, etcdDirectory).lowerQuota();
     const { agent, etcd } = cluster.member('n1');
     const used = () => Promise.all([agent, etcd].map(async ({ pid = 0 }) => (await processorSeconds(pid)) ?? NaN));
     const before = await used();
-    const words = ['del', 'reports.example.io', '-A', ...flags];
+    const words = ['del', ...what.split(' ')];
     flood.say(words.join(' '));
     const argv = [pluginProgram, ...words, '--yes', '--cluster-name', 'local'];
     const run = await runTimed(argv, { env: cluster.environment, cwd: directory });
@@ -55,17 +67,21 @@ async function timed(flood: Flood, flags: readonly string[], expected: number) {
       ...[run.seconds, run.processorSeconds, ...ofServers].map(seconds),
       ...[run.peakBytes, (await peakBytes(agent.pid ?? 0)) ?? NaN].map(megabytes),
     ];
-    return { tookSeconds: run.seconds, row };
+    const cpuSeconds = ofServers.reduce((sum, each) => sum + each, run.processorSeconds);
+    return { tookSeconds: run.seconds, cpuSeconds, row };
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
 }
 
 /**
- * Writes custom resources, of which half are old. Their names are hashes, like generated names, so key order says
+ * Writes custom resources, of which `oldKeys` are old. Their names are hashes, like generated names, so key order says
  * nothing about age.
  */
-export async function writeFlood(url: string, { keys, signal }: Pick<Flood, 'keys' | 'signal'>): Promise<void> {
+export async function writeFlood(
+  url: string,
+  { keys, oldKeys, signal }: Pick<Flood, 'keys' | 'signal'> & { readonly oldKeys: number },
+): Promise<void> {
   using etcd = new RawEtcd({ url, credentials: {} });
   const body = new ProtobufWriter();
   const now = `${new Date().toISOString().slice(0, -5)}Z`;
@@ -73,7 +89,7 @@ export async function writeFlood(url: string, { keys, signal }: Pick<Flood, 'key
     signal.throwIfAborted();
     for (let at = first; at < first + keysAtOnce; at += 1) {
       const name = createHash('sha256').update(String(at)).digest('hex').slice(0, 16);
-      const metadata = { creationTimestamp: at < keys / 2 ? '2020-01-01T00:00:00Z' : now, name, namespace: 'shop' };
+      const metadata = { creationTimestamp: at < oldKeys ? '2020-01-01T00:00:00Z' : now, name, namespace: 'shop' };
       const value = JSON.stringify({ apiVersion: 'example.io/v1', kind: 'Report', metadata, spec: 'x'.repeat(300) });
       const key = `/registry/example.io/reports/shop/${name}`;
       body.message(2, (operation) => operation.message(2, (put) => put.text(1, key).text(2, value)));

@@ -30,7 +30,8 @@ import { measureStraight } from './straight.ts';
 const help = `hack/bench: measures saves, restores, reading snapshots, memory and start-up, and writes its parts of test/bench/RESULTS.md.
 
   hack/bench [PART...] [flags]     PARTs: memory, start-up, read-key, fan-out, idle, straight, save, restore, restore-large,
-                                   recover, rejoin, rebuild, read, backup, backup-large, increments, history, del (all)
+                                   recover, rejoin, rebuild, read, backup, backup-large, increments, history,
+                                   del, del-older, del-scattered (all)
 
   --small            small sizes, to try it; RESULTS.md is left alone
   --out FILE         write there instead of test/bench/RESULTS.md
@@ -43,6 +44,7 @@ recover switches two nodes off, and has them back at the end; rebuild wipes all 
 save, straight, restore-large and rejoin fill the lab's etcd, and make it small again; restore-large takes about 12 GB on the lab's disk.
 Let nothing else run meanwhile. Ctrl-C or SIGTERM: what is half done is ended first, and the lab is left as it was; a second one ends it at once.
 `;
+const delParts = ['del', 'del-older', 'del-scattered'] as const;
 const parts = [
   'memory',
   'start-up',
@@ -61,7 +63,7 @@ const parts = [
   'backup-large',
   'increments',
   'history',
-  'del',
+  ...delParts,
 ] as const;
 /** Parts that don't need the lab. */
 const withoutLab: ReadonlySet<Part> = new Set([
@@ -71,7 +73,7 @@ const withoutLab: ReadonlySet<Part> = new Set([
   'backup-large',
   'increments',
   'history',
-  'del',
+  ...delParts,
 ]);
 const labParts: readonly Part[] = [
   'read-key',
@@ -191,7 +193,7 @@ async function bench(wanted: readonly Part[]): Promise<void> {
     await measure('increments', async () => [await measureIncrements(increments)]);
     await measure('history', async () => [await measureHistory({ ...backup, minutes: small ? 30 : 1440 })]);
     const flood = { directory, keys: small ? 100_000 : 1_000_000, say, signal: stop.signal };
-    await measure('del', async () => [await measureDeleteFlood(flood)]);
+    for (const part of delParts) await measure(part, async () => [await measureDeleteFlood(flood, part)]);
     const heldBytes = small ? [30e6, 60e6] : [100e6, 1e9, 4e9];
     await measure('memory', async () => [
       await measureMemory({ directory, sizesBytes: heldBytes, say, signal: stop.signal }),
