@@ -36,12 +36,17 @@ test('reads a timestamp as Date.parse does, and never finds another time in a da
   };
   const seconds = fc.integer({ min: 1, max: 250_000_000_000 });
   fc.assert(
-    fc.property(seconds, fc.nat(19), fc.constantFrom('0', '1', '3', '6', '9', '/', ':', ' '), (created, at, character) => {
-      const time = `${new Date(1000 * created).toISOString().slice(0, -5)}Z`;
-      expect(read(time)).toBe(created);
-      const damaged = time.slice(0, at) + character + time.slice(at + 1);
-      expect([undefined, Date.parse(damaged) / 1000]).toContain(read(damaged));
-    }),
+    fc.property(
+      seconds,
+      fc.nat(19),
+      fc.constantFrom('0', '1', '3', '6', '9', '/', ':', ' '),
+      (created, at, character) => {
+        const time = `${new Date(1000 * created).toISOString().slice(0, -5)}Z`;
+        expect(read(time)).toBe(created);
+        const damaged = time.slice(0, at) + character + time.slice(at + 1);
+        expect([undefined, Date.parse(damaged) / 1000]).toContain(read(damaged));
+      },
+    ),
     { numRuns: 1000 },
   );
 });
