@@ -42,7 +42,9 @@ export async function bringUp(
     const issue = () => (withKubeadm ? issueKubeletClient(target) : issueFiles(machine, target));
     const issued = old.units.length === 0 ? issue() : reissueFiles(made.files, machine, target);
     await setUp(await logins.to(destination), { ...made, issued, withKubeadm, old });
-    progress.state(`${machine.name}: certificates, kubeconfigs and manifests are in place`);
+    progress.state(
+      `${machine.name}: certificates, kubeconfigs and ${old.units.length === 0 ? 'manifests' : 'units'} are in place`,
+    );
   };
   const install = { name, ...(port === undefined ? {} : { port }), timeout: '120', life: '365d' };
   const brought = await bringAgents({

@@ -69,7 +69,7 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
     ),
     phaseOf(
       'start-control-plane',
-      'the other API servers, controller-managers and schedulers; a write and a read',
+      `${others.length === 0 ? 'controller-manager and scheduler' : 'the other API servers, controller-managers and schedulers'}; a write and a read`,
       [
         start(first, controlPlane.slice(1)),
         { node: first.name, does: { kind: 'canary', apiServer } },
