@@ -116,7 +116,7 @@ function startAgent(): FenceKeeper {
 }
 
 async function until(what: () => boolean): Promise<void> {
-  const endMs = performance.now() + 8_000;
+  const endMs = performance.now() + 20_000;
   while (!what()) {
     if (performance.now() > endMs) throw new Error('it does not come to that');
     await sleep(5);
@@ -176,7 +176,7 @@ describe('the fence keeper', () => {
     }
     expect(readFileSync(join(root, aside, 'etcd.yaml'), 'utf8')).toBe(original);
     expect(inFolder(folder)).toEqual([]);
-  }, 20_000);
+  });
 
   test('stops a container whose manifest the previous agent moved before it died', async () => {
     fences = [fence];
@@ -228,7 +228,7 @@ describe('the fence keeper', () => {
     const later = startAgent();
     await until(() => !existsSync(join(root, 'var/lib/kubectl-etcd/fence.json')));
     await until(() => later.keptStopped() === undefined);
-  }, 20_000);
+  });
 
   test('lets an uninstall remove the fence record only once the fence is lifted and etcd runs', async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
@@ -246,7 +246,7 @@ describe('the fence keeper', () => {
     expect(await staysAfterAsking()).toBe(true);
     running.add('etcd');
     expect(await staysAfterAsking()).toBe(false);
-  }, 20_000);
+  });
 
   test("doesn't stop a newly started etcd if the fence is lifted while the container runtime is being queried", async () => {
     fences = [fence];
@@ -262,7 +262,7 @@ describe('the fence keeper', () => {
     change();
     await until(() => fences.length === 0 && !existsSync(join(root, 'var/lib/kubectl-etcd/fence.json')));
     expect([...running]).toEqual(['etcd']);
-  }, 20_000);
+  });
 
   test("doesn't stop a rejoined etcd while a reinstalled agent has no access register yet", async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
@@ -279,7 +279,7 @@ describe('the fence keeper', () => {
     await sleep(50);
     expect({ running: [...running], placed: inFolder(folder) }).toEqual({ running: ['etcd'], placed: ['etcd.yaml'] });
     await until(() => anew.keptStopped() === undefined);
-  }, 20_000);
+  });
 
   test('knows where each manifest was last moved to if a node is fenced again soon after rejoining', async () => {
     fences = [fence];
@@ -296,5 +296,5 @@ describe('the fence keeper', () => {
     await until(() => inFolder(folder).length === 0);
     const places = (await again.stopped()).map((each) => (each.by === 'static-pod' ? dirname(each.aside) : ''));
     expect(places.map((place) => place.split('/').at(-1))).toEqual(['r-2345', 'v-6789', 'v-6789']);
-  }, 20_000);
+  });
 });

@@ -1,5 +1,5 @@
 /** SSH servers with a hung file system: they answer keepalives, but not file requests. */
-import { afterEach, expect, test } from '@jest/globals';
+import { afterEach, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import ssh2 from 'ssh2';
@@ -10,18 +10,20 @@ import { inPieces } from '../../suites/store.ts';
 const { STATUS_CODE: status } = ssh2.utils.sftp;
 const never = new AbortController().signal;
 let server: ssh2.Server | undefined;
-afterEach(() => void server?.close());
+afterEach(() => {
+  jest.useRealTimers();
+  server?.close();
+});
 
-/** @param serve registers the handlers; if undefined, SFTP never starts. */
-async function storeOn(serve: ((sftp: SFTPWrapper) => void) | undefined) {
-  const { private: key, public: publicKey } = ssh2.utils.generateKeyPairSync('ed25519');
+/** @param serve answers the request for SFTP, which starts only if it calls `begin`. */
+async function storeOn(serve: (begin: () => SFTPWrapper) => void) {
+  // Not Ed25519: ssh2 can't read about one in 256 of the Ed25519 keys that it generates.
+  const { private: key, public: publicKey } = ssh2.utils.generateKeyPairSync('ecdsa', { bits: 256 });
   server = new ssh2.Server({ hostKeys: [key] }, (client) => {
     client.on('error', () => undefined);
     client.on('authentication', (login) => login.accept());
     client.on('session', (accept) => {
-      accept().on('sftp', (begin) => {
-        if (serve !== undefined) serve(begin());
-      });
+      accept().on('sftp', serve);
     });
   });
   server.listen(0, '127.0.0.1');
@@ -36,7 +38,8 @@ async function storeOn(serve: ((sftp: SFTPWrapper) => void) | undefined) {
 
 test('ends an aborted write promptly when the rename hangs', async () => {
   const naming = Promise.withResolvers<unknown>();
-  const store = await storeOn((sftp) => {
+  const store = await storeOn((begin) => {
+    const sftp = begin();
     const done = (request: number) => sftp.status(request, status.OK);
     sftp.on('LSTAT', (request) => sftp.status(request, status.NO_SUCH_FILE));
     sftp.on('OPEN', (request) => sftp.handle(request, Buffer.from('h')));
@@ -54,8 +57,9 @@ test('ends an aborted write promptly when the rename hangs', async () => {
 }, 15_000);
 
 test('times out if the server accepts the login but never starts SFTP', async () => {
-  const store = await storeOn(undefined);
+  jest.useFakeTimers({ advanceTimers: true, doNotFake: ['nextTick', 'queueMicrotask', 'setImmediate'] });
+  const store = await storeOn(() => jest.advanceTimersByTime(10_000));
   const what = expect.stringContaining('does not start SFTP') as unknown;
   await expect(store.stat('one', never)).rejects.toMatchObject({ reason: 'store-failed', what });
   await store.close();
-}, 30_000);
+});

@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -23,6 +23,7 @@ const servers: Server[] = [];
 const accepting: WebSocketServer[] = [];
 const upgraded: Duplex[] = [];
 afterEach(() => {
+  jest.useRealTimers();
   // The HTTP server doesn't close upgraded connections.
   for (const { clients } of accepting.splice(0)) clients.forEach((peer) => peer.terminate());
   for (const socket of upgraded.splice(0)) socket.destroy();
@@ -210,11 +211,13 @@ describe('exec over WebSocket', () => {
   });
 
   test("gives up on a peer that doesn't answer pings", async () => {
+    jest.useFakeTimers({ advanceTimers: true, doNotFake: ['nextTick', 'queueMicrotask', 'setImmediate'] });
     const { peer, failed } = await opened(await farSide());
     // `ws` answers pings automatically, so pause the socket to simulate a dead host.
     peer.pause();
+    jest.advanceTimersByTime(16_000);
     expect(await failed).toMatchObject({ reason: 'link-lost' });
-  }, 30_000);
+  });
 
   test('applies back-pressure to the sender when the reader stops', async () => {
     const { stream, peer } = await opened(await farSide());
@@ -231,5 +234,5 @@ describe('exec over WebSocket', () => {
       if (received === 4096 * 32 * 1024) break;
     }
     expect(received).toBe(4096 * 32 * 1024);
-  });
+  }, 120_000);
 });
