@@ -7,6 +7,9 @@ import { describe, test } from '@jest/globals';
 
 export const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 
+/** How many runs a costly property gets: `all` with `--all`, and otherwise a quarter of that. */
+export const runs = (all: number): number => (everything ? all : Math.ceil(all / 4));
+
 export const testAll = everything ? test : test.skip;
 export const testAllConcurrent = everything ? test.concurrent : test.concurrent.skip;
 

@@ -1,13 +1,15 @@
 import { describe, expect, test } from '@jest/globals';
 import { Ticks } from '../../../core/backup/cron.ts';
 import type { RetentionRules } from '../../../core/backup/retention/rules.ts';
+import { everything } from '../../local/tier.ts';
 import { simulate } from './simulated-cluster.ts';
 
+const days = everything ? 200 : 100;
 const minuteMs = 60_000;
 const nodes = ['cp1', 'cp2', 'cp3'];
 
 /** Simulates agents that die, mostly mid-backup, along with network partitions and store outages. */
-describe('in a 200-day simulation with faults, no backup is missed or left duplicated, and the store is never emptied,', () => {
+describe(`in a ${days}-day simulation with faults, no backup is missed or left duplicated, and the store is never emptied,`, () => {
   test.each<[string, RetentionRules, string, readonly string[]]>([
     ['a rule that keeps the last 3 backups', { last: 3 }, '0 */4 * * *', nodes],
     ['a rule that keeps only the last backup', { last: 1 }, '0 */6 * * *', nodes],
@@ -25,7 +27,7 @@ describe('in a 200-day simulation with faults, no backup is missed or left dupli
   ])('with %s', (_, rules, cron, those) => {
     const found = simulate({
       seed: 20_261_121,
-      days: 200,
+      days,
       nodes: those,
       rules,
       task: {
@@ -42,12 +44,12 @@ describe('in a 200-day simulation with faults, no backup is missed or left dupli
     expect(found.leftTwice).toEqual([]);
     expect(found.emptied).toEqual([]);
     // Check that the simulation really injected faults.
-    expect(found.ticks).toBeGreaterThanOrEqual(199);
-    expect(found.deaths).toBeGreaterThan(40);
-    expect(found.failed).toBeGreaterThan(2);
+    expect(found.ticks).toBeGreaterThanOrEqual(days - 1);
+    expect(found.deaths).toBeGreaterThan(days / 5);
+    expect(found.failed).toBeGreaterThan(days / 100);
     if (those.length > 1) {
       expect(found.twice).toBeGreaterThan(0);
-      expect(found.takenOver).toBeGreaterThan(8);
+      expect(found.takenOver).toBeGreaterThan(days / 25);
     }
   });
 });

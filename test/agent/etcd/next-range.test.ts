@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { nextRange } from '../../../agent/etcd/next-range.ts';
 import type { KeyRange } from '../../../agent/etcd/member-client.ts';
+import { runs } from '../../local/tier.ts';
 
 const start = { from: Buffer.from([0]), end: Buffer.from([0]) };
 
@@ -43,17 +44,20 @@ function listed(keys: readonly Buffer[], limit: number) {
 const sorted = (names: readonly string[]) =>
   names.map((name) => Buffer.from(name, 'latin1')).sort((one, other) => one.compare(other));
 
+/** Comparing one text is much faster than comparing thousands of buffers. */
+const inHex = (keys: readonly Buffer[]) => keys.map((key) => key.toString('hex')).join('\n');
+
 const part = fc.constantFrom('a', 'b', '/', '\u00ff', '\0');
 const names = fc.uniqueArray(fc.string({ unit: part, minLength: 1, maxLength: 8 }), { maxLength: 60 });
 
 test("paging through etcd's keys returns every key once, in order", () => {
   const meetsAll = (all: readonly string[], limit: number) => {
     const keys = sorted(all);
-    expect(listed(keys, limit).found).toEqual(keys);
+    expect(inHex(listed(keys, limit).found)).toBe(inHex(keys));
   };
   fc.assert(
     fc.property(names, (few) => meetsAll(few, 3)),
-    { numRuns: 1000 },
+    { numRuns: runs(1000) },
   );
   // Enough keys to trigger narrowing, mixed with random ones. The first page ends within a prefix that has a 0xff byte.
   const many = (count: number, beginning: string) => Array.from({ length: count }, (_, at) => `${beginning}${at}`);
@@ -66,7 +70,7 @@ test("paging through etcd's keys returns every key once, in order", () => {
   meetsAll(much, 500);
   fc.assert(
     fc.property(names, (few) => meetsAll([...new Set([...few, ...much])], 500)),
-    { numRuns: 15 },
+    { numRuns: runs(15) },
   );
 });
 

@@ -2,6 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Ticks } from '../../../core/backup/cron.ts';
 import { Failure } from '../../../core/failure.ts';
+import { runs } from '../../local/tier.ts';
 
 const iso = (timeMs: number | undefined) => (timeMs === undefined ? undefined : new Date(timeMs).toISOString());
 const at = (text: string) => Date.parse(text);
@@ -60,7 +61,7 @@ test('returns the same firing times with a warm cache as with a cold one', () =>
         expect(last <= time && time < next).toBe(true);
       }
     }),
-    { numRuns: 30 },
+    { numRuns: runs(30) },
   );
 });
 

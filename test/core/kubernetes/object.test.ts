@@ -10,6 +10,7 @@ import { readStatus } from '../../../core/snapshot/file/status.ts';
 import { readKey, readKeys, readValue } from '../../../core/snapshot/keys/keyspace.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 import { fixtures, inMemory, readFixture } from '../snapshot/fixtures/fixtures.ts';
+import { runs, testAll } from '../../local/tier.ts';
 
 let database: Database;
 let served: { kind: string }[];
@@ -100,7 +101,7 @@ describe('decoding a value with unknown content', () => {
     expect(decodeObject(envelope(kind, Buffer.from(raw)))).toMatchObject({ form: 'protobuf', kind, object, unknown });
   });
 
-  test('handles an object with more fields than JavaScript allows arguments in one call', () => {
+  testAll('handles an object with more fields than JavaScript allows arguments in one call', () => {
     const kind = new ProtobufWriter().text(1, 'v1').text(2, 'Gadget').take();
     const gadget = new ProtobufWriter();
     for (let field = 1; field <= 150_000; field += 1) gadget.number(field, 1);
@@ -128,7 +129,7 @@ test('never throws on random bytes or corrupted real objects', async () => {
       fc.uint8Array({ maxLength: 300 }),
       (bytes) => void decodeObject(Buffer.concat([Buffer.from('k8s\0'), bytes])),
     ),
-    { numRuns: 2000 },
+    { numRuns: runs(2000) },
   );
   fc.assert(
     fc.property(
@@ -140,7 +141,7 @@ test('never throws on random bytes or corrupted real objects', async () => {
         stringifyExactly(decodeObject(changed));
       },
     ),
-    { numRuns: 3000 },
+    { numRuns: runs(3000) },
   );
 });
 

@@ -8,6 +8,7 @@ import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { blockKind } from '../../../core/protocol/block-format.ts';
 import type { Compression } from '../../../core/protocol/block-format.ts';
+import { runs } from '../../local/tier.ts';
 
 const from = { what: 'the test stream', node: 'cp1' };
 
@@ -69,7 +70,7 @@ describe('the block stream format', () => {
           expect((await read(recut(Buffer.concat(blocks), sizes))).equals(Buffer.concat(pieces))).toBe(true);
         },
       ),
-      { numRuns: 100 },
+      { numRuns: runs(100) },
     );
   });
 
@@ -147,7 +148,7 @@ describe('the block stream format', () => {
       fc.asyncProperty(fc.uint8Array({ maxLength: 400 }), async (bytes) => {
         await expect(read([Buffer.from(bytes)])).rejects.toBeInstanceOf(Failure);
       }),
-      { numRuns: 2000 },
+      { numRuns: runs(2000) },
     );
     await expect(read([Buffer.from('01ffffffffffffffff', 'hex')])).rejects.toMatchObject({ reason: 'stream-damaged' });
   });

@@ -7,6 +7,7 @@ import { Failure } from '../../../core/failure.ts';
 import { seal, sealedSuffix } from '../../../core/seal/seal.ts';
 import type { SealOptions } from '../../../core/seal/seal.ts';
 import { unseal } from '../../../core/seal/unseal.ts';
+import { runs, testEach } from '../../local/tier.ts';
 
 let identity: string;
 let recipient: string;
@@ -74,20 +75,24 @@ describe('sealing (compressing and encrypting)', () => {
     }
   });
 
-  test('round-trips data of several compression blocks, even if the last block is full', async () => {
-    const mebibyte = 1024 ** 2;
-    const plain = Buffer.concat(
-      Array.from({ length: 28 }, (_, number) =>
-        Buffer.concat([randomBytes(1024), Buffer.alloc(mebibyte - 1024, number)]),
-      ),
-    );
-    for (const compress of ['zstd', 'gzip'] as const)
-      for (const sizeBytes of [27.5 * mebibyte, plain.length]) {
-        const part = plain.subarray(0, sizeBytes);
-        const stored = await sealed(part, { compress, encryptTo: [] }, 300_000);
-        expect((await unsealed(stored)).equals(part)).toBe(true);
-      }
-  });
+  testEach(['12', '28'], ['12'])(
+    'round-trips %s MiB in several compression blocks, even if the last block is full',
+    async (mebibytes) => {
+      const mebibyte = 1024 ** 2;
+      const plain = Buffer.concat(
+        Array.from({ length: Number(mebibytes) }, (_, number) =>
+          Buffer.concat([randomBytes(1024), Buffer.alloc(mebibyte - 1024, number)]),
+        ),
+      );
+      for (const compress of ['zstd', 'gzip'] as const)
+        for (const sizeBytes of [plain.length - mebibyte / 2, plain.length]) {
+          const part = plain.subarray(0, sizeBytes);
+          const stored = await sealed(part, { compress, encryptTo: [] }, 300_000);
+          expect((await unsealed(stored)).equals(part)).toBe(true);
+        }
+    },
+    180_000,
+  );
 
   test('round-trips arbitrary bytes in arbitrary chunks', async () => {
     const options = fc.record({
@@ -101,7 +106,7 @@ describe('sealing (compressing and encrypting)', () => {
         const stored = await sealed(plain, how, into);
         expect((await unsealed(stored, [identity], from)).equals(plain)).toBe(true);
       }),
-      { numRuns: 200 },
+      { numRuns: runs(200) },
     );
   });
 
@@ -204,7 +209,7 @@ describe('unsealing bad input', () => {
         const expected = bit >> 3 < 22 ? ['none'] : ['seal-damaged', 'seal-wrong-identity'];
         expect(expected).toContain(await reasonOf(unsealed(damaged)));
       }),
-      { numRuns: 150 },
+      { numRuns: runs(150) },
     );
   });
 
@@ -224,7 +229,7 @@ describe('unsealing bad input', () => {
           );
           expect(['seal-damaged', 'seal-window-too-large', 'none']).toContain(reason);
         }),
-        { numRuns: 100 },
+        { numRuns: runs(100) },
       );
   });
 
@@ -239,7 +244,7 @@ describe('unsealing bad input', () => {
           expect(await reasonOf(unsealed(sample.subarray(0, keptBytes)))).toBe('seal-damaged');
         },
       ),
-      { numRuns: 100 },
+      { numRuns: runs(100) },
     );
     const tails = [Buffer.alloc(1), Buffer.from('x'), Buffer.alloc(70_000), randomBytes(100)];
     for (const sample of samples)

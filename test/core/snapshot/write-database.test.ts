@@ -4,6 +4,7 @@ import { checkDatabase } from '../../../core/bbolt/check.ts';
 import { Database } from '../../../core/bbolt/database.ts';
 import { scanLeaves } from '../../../core/bbolt/scan.ts';
 import { writeDatabase } from '../../../core/bbolt/write-database.ts';
+import { runs } from '../../local/tier.ts';
 import { writeSnapshot } from './fixtures/bbolt-writer.ts';
 import { inMemory, readFixture } from './fixtures/fixtures.ts';
 
@@ -71,6 +72,6 @@ test('round-trips arbitrary buckets', async () => {
       const original = writeSnapshot(content);
       await expectSame(await rewritten(original, pageBytes), original);
     }),
-    { numRuns: 150 },
+    { numRuns: runs(150) },
   );
 });

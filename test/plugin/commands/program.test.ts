@@ -7,10 +7,16 @@ import { kubectlEtcd } from '../../../plugin/commands/program.ts';
 import { inOrder } from '../../../plugin/commands/word-order.ts';
 import { knowEtcd } from '../../../plugin/inspect/other-etcd.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
+import { everything } from '../../local/tier.ts';
 
-/** Captures the output of a command line that runs no action. */
+const known = new Map<string, ReturnType<typeof saidBy>>();
+
+/** Captures the output of a command line that runs no action. Each line runs once, because a full build is slow. */
 async function said(...argv: string[]) {
-  return await saidBy(undefined, argv);
+  const line = JSON.stringify(argv);
+  const result = known.get(line) ?? saidBy(undefined, argv);
+  known.set(line, result);
+  return await result;
 }
 
 /** Like `said`, with only the commands in `named` fully built. */
@@ -140,7 +146,9 @@ describe.each(commands.filter((path) => path.length > 0))('the examples of kubec
     for (const [, line = ''] of examples) {
       expect(line.split(' ').slice(0, path.length)).toEqual(path);
       const argv = [...line.matchAll(/"([^"]*)"|(\S+)/g)].map(([, quoted, word]) => quoted ?? word ?? '');
-      expect(String((await said(...argv)).thrown)).toBe('Error: no action was to be reached');
+      expect(String((await saidBy(everything ? undefined : argv, argv)).thrown)).toBe(
+        'Error: no action was to be reached',
+      );
     }
   });
 });

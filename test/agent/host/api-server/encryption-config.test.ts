@@ -4,6 +4,7 @@ import { inspect } from 'node:util';
 import { readEncryptionConfiguration } from '../../../../agent/host/api-server/encryption-config.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { scratchRoot } from '../fs/scratch-root.ts';
+import { runs } from '../../../local/tier.ts';
 
 const secret = 'c2VjcmV0IGlzIHNlY3VyZSwgb3IgaXMgaXQ/Cg==';
 const configuration = `apiVersion: apiserver.config.k8s.io/v1
@@ -165,7 +166,7 @@ describe("reading the API server's encryption configuration", () => {
         for (let from = 0; from + 8 <= secret.length; from += 1)
           expect(shown).not.toContain(secret.slice(from, from + 8));
       }),
-      { numRuns: 300 },
+      { numRuns: runs(300) },
     );
   }, 120_000);
 });

@@ -5,6 +5,7 @@ import { readCommandLine } from '../../../../agent/host/options/flags.ts';
 import { setEtcdFlags } from '../../../../agent/host/static-pod/edit-manifest.ts';
 import { etcdContainer, parseManifest } from '../../../../agent/host/static-pod/static-manifest.ts';
 import { Failure } from '../../../../core/failure.ts';
+import { runs } from '../../../local/tier.ts';
 import { kubeadm131 } from './manifests.ts';
 import { oddManifest, values } from './odd-manifests.ts';
 import type { OddManifest } from './odd-manifests.ts';
@@ -76,7 +77,7 @@ describe('editing a manifest of any layout', () => {
         if (manifest.style === 'block' && !manifest.text.includes('>-'))
           expect(isWithin(untouched(manifest.text, [...wanted.keys()]), after.split('\n'))).toBe(true);
       }),
-      { numRuns: 1000 },
+      { numRuns: runs(1000) },
     );
   });
 
@@ -88,7 +89,7 @@ describe('editing a manifest of any layout', () => {
         const out = new Map([...added.keys()].map((name) => [name, undefined]));
         expect(setEtcdFlags(setEtcdFlags(manifest.text, added), out)).toBe(manifest.text);
       }),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 
@@ -106,7 +107,7 @@ describe('editing a manifest of any layout', () => {
         if (text.includes('\r\n')) expect(after).not.toMatch(/[^\r]\n/);
         else expect(after).not.toContain('\r');
       }),
-      { numRuns: 300 },
+      { numRuns: runs(300) },
     );
   });
 });
@@ -124,6 +125,6 @@ test('editing a randomly damaged manifest either succeeds or throws a Failure', 
           expect(['manifest-unreadable', 'manifest-not-editable']).toContain((thrown as Failure).reason);
         }
     }),
-    { numRuns: 500 },
+    { numRuns: runs(500) },
   );
 });

@@ -5,6 +5,7 @@ import { etcdContainer, parseManifest } from '../../../../agent/host/static-pod/
 import type { EtcdContainer } from '../../../../agent/host/static-pod/static-manifest.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { cpuMsOf } from '../../../local/time-limits.ts';
+import { runs } from '../../../local/tier.ts';
 import { kubeadm120, kubeadm131, kubeadm136, podWith } from './manifests.ts';
 
 const read = (text: string): EtcdContainer | undefined => {
@@ -136,7 +137,7 @@ describe('the manifest parser finishes quickly and throws nothing but a Failure,
   test('any bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 2000 }), (bytes) => quiet(Buffer.from(bytes))),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 
@@ -167,7 +168,7 @@ describe('the manifest parser finishes quickly and throws nothing but a Failure,
     );
     fc.assert(
       fc.property(fc.array(token, { maxLength: 200 }), (tokens) => quiet(Buffer.from(`kind: Pod\n${tokens.join('')}`))),
-      { numRuns: 1000 },
+      { numRuns: runs(1000) },
     );
   });
 
@@ -177,7 +178,7 @@ describe('the manifest parser finishes quickly and throws nothing but a Failure,
       fc.property(at, at, fc.string({ maxLength: 20 }), (one, other, insert) =>
         quiet(Buffer.from(kubeadm131.slice(0, one) + insert + kubeadm131.slice(other))),
       ),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 
@@ -186,7 +187,7 @@ describe('the manifest parser finishes quickly and throws nothing but a Failure,
       fc.property(fc.jsonValue(), fc.jsonValue(), fc.jsonValue(), (metadata, containers, volumes) =>
         quiet(Buffer.from(JSON.stringify({ kind: 'Pod', metadata, spec: { containers, volumes } }))),
       ),
-      { numRuns: 500 },
+      { numRuns: runs(500) },
     );
   });
 

@@ -1,4 +1,4 @@
-/** Interrupts the certificate exchange at each rename on a real disk, then resumes or undoes it. */
+/** Interrupts the certificate exchange at each rename on a real file system, then resumes or undoes it. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import {
   existsSync,
@@ -23,6 +23,7 @@ import { clientProfile } from '../../../../core/operation/certificate-profile.ts
 import type { StepOf } from '../../../../core/operation/steps.ts';
 import { X509Certificate } from 'node:crypto';
 import { issueCertificate, makeAuthority, newKeys } from '../../../../core/access/certificates.ts';
+import { everything } from '../../../local/tier.ts';
 
 let root = '';
 const pki = '/etc/kubernetes/pki/etcd';
@@ -30,7 +31,8 @@ const at = (path: string) => join(root, path);
 const write = (name: string, text: string, mode = 0o644) => writeFileSync(at(`${pki}/${name}`), text, { mode });
 const read = (path: string) => readFileSync(at(path), 'utf8');
 beforeEach(() => {
-  root = mkdtempSync('/tmp/exc-');
+  // Waiting for a busy disk to sync takes most of the time, so only `--all` uses one.
+  root = mkdtempSync(!everything && existsSync('/dev/shm') ? '/dev/shm/exc-' : '/tmp/exc-');
   mkdirSync(at(pki), { recursive: true });
   const authority = makeAuthority({ clusterName: 'etcd', nowMs: Date.now() - 1e10 });
   write('ca.crt', authority.certificate);
@@ -120,7 +122,7 @@ test('no certificate or key file is ever missing while it is being replaced or r
   Atomics.store(looked, 0, 1);
   await once(looker, 'exit');
   expect({ missing: Atomics.load(looked, 2) }).toEqual({ missing: 0 });
-});
+}, 180_000);
 
 test('creates missing certificates and keys, and removes them again on undo', async () => {
   for (const { certFile, keyFile } of pairFiles) for (const file of [certFile, keyFile]) rmSync(at(file));

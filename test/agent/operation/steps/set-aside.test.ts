@@ -8,9 +8,12 @@ import { dirname, join } from 'node:path';
 import { HostRoot } from '../../../../agent/host/fs/root.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { DataPlaces } from '../../../../core/operation/places.ts';
+import { everything } from '../../../local/tier.ts';
 import { Killed, stoppable } from './stoppable-files.ts';
 
-// These tests try every pair of interruptions, which takes thousands of file operations.
+// Trying every pair of interruptions takes thousands of file operations, so only `--all` does.
+// Other runs try every third pair.
+const stride = everything ? 1 : 3;
 jest.setTimeout(180_000);
 
 const stop = stoppable();
@@ -134,7 +137,7 @@ describe.each(nodes)('setting the data aside on a node with %s:', (_, node) => {
     const before = new Scene(node).files();
     let ended = false;
     for (let after = 0; !ended; after += 1)
-      for (let back = 0; ; back += 1) {
+      for (let back = after % stride; ; back += stride) {
         const scene = new Scene(node);
         ended = await scene.run('apply', after);
         const undone = await scene.run('undo', back);

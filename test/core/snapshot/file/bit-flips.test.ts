@@ -8,7 +8,7 @@ import { verifySnapshot } from '../../../../core/snapshot/file/verify.ts';
 import { everything } from '../../../local/tier.ts';
 import { flipped, inMemory, readFixture, resealed, structuresOf, withFreelist } from '../fixtures/fixtures.ts';
 
-const flips = everything ? 10_000 : 100;
+const flips = everything ? 10_000 : 30;
 const timeoutMs = 600_000;
 
 const snapshots: [name: string, make: () => Promise<Buffer>][] = [

@@ -11,6 +11,7 @@ import { revisionKey } from '../../../../core/snapshot/revision.ts';
 import { ProtobufWriter } from '../../../bench/protobuf-writer.ts';
 import { writeSnapshot } from '../fixtures/bbolt-writer.ts';
 import { flipped, inMemory, readFixture, resealed } from '../fixtures/fixtures.ts';
+import { runs } from '../../../local/tier.ts';
 
 const pageBytes = 4096;
 
@@ -48,7 +49,7 @@ describe('the page check agrees with snapshot verify', () => {
     const flip = fc.asyncProperty(fc.nat(snapshot.length - 33), fc.nat(7), async (offset, bit) => {
       await isDamaged(flipped(snapshot, offset, bit));
     });
-    await fc.assert(flip, { numRuns: 150 });
+    await fc.assert(flip, { numRuns: runs(150) });
   });
 
   test('when both meta pages are zeroed', async () => {

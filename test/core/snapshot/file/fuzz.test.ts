@@ -6,7 +6,7 @@ import { mutated } from '../../../fuzz/mutate.ts';
 import { targets } from '../../../fuzz/targets.ts';
 import { everything } from '../../../local/tier.ts';
 
-const rounds = everything ? 200_000 : 3_000;
+const rounds = everything ? 200_000 : 750;
 let corpus: Awaited<ReturnType<typeof readCorpus>>;
 beforeAll(async () => {
   corpus = await readCorpus();

@@ -13,6 +13,7 @@ import { readKey, readKeys } from '../../../../core/snapshot/keys/keyspace.ts';
 import type { KeyRecord } from '../../../../core/snapshot/keys/keyspace.ts';
 import { SeededRandom } from '../../../bench/seeded-random.ts';
 import { flipped, readFixture, temporaryFile } from '../fixtures/fixtures.ts';
+import { runs } from '../../../local/tier.ts';
 
 let directory = '';
 beforeAll(async () => {
@@ -68,7 +69,7 @@ test('the on-disk key index finds the same keys as a sorted list', async () => {
         expect(await index.get(`${prefix}none`)).toBeUndefined();
       },
     ),
-    { numRuns: 60 },
+    { numRuns: runs(60) },
   );
 });
 
@@ -163,7 +164,7 @@ describe('reading keys through the index', () => {
         expect(await gathered(indexedKeys(options))).toEqual(scanned);
         expect((await readFile(indexPath)).equals(whole)).toBe(true);
       }),
-      { numRuns: 60 },
+      { numRuns: runs(60) },
     );
   }, 60_000);
 

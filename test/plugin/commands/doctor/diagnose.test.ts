@@ -3,6 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import { runs } from '../../../local/tier.ts';
 import {
   agentSilent,
   certificate,
@@ -377,7 +378,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
         // Don't report a healthy cluster when nothing is known.
         if (changes.every((change) => change !== undefined)) expect(exit).toBe(1);
       }),
-      { numRuns: 300 },
+      { numRuns: runs(300) },
     );
   });
 

@@ -22,6 +22,7 @@ import { findStored } from '../../../../plugin/snapshot-source/stored-snapshot.t
 import { admit, judge, verdictOf } from '../../../../plugin/snapshot-source/trust.ts';
 import type { Refused, Verdict } from '../../../../plugin/snapshot-source/trust.ts';
 import { manifestOf, prod, test7 } from '../../plans/restore/facts.ts';
+import { testAll } from '../../../local/tier.ts';
 import { store, snapshot, trust, signal, of, each, catalogOf, told } from './catalogs.ts';
 
 describe('resolving "latest"', () => {
@@ -319,7 +320,7 @@ describe('deletion protects the newest verified snapshot', () => {
     ]);
   });
 
-  test('prune handles more snapshots than a function call can take as arguments', async () => {
+  testAll('prune handles more snapshots than a function call can take as arguments', async () => {
     const one = snapshot('10:00');
     const entries = Array.from({ length: 150_000 }, (_, at) => ({ store, entry: { ...one.entry, name: `${at}` } }));
     const judged = await judgeAll(
