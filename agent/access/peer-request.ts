@@ -1,9 +1,11 @@
 import { once } from 'node:events';
 import { connect, constants } from 'node:http2';
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from 'node:http2';
+import { finished } from 'node:stream';
 import type { TLSSocket } from 'node:tls';
 import { dialAgent, type DialCredentials, type DialTarget } from '../../core/access/dial.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
+import { Arriving } from '../../core/protocol/arriving.ts';
 
 /** Flow-control window, kept small so that a forwarded snapshot doesn't pile up in memory. */
 const windowBytes = 1024 * 1024;
@@ -59,6 +61,8 @@ function sessionOver(socket: TLSSocket): ClientHttp2Session {
     settings: { initialWindowSize: windowBytes, enablePush: false },
   });
   session.on('error', () => undefined);
+  // The setting covers only streams. The connection's own window would allow 64 KiB per round trip.
+  session.once('connect', () => session.destroyed || session.setLocalWindowSize(windowBytes));
   // A followed log can be silent for hours. Both sides close connections that show no sign of life, so ping.
   let unanswered = 0;
   const pings = setInterval(() => {
@@ -91,7 +95,9 @@ async function* bodyOf(
   node: string,
 ): AsyncGenerator<Buffer, void, undefined> {
   try {
-    for await (const chunk of stream as AsyncIterable<Buffer>) yield chunk;
+    const arriving = new Arriving(stream, () => session.destroy());
+    finished(stream, { writable: false }, (error) => (error ? arriving.fail(error) : arriving.end()));
+    yield* arriving;
     // A stream also ends without an error when its connection is cut.
     if (!stream.closed) await once(stream, 'close');
     if (stream.rstCode !== constants.NGHTTP2_NO_ERROR) throw new Error('it was closed before the reply was complete');

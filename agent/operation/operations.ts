@@ -13,7 +13,7 @@ import { authorityPath, filePath, pairPath } from '../../core/operation/paths.ts
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import { stateOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { givingBack } from '../../core/protocol/block-buffers.ts';
+import { givingBack, joinChunks } from '../../core/protocol/block-buffers.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
@@ -29,6 +29,7 @@ import { checkNeeds } from '../inspect/needs/check-needs.ts';
 import { StoppedSnapshots } from '../inspect/stopped-snapshot.ts';
 import { workloadsOn } from '../inspect/workloads.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
+import { Arrivals } from './arrivals.ts';
 import { leaveOperation } from './close.ts';
 import { FenceKeeper } from './fence-keeper.ts';
 import { keepToolsAlways, lastVersion } from './keep-tools.ts';
@@ -53,6 +54,7 @@ export class Operations implements NodeOperations {
   readonly stoppedSnapshots: StoppedSnapshots;
   readonly verifications: Verifications;
   readonly parts: OperationParts;
+  readonly arrivals = new Arrivals();
   /** Serializes changes, so that two requests can't both find that no operation is open. */
   readonly changes = new SerialQueue();
 
@@ -196,6 +198,7 @@ export class Operations implements NodeOperations {
       fences,
       recordCluster,
       root: this.root,
+      arrivals: this.arrivals,
       folder: this.store.folderOf(operation),
       etcd: () => etcd.endpoint(),
       etcdProcess: () => etcd.process(),
@@ -207,7 +210,7 @@ export class Operations implements NodeOperations {
           nodes: where === 'here' ? [node] : plan.nodes,
         }),
       control: (workload) => this.#control(workload),
-      fetch: (from, file) => givingBack(fromPeer(from, filePath(operation, file), signal)),
+      fetch: (from, file) => joinChunks(givingBack(fromPeer(from, filePath(operation, file), signal))),
       fetchAuthorities: async (from) => {
         const reply = await text(fromPeer(from, authorityPath(operation), signal, 'POST'));
         return decodeJson(authoritiesReply, reply, { what: 'the authorities', node: from }).authorities;

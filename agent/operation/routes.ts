@@ -10,7 +10,6 @@ import { piecesOf } from '../../core/protocol/block-buffers.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { path } from '../../core/protocol/paths.ts';
-import { receiveFile } from '../host/fs/receive-file.ts';
 import { findAddresses } from '../inspect/addresses.ts';
 import type { Asked } from '../serve/asked.ts';
 import { snapshotReply } from '../serve/routes.ts';
@@ -110,7 +109,7 @@ async function ofOne(operations: Operations, asked: Asked): Promise<Reply> {
     case 'PUT file': {
       const does = receiving(allSteps(kept.plan), name, node);
       const folder = store.folderOf(id);
-      await receiveFile(
+      await operations.arrivals.receive(
         does,
         readBlocks(asked.bytes(), { what: 'the snapshot', node }),
         { folder, node },

@@ -83,3 +83,28 @@ export async function* piecesOf(path: string): AsyncGenerator<Buffer, void, unde
     yield buffer.subarray(0, bytesRead);
   }
 }
+
+/**
+ * Copies small chunks into large ones, since each write or message costs more than the copy.
+ * @param buffers by default a single one, so that each result is valid until the next is requested.
+ * @param headBytes room to leave at the start of each result.
+ */
+export async function* joinChunks(
+  chunks: AsyncIterable<Buffer>,
+  buffers = new BlockBuffers(1, pieceBytes),
+  headBytes = 0,
+): AsyncGenerator<Buffer, void, undefined> {
+  let buffer = buffers.next();
+  let filledBytes = headBytes;
+  for await (const chunk of chunks)
+    for (let at = 0; at < chunk.length;) {
+      const copiedBytes = chunk.copy(buffer, filledBytes, at);
+      at += copiedBytes;
+      filledBytes += copiedBytes;
+      if (filledBytes < buffer.length) continue;
+      yield buffer;
+      buffer = buffers.next();
+      filledBytes = headBytes;
+    }
+  if (filledBytes > headBytes) yield buffer.subarray(0, filledBytes);
+}

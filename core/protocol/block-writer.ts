@@ -1,5 +1,5 @@
 import { constants, createZstdCompress } from 'node:zlib';
-import { BlockBuffers, freeBuffer } from './block-buffers.ts';
+import { BlockBuffers, freeBuffer, joinChunks } from './block-buffers.ts';
 import { blockBytes, blockKind, headBytes, type Compression } from './block-format.ts';
 import type { FailureRecord, StreamEnd } from './messages.ts';
 
@@ -57,7 +57,9 @@ async function* plain(bytes: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void
 async function* compressed(bytes: AsyncIterable<Buffer>, way: Way): AsyncGenerator<Buffer, void, undefined> {
   const packer = new Packer(way);
   const pending: Promise<Buffer>[] = [];
-  for await (const gathered of joinIntoBlocks(bytes)) {
+  // Buffers in use at once: those in flight, the one being filled, and the one sent last.
+  const buffers = new BlockBuffers(inFlight + 2, headBytes + blockBytes);
+  for await (const gathered of joinChunks(bytes, buffers, headBytes)) {
     const packed = packer.pack(gathered);
     // Awaited in order below. Until then, keep a rejection from counting as unhandled.
     packed.catch(() => undefined);
@@ -74,25 +76,6 @@ async function* sent(packed: Promise<Buffer> | undefined, way: Way): AsyncGenera
   yield bytes;
   way.took(bytes.length, performance.now() - begunMs);
   if (bytes[0] === blockKind.zstd) freeBuffer(bytes);
-}
-
-/** Joins small chunks into 1 MiB blocks, leaving room for the header in front. */
-async function* joinIntoBlocks(bytes: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
-  // Buffers in use at once: those in flight, the one being filled, and the one sent last.
-  const buffers = new BlockBuffers(inFlight + 2, headBytes + blockBytes);
-  let buffer = buffers.next();
-  let filledBytes = headBytes;
-  for await (const piece of bytes)
-    for (let at = 0; at < piece.length;) {
-      const copiedBytes = piece.copy(buffer, filledBytes, at);
-      at += copiedBytes;
-      filledBytes += copiedBytes;
-      if (filledBytes < buffer.length) continue;
-      yield buffer;
-      buffer = buffers.next();
-      filledBytes = headBytes;
-    }
-  if (filledBytes > headBytes) yield buffer.subarray(0, filledBytes);
 }
 
 /**

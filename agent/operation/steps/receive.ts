@@ -6,7 +6,6 @@ import { openFile } from '../../../core/files/source.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
 import { hashSource } from '../../../core/snapshot/file/hash-source.ts';
 import { isThere } from '../../host/fs/durable.ts';
-import { receiveFile } from '../../host/fs/receive-file.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 const awayForMs = 30_000;
@@ -14,7 +13,7 @@ const againAfterMs = 500;
 
 /**
  * Brings a snapshot onto the node. The plugin has checked its pages, so the planned sha256 proves that they are sound
- * here too. A fetched file is hashed as it arrives; one that is already there may have changed since, and is read again.
+ * here too. The file is hashed as it arrives, and again only if it may have changed since.
  */
 export const receiveStep: StepDriver<'receive'> = {
   apply: async (step, context) => {
@@ -31,6 +30,7 @@ export const receiveStep: StepDriver<'receive'> = {
       await fetchFile(step, from, context);
       return;
     }
+    if (await context.arrivals.isFresh(path)) return;
     await using source = await openFile(path);
     const { sha256 } = await hashSource({
       source,
@@ -61,7 +61,7 @@ async function fetchFile(step: StepOf<'receive'>, from: string, context: StepCon
   for (;;)
     try {
       const onBytes = (doneBytes: number) => context.progress(`from ${from}`, doneBytes, step.sizeBytes);
-      await receiveFile(step, context.fetch(from, step.file), context, onBytes);
+      await context.arrivals.receive(step, context.fetch(from, step.file), context, onBytes);
       return;
     } catch (thrown) {
       const away = thrown instanceof Failure && ['agent-unreachable', 'agent-silent'].includes(thrown.reason);

@@ -8,6 +8,7 @@ import type { MemberEndpoint } from '../../etcd/member-client.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import type { HostCommand } from '../../host/host-commands.ts';
 import type { WorkloadControl } from '../../host/workload-control.ts';
+import type { Arrivals } from '../arrivals.ts';
 
 /** Everything available to a step while it runs on its node. */
 export interface StepContext extends HostNode {
@@ -35,6 +36,7 @@ export interface StepContext extends HostNode {
   readonly recordCluster: (uid: string, signal: AbortSignal) => Promise<void>;
   /** Downloads one of this operation's files from another node's agent. */
   readonly fetch: (node: string, file: string) => AsyncIterable<Buffer>;
+  readonly arrivals: Arrivals;
   /** Downloads the CAs that this operation copies from another node, with their private keys. */
   readonly fetchAuthorities: (
     node: string,

@@ -1,4 +1,4 @@
-import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import {
   existsSync,
@@ -6,6 +6,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -13,6 +14,7 @@ import {
 } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { receiveFile } from '../../../../agent/host/fs/receive-file.ts';
+import { Arrivals } from '../../../../agent/operation/arrivals.ts';
 import { receiveStep } from '../../../../agent/operation/steps/receive.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 
@@ -103,6 +105,7 @@ describe('the receive step', () => {
     ({
       node: 'n1',
       folder,
+      arrivals: new Arrivals(),
       progress: () => undefined,
       signal: new AbortController().signal,
       fetch: (from: string, file: string) => {
@@ -116,6 +119,30 @@ describe('the receive step', () => {
     writeFileSync(join(folder, 'snapshot.db'), snapshot);
     await receiveStep.apply(step, context());
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
+  });
+
+  /** Uploads the snapshot. `reported` shows whether the step then reads it. */
+  async function uploaded() {
+    const reported = new Set<string>();
+    const own = { ...context(), progress: (text: string) => void reported.add(text) };
+    await own.arrivals.receive(step, sent(snapshot), own, () => undefined);
+    return { own, reported };
+  }
+
+  test('hashes an uploaded file again only after a long pause', async () => {
+    const { own, reported } = await uploaded();
+    await receiveStep.apply(step, own);
+    expect([...reported]).toEqual([]);
+    const later = jest.spyOn(performance, 'now').mockReturnValue(performance.now() + 3_600_000);
+    await receiveStep.apply(step, own).finally(() => later.mockRestore());
+    expect([...reported]).toEqual(['verifying']);
+  });
+
+  test('notices that a file was replaced right after its upload', async () => {
+    const { own } = await uploaded();
+    writeFileSync(join(folder, 'other'), flipped(snapshot));
+    renameSync(join(folder, 'other'), join(folder, 'snapshot.db'));
+    await expect(receiveStep.apply(step, own)).rejects.toMatchObject({ reason: 'snapshot-damaged' });
   });
 
   test('fetches the file from another node', async () => {

@@ -1,0 +1,34 @@
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { receiveFile } from '../host/fs/receive-file.ts';
+
+/** An operation may be resumed a week later, and a disk can damage a file without changing its times. */
+const trustedForMs = 10 * 60_000;
+
+/**
+ * Remembers the file that was last hashed as it arrived, so that the following steps need not hash it again. This is
+ * kept only in memory: after a crash, the file is checked again.
+ */
+export class Arrivals {
+  #last: { readonly path: string; readonly stamp: string; readonly atMs: number } | undefined;
+
+  /** Stores a file with `receiveFile`, and remembers it. */
+  async receive(...all: Parameters<typeof receiveFile>): Promise<void> {
+    const [{ file }, , { folder }] = all;
+    const path = join(folder, file);
+    await receiveFile(...all);
+    this.#last = { path, stamp: await stampOf(path), atMs: performance.now() };
+  }
+
+  /** Whether this file arrived with the planned sha256 a moment ago, and is unchanged. */
+  async isFresh(path: string): Promise<boolean> {
+    const last = this.#last;
+    if (last?.path !== path || performance.now() - last.atMs > trustedForMs) return false;
+    return last.stamp === (await stampOf(path).catch(() => undefined));
+  }
+}
+
+async function stampOf(path: string): Promise<string> {
+  const { ino, size, mtimeNs, ctimeNs } = await stat(path, { bigint: true });
+  return [ino, size, mtimeNs, ctimeNs].join('-');
+}
