@@ -17,10 +17,11 @@ export class PageWriter {
   /** The next page's number; in the end, the database's size in pages. */
   next = 2;
   /**
-   * The pages since the last `take`, followed by zeros. They share a buffer because allocating each page would cost
-   * more than filling it.
+   * The pages since the last `take`. They share a buffer because allocating each page would cost more than filling it.
    */
-  #block = Buffer.alloc(0);
+  #block: Buffer = Buffer.alloc(0);
+  /** The blocks that were taken last, oldest first. Reusing them spares the garbage collector a whole database. */
+  readonly #taken: Buffer[] = [Buffer.alloc(0), Buffer.alloc(0)];
   #pendingBytes = 0;
   /** The open leaf: its keys and values back to back, and their lengths. */
   #data: Buffer;
@@ -38,10 +39,11 @@ export class PageWriter {
     return this.#pendingBytes >= blockBytes;
   }
 
-  /** Returns the pages written since the last call. */
+  /** Returns the pages written since the last call. They stay valid until two more blocks have been taken. */
   take(): Buffer {
     const taken = this.#block.subarray(0, this.#pendingBytes);
-    this.#block = Buffer.alloc(0);
+    this.#taken.push(this.#block);
+    this.#block = this.#taken.shift() ?? Buffer.alloc(0);
     this.#pendingBytes = 0;
     return taken;
   }
@@ -131,11 +133,11 @@ export class PageWriter {
     const pages = Math.ceil(usedBytes / this.pageBytes);
     const [start, end] = [this.#pendingBytes, this.#pendingBytes + pages * this.pageBytes];
     if (end > this.#block.length) {
-      const larger = Buffer.alloc(end + 1.125 * blockBytes);
+      const larger = Buffer.allocUnsafeSlow(end + 1.125 * blockBytes);
       this.#block.copy(larger, 0, 0, start);
       this.#block = larger;
     }
-    const bytes = this.#block.subarray(start, end);
+    const bytes = this.#block.subarray(start, end).fill(0);
     const id = this.next;
     bytes.writeBigUInt64LE(BigInt(id), 0);
     bytes.writeUInt16LE(flag, 8);

@@ -36,6 +36,8 @@ export async function* joinLinks<Each extends Link>(
     readonly identities: Identities;
     readonly folder: string;
     readonly signal: AbortSignal;
+    /** Is updated with the bytes of the result. */
+    readonly hash?: SnapshotHash;
     /** Called with the bytes fetched so far, unsealed. */
     readonly onFetched: (doneBytes: number) => void;
   },
@@ -70,7 +72,7 @@ export async function* joinLinks<Each extends Link>(
   await Promise.allSettled(fetching);
   await Promise.all(fetching);
   const [first = '', ...increments] = files;
-  await using joined = await joinFiles([first, ...increments]);
+  await using joined = await joinFiles([first, ...increments], how.hash);
   for await (const piece of joined.bytes) {
     how.signal.throwIfAborted();
     yield piece;

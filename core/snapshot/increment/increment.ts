@@ -7,7 +7,7 @@ import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';
 import { scanLeaves } from '../../bbolt/scan.ts';
 import { writeDatabase, type NewBucket } from '../../bbolt/write-database.ts';
-import { trailerBytes } from '../file/checksum.ts';
+import { SnapshotHash, trailerBytes } from '../file/checksum.ts';
 import { RecordCheck } from '../file/record-check.ts';
 import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
 import { KeyIndex } from './key-index.ts';
@@ -25,7 +25,7 @@ export interface WrittenDatabase {
   readonly sizeBytes: number;
   /**
    * Ends with a sha256 trailer, like etcd's snapshots. Can be read only once, and the sources must not change
-   * meanwhile.
+   * meanwhile. A piece stays valid until two more have been requested.
    */
   readonly bytes: AsyncIterable<Buffer>;
 }
@@ -52,7 +52,7 @@ export async function readIncrement(
   const isWanted = (page: Page, index: number) =>
     mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index)) > since;
   const newIn = (bucket: Bucket) => ({ leaves: scanLeaves(database.pages, bucket, { from }), isWanted });
-  return { ...(await writeTwice(database, newIn, heading)), keyIndex: changed.toBytes() };
+  return { ...(await writeTwice(database, newIn, { head: heading })), keyIndex: changed.toBytes() };
 }
 
 /**
@@ -60,12 +60,16 @@ export async function readIncrement(
  * only at the end.
  * @param newest provides every bucket except `key`.
  * @param revisions provides the contents of `key`.
- * @param head is written before the database.
+ * @param options.head is written before the database.
+ * @param options.hash is updated with every byte, so that the reader needn't hash them again.
  */
 export async function writeTwice(
   newest: Database,
   revisions: (bucket: Bucket) => Omit<NewBucket, 'name'>,
-  head = Buffer.alloc(0),
+  {
+    head = Buffer.alloc(0),
+    hash = new SnapshotHash(),
+  }: { readonly head?: Buffer; readonly hash?: SnapshotHash | undefined },
 ): Promise<WrittenDatabase> {
   async function* buckets(): AsyncGenerator<NewBucket, void, undefined> {
     for await (const bucket of newest.buckets()) {
@@ -80,13 +84,15 @@ export async function writeTwice(
   for (; step.done !== true; step = await measuring.next()) sizeBytes += step.value.length;
   const beginning = Buffer.concat([head, step.value]);
   async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
-    const hash = createHash('sha256').update(beginning);
+    hash.update(beginning);
     yield beginning;
     for await (const piece of write()) {
       hash.update(piece);
       yield piece;
     }
-    yield hash.digest();
+    const trailer = Buffer.from(hash.finish().sha256, 'hex');
+    hash.update(trailer);
+    yield trailer;
   }
   return { sizeBytes: sizeBytes + step.value.length, bytes: bytes() };
 }

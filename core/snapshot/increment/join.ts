@@ -5,6 +5,7 @@ import type { Page } from '../../bbolt/page.ts';
 import { scanLeaves } from '../../bbolt/scan.ts';
 import { Failure } from '../../failure.ts';
 import { openFile, type RandomAccess } from '../../files/source.ts';
+import type { SnapshotHash } from '../file/checksum.ts';
 import { openDatabase } from '../file/open-database.ts';
 import { summarize } from '../file/summary.ts';
 import { KeyValueParser } from '../keys/key-value.ts';
@@ -14,14 +15,18 @@ import { incrementHeadBytes, writeTwice, type WrittenDatabase } from './incremen
 /**
  * Opens unsealed files as one snapshot; dispose of it after reading.
  * @param files the snapshot, then its increments in order.
+ * @param hash see `writeTwice`.
  * @throws {Failure} `not-a-database`, `snapshot-damaged`, `increment-of-another-history`.
  */
-export async function joinFiles(files: readonly [string, ...string[]]): Promise<WrittenDatabase & AsyncDisposable> {
+export async function joinFiles(
+  files: readonly [string, ...string[]],
+  hash?: SnapshotHash,
+): Promise<WrittenDatabase & AsyncDisposable> {
   await using opened = new AsyncDisposableStack();
   const [first, ...more] = files;
   const links: [Database, ...Database[]] = [await openDatabase(opened.use(await openFile(first)))];
   for (const file of more) links.push(await openDatabase(behindHead(opened.use(await openFile(file)))));
-  const joined = await joinLinks(links);
+  const joined = await joinLinks(links, hash);
   const kept = opened.move();
   return { ...joined, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
@@ -42,7 +47,10 @@ export function behindHead(source: RandomAccess): RandomAccess {
  * the same size as the member's database was. Keeps in memory the keys that changed since the full snapshot's compacted
  * revision.
  */
-async function joinLinks(links: readonly [Database, ...Database[]]): Promise<WrittenDatabase> {
+async function joinLinks(
+  links: readonly [Database, ...Database[]],
+  hash: SnapshotHash | undefined,
+): Promise<WrittenDatabase> {
   const last = links.at(-1) ?? links[0];
   const { compactedRevision: to = 0 } = await summarize(last);
   const { compactedRevision: from = 0 } = await summarize(links[0]);
@@ -56,7 +64,7 @@ async function joinLinks(links: readonly [Database, ...Database[]]): Promise<Wri
     const isDeletion = page.keyEnd(index) - page.keyStart(index) > plainBytes;
     return !isDeletion && (newest.get(revisions.keyAt(page, index)) ?? revision) === revision;
   };
-  return await writeTwice(last, () => ({ leaves: revisions.leaves(), isWanted }));
+  return await writeTwice(last, () => ({ leaves: revisions.leaves(), isWanted }), { hash });
 }
 
 /** For each key written after `from`, its last revision up to `to`, which is what etcd's compaction keeps. */

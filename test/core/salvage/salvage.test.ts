@@ -61,7 +61,9 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
     const { log } = filesOf(worked);
     const files = { database: undefined, log: purged(log, log.length * 0.8) };
     expect((await salvaged(worked, files, [backup])).report.isExact).toBe(false);
-    const { report, snapshot } = await salvaged(worked, files, [Buffer.concat(await Array.fromAsync(joined.bytes))]);
+    const { report, snapshot } = await salvaged(worked, files, [
+      Buffer.concat(await Array.fromAsync(joined.bytes, (piece) => Buffer.from(piece))),
+    ]);
     expect(report.isExact).toBe(true);
     expect(await restoredContent(version, snapshot, scratch)).toEqual(worked.truth);
   });

@@ -32,7 +32,7 @@ export async function salvaged(
     donors: donors.map((donor) => inMemory('backup', donor)),
   };
   using result = await salvage(remains, { residentBytes });
-  const snapshot = Buffer.concat(await Array.fromAsync((await result.write()).bytes));
+  const snapshot = Buffer.concat(await Array.fromAsync((await result.write()).bytes, (piece) => Buffer.from(piece)));
   return { report: { ...result.report, keys: [...result.inexactKeys()] }, snapshot };
 }
 

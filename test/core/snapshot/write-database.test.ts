@@ -54,6 +54,7 @@ const keys = (count: number, valueBytes: number) =>
 test.each([
   ['four levels of branch pages', keys(12_000, 3), 512],
   ['values that each span many pages', { ...keys(5, 200_000), a: 'small' }, 4096],
+  ['enough pages to reuse every block', keys(150, 50_001), 4096],
   ['a single key', keys(1, 1), 4096],
 ])('writes a valid database with %s', async (_, key, pageBytes) => {
   const original = writeSnapshot({ auth: {}, key, meta: { term: '1' } });
