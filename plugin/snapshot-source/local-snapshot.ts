@@ -148,18 +148,19 @@ async function joinedOf(
   const hash = new SnapshotHash();
   const joined = joinLinks(links, {
     ...options,
+    hash,
     folder: folder.path,
     read: ({ store, name }) => store.read(name, options.signal),
     onFetched: (doneBytes) => progress.bytes(doneBytes, totalBytes),
   });
   for await (const piece of joined) {
-    if (hash.sizeBytes === 0) progress.state(`applying the increments to ${links[0]?.name ?? ''}`);
+    if (part.writtenBytes === 0) progress.state(`applying the increments to ${links[0]?.name ?? ''}`);
     await part.write(piece);
-    hash.update(piece);
     progress.bytes(hash.sizeBytes, totalBytes);
   }
   await part.commit({ replace: false });
-  await writeManifest(file, joinedManifest(manifest, hash.finish()));
+  const hashes = hash.finish();
+  await writeManifest(file, joinedManifest(manifest, hashes));
   const kept = undo.move();
-  return { file, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  return { file, title, hashes, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }

@@ -1,14 +1,14 @@
 import { stat } from 'node:fs/promises';
 import type { Database } from '../../core/bbolt/database.ts';
 import { refusal, wrongUsage } from '../../core/failure.ts';
-import { openFile } from '../../core/files/source.ts';
+import { openFile, type RandomAccess } from '../../core/files/source.ts';
 import { decodeObject } from '../../core/kubernetes/object.ts';
 import { shell } from '../../core/shell.ts';
+import type { FileHashes } from '../../core/snapshot/file/checksum.ts';
 import { readLiveBytes } from '../../core/snapshot/file/live-bytes.ts';
-import { openDatabase } from '../../core/snapshot/file/open-database.ts';
-import { readStatus, type SnapshotStatus } from '../../core/snapshot/file/status.ts';
+import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
 import { verifySnapshot } from '../../core/snapshot/file/verify.ts';
-import { readKey, readKeys, readValue } from '../../core/snapshot/keys/keyspace.ts';
+import { readKey, readValue } from '../../core/snapshot/keys/keyspace.ts';
 import { readStoredEncryption, type StoredEncryption } from '../../core/snapshot/keys/stored-encryption.ts';
 import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { Progress } from '../report/progress.ts';
@@ -27,7 +27,7 @@ export interface SnapshotFacts {
   readonly liveBytes?: number;
   /** `3.5`, with the patch version if known; undefined if not recorded. */
   readonly etcdVersion: string | undefined;
-  readonly alarms: SnapshotStatus['summary']['alarms'];
+  readonly alarms: SnapshotSummary['alarms'];
   /** Whether etcd's own authentication is enabled. */
   readonly authEnabled: boolean;
   /** Encryption at rest per resource, with the provider and key name. */
@@ -45,6 +45,8 @@ export interface SnapshotFacts {
 
 interface Reading {
   readonly title?: string;
+  /** See `PlainSnapshot`. */
+  readonly hashes?: FileHashes | undefined;
   readonly progress: Progress;
   readonly signal: AbortSignal;
 }
@@ -53,14 +55,14 @@ interface Reading {
  * Verifies a snapshot, and keeps it open.
  * @throws {Failure} `snapshot-not-sound`, exit code 5: nothing was touched; errors from opening the file.
  */
-export async function openVerified(file: string, { title = file, progress, signal }: Reading) {
+export async function openVerified(file: string, { title = file, hashes, progress, signal }: Reading) {
   await refuseFolder(file);
   await using undo = new AsyncDisposableStack();
   const source = undo.use(await openFile(file));
   const manifest = await readManifest(file);
   const onProgress = (done: number, total: number) => progress.bytes(done, total);
   progress.wait(`verifying ${title}`);
-  const verdict = await verifySnapshot({ source, manifest, signal, onProgress });
+  const verdict = await verifySnapshot({ source, manifest, hashes, signal, onProgress });
   if (!verdict.sound)
     throw refusal({
       reason: 'snapshot-not-sound',
@@ -80,11 +82,8 @@ export async function readSnapshotFacts(file: string, reading: Reading): Promise
   const { title = file, progress, signal } = reading;
   await using verified = await openVerified(file, reading);
   const { source, manifest, verdict } = verified;
-  const onProgress = (done: number, total: number) => progress.bytes(done, total);
   progress.wait(`reading ${title}`);
-  const { summary, liveKeys } = await readStatus(source, { signal, onProgress });
-  const database = await openDatabase(source);
-  const encryption = await readStoredEncryption(source, { signal });
+  const summary = await readSummary(source);
   const isOverQuota = summary.alarms.some(({ alarm }) => alarm === 'NOSPACE');
   return {
     file: title,
@@ -96,43 +95,51 @@ export async function readSnapshotFacts(file: string, reading: Reading): Promise
     alarms: summary.alarms,
     ...(isOverQuota ? { liveBytes: await readLiveBytes(source, signal) } : {}),
     authEnabled: summary.authEnabled,
-    liveKeys,
-    encryption,
     manifest,
-    clusterUid: await kubeSystemUid(database),
-    ...(await namedIn(database, signal)),
+    ...(await readObjectFacts(source, reading)),
   };
 }
 
-/** Assumes the API server's default key prefix. */
-export async function kubeSystemUid(database: Database): Promise<string | undefined> {
-  const record = await readKey({ database, keys: ['/registry/namespaces/kube-system'] });
-  if (record === undefined) return undefined;
-  const stored = decodeObject(await readValue(database, record));
-  if (stored.form === 'encrypted' || stored.form === 'other') return undefined;
-  const { metadata } = stored.object as { metadata?: { uid?: unknown } };
-  return typeof metadata?.uid === 'string' ? metadata.uid : undefined;
-}
-
+// These assume the API server's default key prefix.
+const kubeSystemKey = '/registry/namespaces/kube-system';
 const agentsKey = '/registry/daemonsets/kubectl-etcd/';
 const bootstrapKey = '/bootstrap/';
-const webhookKey = /^\/registry\/admissionregistration\.k8s\.io\/(?:validating|mutating)webhookconfigurations\/(.+)$/;
+const webhookKey = /^\/registry\/(?:validating|mutating)webhookconfigurations\/(.+)$/;
+const mostNames = 100;
 
-async function namedIn(
-  database: Database,
-  signal: AbortSignal,
-): Promise<Pick<SnapshotFacts, 'hasAgents' | 'webhooks' | 'tokenHashes'>> {
+/** The file is sorted by revision, so looking up any key can mean reading all of it. One scan finds everything. */
+async function readObjectFacts(source: RandomAccess, { progress, signal }: Reading) {
   const webhooks: string[] = [];
   const tokenHashes: string[] = [];
   let hasAgents = false;
-  const prefixes = [agentsKey, bootstrapKey, '/registry/admissionregistration.k8s.io/'];
-  for await (const { key } of readKeys({ database, prefixes, signal })) {
-    hasAgents ||= key.startsWith(agentsKey);
-    if (key.startsWith(bootstrapKey) && tokenHashes.length < 100) tokenHashes.push(key.slice(bootstrapKey.length));
-    const name = webhookKey.exec(key)?.[1];
-    if (name !== undefined && webhooks.length < 100) webhooks.push(name);
-  }
-  return { hasAgents, webhooks, tokenHashes };
+  let liveKeys = 0;
+  let clusterUid: string | undefined;
+  const encryption = await readStoredEncryption(source, {
+    signal,
+    onProgress: (done, total) => progress.bytes(done, total),
+    onLive: (key, value) => {
+      liveKeys += 1;
+      if (key === kubeSystemKey) clusterUid = uidOf(value);
+      hasAgents ||= key.startsWith(agentsKey);
+      if (key.startsWith(bootstrapKey) && tokenHashes.length < mostNames)
+        tokenHashes.push(key.slice(bootstrapKey.length));
+      const name = webhookKey.exec(key)?.[1];
+      if (name !== undefined && webhooks.length < mostNames) webhooks.push(name);
+    },
+  });
+  return { liveKeys, encryption, clusterUid, hasAgents, webhooks: webhooks.sort(), tokenHashes: tokenHashes.sort() };
+}
+
+export async function kubeSystemUid(database: Database): Promise<string | undefined> {
+  const record = await readKey({ database, keys: [kubeSystemKey] });
+  return record && uidOf(await readValue(database, record));
+}
+
+function uidOf(value: Buffer): string | undefined {
+  const stored = decodeObject(value);
+  if (stored.form === 'encrypted' || stored.form === 'other') return undefined;
+  const { metadata } = stored.object as { metadata?: { uid?: unknown } };
+  return typeof metadata?.uid === 'string' ? metadata.uid : undefined;
 }
 
 async function refuseFolder(file: string): Promise<void> {

@@ -53,6 +53,8 @@ const mostProblems = 100;
 export interface VerifyOptions {
   readonly source: RandomAccess;
   readonly manifest?: SnapshotManifest | undefined;
+  /** The file's hashes, if the caller computed them while writing it. Then only the pages are read. */
+  readonly hashes?: FileHashes | undefined;
   /** Called as bytes are hashed, at most a few times per MiB. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /** Called if pages remain to be checked after hashing. From then on, `onProgress` reports the page check. */
@@ -102,6 +104,8 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
 async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: FileHashes; readonly walk: Walk }> {
   const { source, onProgress, onPages, leastBytesBeside = worthAThreadBytes } = options;
   const { descriptor, sizeBytes } = source;
+  if (options.hashes?.sizeBytes === sizeBytes)
+    return { hashes: options.hashes, walk: await walkDatabase({ ...options, onPages: onPages ?? (() => undefined) }) };
   if (descriptor === undefined || sizeBytes < Math.max(leastBytesBeside, trailerBytes)) {
     const hashes = await hashSource(options);
     return { hashes, walk: await walkDatabase(options) };

@@ -25,11 +25,13 @@ const mostEntries = 10_000;
 
 /**
  * Scans the newest state of every object, using 16 bytes of memory per key.
+ * @param options.onLive called with each live key and its value, so that other facts need no scan of their own. The
+ * value is valid only during the call.
  * @throws {Failure} `not-a-database`, `snapshot-damaged`, `snapshot-changed`.
  */
 export async function readStoredEncryption(
   source: RandomAccess,
-  options: ObjectScanOptions = {},
+  options: ObjectScanOptions & { readonly onLive?: (key: string, value: Buffer) => void } = {},
 ): Promise<readonly StoredEncryption[]> {
   const database = await openDatabase(source);
   const entries = new Map<string, Counted>();
@@ -44,17 +46,22 @@ export async function readStoredEncryption(
   return [...entries.values()].sort((one, other) => (idOf(one) < idOf(other) ? -1 : 1));
 
   function count({ page, record }: MetRevision): void {
+    // `snapshot restore --bump-revision` leaves an empty key, which no client can read.
+    if (record.keyEnd === record.keyStart) return;
     const key = page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+    const value = page.bytes.subarray(record.valueStart, record.valueEnd);
+    options.onLive?.(key, value);
     const resource = parseKeyName(key, options.etcdPrefix)?.resource;
     if (resource === undefined) return;
-    const found = encryptionOf(page.bytes.subarray(record.valueStart, record.valueEnd));
+    const found = encryptionOf(value);
     const { provider, version, keyName } = found ?? { provider: 'identity', version: undefined, keyName: undefined };
     const entry: Counted = { resource, provider, version, keyName, keys: 0 };
     const full = entries.size >= mostEntries && !entries.has(idOf(entry));
     const kept = full ? { ...entry, resource: 'others', provider: 'others' } : entry;
-    const known = entries.get(idOf(kept)) ?? kept;
+    const id = idOf(kept);
+    const known = entries.get(id) ?? kept;
     known.keys += 1;
-    entries.set(idOf(known), known);
+    entries.set(id, known);
   }
 }
 

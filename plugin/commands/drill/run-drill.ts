@@ -124,7 +124,7 @@ async function uploaded(
   const { signal } = parts.context;
   const { node, progress } = asked;
   await using local = await localSnapshot(given, { flags, parts, progress, refused: [] });
-  const { sizeBytes, sha256 } = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
+  const { sizeBytes, sha256 } = await readSnapshotFacts(local.file, { ...local, progress, signal });
   const manifest = await readManifest(local.file);
   progress.wait(`sending it to ${node.name}`);
   const bytes = uploadOf(local.file, { sizeBytes, sha256 }, progress);

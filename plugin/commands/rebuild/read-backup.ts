@@ -48,7 +48,7 @@ export async function readBackup(
   // Ask for the key once, for both snapshot and bundle.
   const identities = await identitiesFrom(flags.identity, context);
   const local = undo.use(await localSnapshot(given, { flags, parts, progress, identities }));
-  const snapshot = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
+  const snapshot = await readSnapshotFacts(local.file, { ...local, progress, signal });
   progress.wait('reading the recovery bundle');
   const hasBundle = (await readManifest(local.file))?.bundle !== undefined;
   const files = new Map<string, Buffer>();

@@ -105,8 +105,7 @@ async function inspectAndPlan({
   readonly progress: Progress;
 }) {
   const { signal } = context;
-  const { title } = local;
-  const snapshot = await readSnapshotFacts(local.file, { title, progress, signal });
+  const snapshot = await readSnapshotFacts(local.file, { ...local, progress, signal });
   progress.wait('connecting to the nodes');
   const reach = await open();
   progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);

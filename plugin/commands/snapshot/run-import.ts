@@ -37,7 +37,7 @@ export async function runSnapshotImport(
   const begunMs = performance.now();
   using progress = new Progress(terminal, `reading ${options.file}`);
   await using local = await localSnapshot(options.file, { flags, parts, progress, refused: [] });
-  const facts = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
+  const facts = await readSnapshotFacts(local.file, { ...local, progress, signal });
   const target = await findStore(parsePlace(options.to), parts);
   await using stores = await reachStore(target, parts);
   const { files: store, node } = storeToWrite(stores, flags.node);

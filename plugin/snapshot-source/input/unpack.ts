@@ -55,5 +55,6 @@ export async function unpack(options: {
   const isMember = log.isSeen || isMemberDatabase(unsealed.found().entry);
   const replayed = isMember ? await withLogReplayed(member, undo, { progress, terminal, signal, asStored }) : file;
   const kept = undo.move();
-  return { file: replayed, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  const hashes = isMember ? undefined : plain;
+  return { file: replayed, title, hashes, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }

@@ -1,0 +1,71 @@
+import { expect, test } from '@jest/globals';
+import { SnapshotHash, type FileHashes } from '../../../core/snapshot/file/checksum.ts';
+import { readStatus } from '../../../core/snapshot/file/status.ts';
+import { revisionKey } from '../../../core/snapshot/revision.ts';
+import { Progress } from '../../../plugin/report/progress.ts';
+import { readSnapshotFacts } from '../../../plugin/snapshot-source/snapshot-facts.ts';
+import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
+import { writeSnapshot } from '../../core/snapshot/fixtures/bbolt-writer.ts';
+import { flipped, inMemory, readFixture, resealed, temporaryFile } from '../../core/snapshot/fixtures/fixtures.ts';
+import { openScreen } from '../report/screen.ts';
+
+async function factsOf(bytes: Buffer, hashes?: FileHashes) {
+  await using file = await temporaryFile(bytes);
+  using progress = new Progress(openScreen().terminal, 'reading');
+  return await readSnapshotFacts(file.path, { hashes, progress, signal: new AbortController().signal });
+}
+
+/** Builds a snapshot from writes in order. A key without a value is deleted, and the empty key marks a bump. */
+function snapshotOf(...writes: readonly (readonly [key: string, value?: string])[]): Buffer {
+  const records = writes.map(([key, value], index): [string, Buffer] => {
+    const [at, record] = [revisionKey(index + 2).toString('latin1'), new ProtobufWriter().text(1, key)];
+    if (key === '') return [at, Buffer.alloc(0)];
+    if (value === undefined) return [`${at}t`, record.take()];
+    return [
+      at,
+      record
+        .number(2, 2)
+        .number(3, index + 2)
+        .number(4, 1)
+        .text(5, value)
+        .take(),
+    ];
+  });
+  return writeSnapshot({ meta: {}, key: Object.fromEntries(records) });
+}
+
+test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('counts the same keys as `status` in %s', async (name) => {
+  const bytes = await readFixture(name);
+  expect((await factsOf(bytes)).liveKeys).toBe((await readStatus(inMemory(bytes))).liveKeys);
+});
+
+test('reports only the newest state of objects that still exist', async () => {
+  const namespace = (uid: string) => JSON.stringify({ kind: 'Namespace', apiVersion: 'v1', metadata: { uid } });
+  const snapshot = snapshotOf(
+    ['/registry/namespaces/kube-system', namespace('old')],
+    ['/registry/mutatingwebhookconfigurations/injector', 'x'],
+    ['/registry/validatingwebhookconfigurations/policy', 'x'],
+    ['/registry/validatingwebhookconfigurations/gone', 'x'],
+    ['/registry/daemonsets/kubectl-etcd/agent', 'x'],
+    ['/bootstrap/abc', 'x'],
+    [''],
+    ['/registry/validatingwebhookconfigurations/gone'],
+    ['/registry/namespaces/kube-system', namespace('new')],
+  );
+  expect(await factsOf(snapshot)).toMatchObject({
+    liveKeys: 5,
+    clusterUid: 'new',
+    hasAgents: true,
+    webhooks: ['injector', 'policy'],
+    tokenHashes: ['abc'],
+  });
+});
+
+test.each([
+  ['a wrong checksum', (bytes: Buffer) => flipped(bytes, bytes.length - 1)],
+  ['a damaged page', (bytes: Buffer) => resealed(flipped(bytes, 8))],
+])('refuses a snapshot with %s that was hashed while it was unpacked', async (_what, damage) => {
+  const [bytes, hash] = [damage(await readFixture('etcd35')), new SnapshotHash()];
+  hash.update(bytes);
+  await expect(factsOf(bytes, hash.finish())).rejects.toMatchObject({ reason: 'snapshot-not-sound' });
+});
