@@ -3,12 +3,12 @@
  * keeps unit tests fast and portable.
  */
 import childProcess from 'node:child_process';
-import { FastGlobalsEnvironment } from './fast-globals.ts';
+import { TestEnvironment } from 'jest-environment-node';
 
 const starters = ['exec', 'execFile', 'execFileSync', 'execSync', 'fork', 'spawn', 'spawnSync'] as const;
 const real = Object.fromEntries(starters.map((name) => [name, childProcess[name]]));
 
-export default class NoProcessesEnvironment extends FastGlobalsEnvironment {
+export default class NoProcessesEnvironment extends TestEnvironment {
   #refusal: Error | undefined;
 
   override async setup(): Promise<void> {
