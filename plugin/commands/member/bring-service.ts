@@ -25,6 +25,7 @@ import { Progress } from '../../report/progress.ts';
 import { lifeFlag } from '../access/life-flag.ts';
 import { bringAgents, checkBrought } from '../install/bring-agents.ts';
 import script from './set-up-service.sh';
+import { waitForApi } from './wait-for-api.ts';
 
 export interface Bringing {
   /** `node` loses its member, and `target` gets the new one. */
@@ -78,13 +79,14 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
     const sent = sendScript(machine, { script, argv: [], input: bytes, what: 'etcd could not be set up there' });
     await resumable(sent, signal);
   }
+  const connect = () => reachCluster(flags, context);
+  const onWait = () => progress.wait('waiting for the API server');
   const brought = await bringAgents({
     destinations: [ssh],
     logIn: logins.to,
     flags: { name: reach.cluster.name, life: '365d', timeout: '120' },
     lifeSeconds: lifeFlag('365d'),
-    // The CA is available only over the agents' sockets, which we reach through the API server.
-    others: () => reachCluster(flags, context),
+    others: flags.access ? connect : () => waitForApi(connect, { ssh, through: through.node, onWait, signal }),
     progress,
     context,
   });

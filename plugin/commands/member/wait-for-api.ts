@@ -1,0 +1,43 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { scaled } from '../../../core/time-scale.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import { sshDestinations } from '../install/ssh-machines.ts';
+
+/** An API server hangs for up to a minute on an etcd machine that has just died, until its keepalive gives up. */
+const answersWithinMs = scaled(90_000);
+const pollEveryMs = scaled(2_000);
+
+/**
+ * Connects until the connection goes through the API server. A new machine needs the agents' CA, which they don't hand
+ * to the holder of an access file.
+ * @param options.ssh the new machine.
+ * @param options.through a node whose agent answers.
+ * @throws {Failure} `api-unreachable`.
+ */
+export async function waitForApi(
+  connect: () => Promise<Reach>,
+  options: {
+    readonly ssh: string;
+    readonly through: string;
+    readonly onWait: () => void;
+    readonly signal: AbortSignal;
+  },
+): Promise<Reach> {
+  const { ssh, through, onWait, signal } = options;
+  const endMs = Date.now() + answersWithinMs;
+  for (;;) {
+    const reach = await connect();
+    if (reach.access === undefined) return reach;
+    if (Date.now() > endMs)
+      throw new Failure({
+        reason: 'api-unreachable',
+        what: `cannot enrol ${ssh}: the API server does not answer`,
+        why: "the agents' CA can be fetched only through the API server or SSH",
+        next: `name a node that has an agent too: ${shell`kubectl etcd install --ssh ${`${sshDestinations([nodeNamed(reach, through)])},${ssh}`}`}; then run this command again`,
+      });
+    onWait();
+    await sleep(pollEveryMs, undefined, { signal });
+  }
+}
