@@ -89,7 +89,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
       done(await plugin('member', 'move-leader', 'n3'));
       const ran = await plugin('member', 'remove', 'n3', ...consent);
       done(ran);
-      expect(ran.stderr).toContain('warning: 2 members remain');
+      expect(ran.stderr).toContain('warning: the remaining 2 members are no safer than 1');
       const left = etcdctl('n1', 'member', 'list').trim().split('\n');
       expect(left.map((line) => line.split(', ')[2]).sort()).toEqual(['n1', 'n2']);
       await expectBack(await rejoin());

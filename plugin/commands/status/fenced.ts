@@ -15,8 +15,11 @@ export function fenceProblems(state: AccessState | undefined, reports: ReadonlyM
 }
 
 function standing(state: AccessState): Problem[] {
+  // A retired machine stays fenced in case it returns, but there is nothing left to do about it.
+  const retired = new Set(state.register.nodes.filter(({ removed }) => removed === true).map(({ name }) => name));
+  const fences = standingFences(state.register).filter(({ node }) => !retired.has(node));
   // Report one fence per node.
-  const byNode = new Map(standingFences(state.register).map((fence) => [fence.node, fence]));
+  const byNode = new Map(fences.map((fence) => [fence.node, fence]));
   return [...byNode.values()].map(({ node, operation }) => ({
     node,
     what: `fenced by ${operation}, which left it out; its agent keeps etcd and the API server stopped, and the old data untouched`,

@@ -5,6 +5,7 @@ import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { isEtcd } from '../../operation/plan-parts.ts';
 import { openOperation, combineRefusals } from '../../operation/refusals.ts';
+import { noSaferThanFewer } from '../../report/even-count.ts';
 import { canAddBeside, joinsAsLearner, restartWarnings } from './by-version.ts';
 import type { JoiningNode } from './inspect-joining-node.ts';
 import { membersOf, onlyNext, readMembership } from './membership.ts';
@@ -186,7 +187,7 @@ function urlTaken(rejoining: RejoiningNode, others: readonly PlacedMember[], isD
 function evenNumber(voters: readonly PlacedMember[], stale: readonly PlacedMember[], leavesLater: boolean): string[] {
   const after = voters.filter(({ id }) => !stale.some((gone) => gone.id === id)).length + (leavesLater ? 0 : 1);
   if (after % 2 === 1 || after === voters.length) return [];
-  return [`there will be ${after} members: they tolerate no more losses than ${after - 1}`];
+  return [`the resulting ${noSaferThanFewer(after)}`];
 }
 
 function quorumReasons(target: string, members: readonly PlacedMember[], stale: readonly PlacedMember[]): Failure[] {

@@ -3,6 +3,7 @@ import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
 import { openOperation, combineRefusals } from '../../operation/refusals.ts';
+import { noSaferThanFewer } from '../../report/even-count.ts';
 import { restartWarnings } from './by-version.ts';
 import { membersOf, onlyNext, readMembership } from './membership.ts';
 import type { MembersInspection, Membership, PlacedMember } from './membership.ts';
@@ -50,9 +51,7 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumOf(voters.length),
     warnings: [
       ...restartWarnings(staying),
-      ...(staying.length % 2 === 0
-        ? [`${staying.length} members remain: they tolerate no more losses than ${staying.length - 1}`]
-        : []),
+      ...(staying.length % 2 === 0 ? [`the remaining ${noSaferThanFewer(staying.length)}`] : []),
       ...(node !== undefined && nodeState === undefined
         ? [`${node} does not answer, and nothing is stopped there: make sure that it stays off`]
         : []),

@@ -81,7 +81,8 @@ export function rejoinPhases(facts: RejoinFacts): Phase[] {
     through(...stale.map((member) => ({ kind: 'member-remove', member }) as const)),
     true,
   );
-  const stop = phase('stop', 'API server, controller-manager, scheduler, etcd', on(...stopSteps(facts)));
+  const stopped = workloadsOf(facts).some(isControlPlane) ? 'API server, controller-manager, scheduler, etcd' : 'etcd';
+  const stop = phase('stop', stopped, on(...stopSteps(facts)));
   const places = placesFor(facts.id, node.places);
   const setAside = phase(
     'set-aside',

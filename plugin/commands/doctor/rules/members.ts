@@ -15,6 +15,7 @@ import {
 } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
 import { stuckBehind } from '../../../inspect/lag.ts';
+import { noSaferThanFewer } from '../../../report/even-count.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { whyDown } from '../why-down.ts';
 import { returnsWithData, type Stopped } from '../why-stopped.ts';
@@ -162,14 +163,17 @@ export const stillLearner: Rule = (inspection) =>
 export const evenNumber: Rule = (inspection) => {
   const { voters, main } = factsOf(inspection);
   if (main === undefined || voters % 2 === 1) return [];
+  const isExternal = reachedNodes(inspection).some(({ details }) => details.noEtcd?.reason === 'etcd-external');
   return {
     severity: voters === 2 ? 'warning' : 'info',
     rule: 'even-number',
-    what: `${voters} voting members tolerate the loss of ${voters - quorumOf(voters)}, no more than ${voters - 1} would`,
+    what: noSaferThanFewer(voters),
     where: [],
     evidence: [`quorum needs ${quorumOf(voters)} of ${voters}`],
     commands: [
-      'add a control-plane node: kubectl etcd install installs its agent, kubectl etcd member add NODE its member',
+      isExternal
+        ? 'add an etcd machine: kubectl etcd member add NAME --ssh root@NAME'
+        : 'add a control-plane node: kubectl etcd install installs its agent, kubectl etcd member add NODE its member',
     ],
   };
 };

@@ -45,7 +45,10 @@ function withoutMember(name: string, { message }: Failure): Finding {
     what: `${name} has no member, and its agent does not answer`,
     where: [name],
     evidence: [message],
-    commands: [`switch ${name} on or reconnect it, then: kubectl etcd doctor`],
+    commands: [
+      `switch ${name} on or reconnect it, then: kubectl etcd doctor`,
+      `if it is gone for good: ${shell`kubectl delete node ${name} --ignore-not-found`}, then kubectl etcd install`,
+    ],
   };
 }
 

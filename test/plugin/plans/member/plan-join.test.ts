@@ -163,7 +163,7 @@ describe('adding a member', () => {
   test('warns about adding a fourth member', () => {
     const inspection = truthful({ nodes: 4, standings: { cp4: 'unlisted' } }, 4);
     expect(checkRejoin('cp4', inspection, { replaces: 'none' }).warnings).toEqual([
-      'there will be 4 members: they tolerate no more losses than 3',
+      'the resulting 4 members are no safer than 3: in both cases 1 may fail',
     ]);
   });
 });

@@ -131,7 +131,7 @@ describe('removing a member', () => {
 
   test('warns about an even number of members', () => {
     expect(checkRemove('cp3', inspectionOf()).warnings).toEqual([
-      '2 members remain: they tolerate no more losses than 1',
+      'the remaining 2 members are no safer than 1: in both cases 0 may fail',
     ]);
     expect(checkRemove('cp4', inspectionOf({ nodes: 4 })).warnings).toEqual([]);
   });
