@@ -10,7 +10,9 @@ const throughApi: Reach = {
 const direct: Reach = { ...throughApi, access: { path: 'demo.json', holder: 'anna', expiresAt: '2030-01-01' } };
 const options = { ssh: 'root@etcd2', through: 'etcd1', onWait: () => undefined, signal: new AbortController().signal };
 
-afterEach(() => jest.restoreAllMocks());
+afterEach(() => {
+  jest.restoreAllMocks();
+});
 
 test('connects again until the API server answers', async () => {
   const connect = jest.fn<() => Promise<Reach>>().mockResolvedValueOnce(direct).mockResolvedValue(throughApi);
