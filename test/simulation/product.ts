@@ -142,6 +142,7 @@ standIn<typeof folder>('../../agent/host/static-pod/manifest-directory.ts', {
 standIn<typeof blockBuffers>('../../core/protocol/block-buffers.ts', {
   piecesOf,
   givingBack: (bytes: unknown) => bytes,
+  joinChunks: (bytes: unknown) => bytes,
 });
 standIn<typeof blockReader>('../../core/protocol/block-reader.ts', { readBlocks });
 standIn<typeof blockWriter>('../../core/protocol/block-writer.ts', { writeBlocks });
