@@ -27,7 +27,7 @@ export async function planData(
   const { nodeStates, unreached } = await whenReady(reach, signal);
   const part = choosePart({ nodes: undefined, dead: [] }, { known: reach.nodes, nodeStates });
   const nodes = readyNodes({ cluster, snapshot, nodeStates, unreached, part, differentCluster: undefined });
-  const { bump } = chooseBump('auto', snapshot, nodes);
+  const { bump } = chooseBump('auto', snapshot, nodes, Date.now());
   return planRebuild({
     ...given,
     cluster,

@@ -130,7 +130,7 @@ async function inspectAndPlan({
     part,
     differentCluster: flags.differentCluster,
   });
-  const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes);
+  const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes, Date.now());
   const missing = apiServerNodes.length > 0 ? [] : withoutApiServer(nodes, snapshot);
   const memberCount = nodes.length + leftOut.length;
   const losesNothing = hasEveryWrite(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });

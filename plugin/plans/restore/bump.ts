@@ -11,11 +11,12 @@ const unknownBump = 1_000_000_000;
 const margin = 1.2;
 /** Allows for writes while the user reads the plan. */
 const leastBump = 1_000_000;
-/** More writes than a Kubernetes cluster sustains: 10,000 per second. */
-const revisionsPerMs = 10;
+/** The clock counts revisions from this date, at 10,000 a second: more writes than a Kubernetes cluster sustains. */
+const clock = { startMs: Date.UTC(2026, 0, 1), revisionsPerMs: 10 };
 
-interface Snapshot extends Pick<SnapshotFacts, 'revision'> {
-  readonly manifest?: { readonly time: string } | undefined;
+/** The margin is limited, or repeated restores would use up the revisions. */
+function withMargin(highest: number): number {
+  return Math.min(Math.ceil(highest * margin), highest + unknownBump);
 }
 
 /** The bump that takes `revision` safely above `highest`, with extra room if some revisions are unknown. */
@@ -25,7 +26,7 @@ export function bumpAbove(known: {
   readonly isUnknown: boolean;
 }): number {
   const { revision, highest, isUnknown } = known;
-  return Math.max(Math.ceil(highest * margin) - revision, leastBump) + (isUnknown ? unknownBump : 0);
+  return Math.max(withMargin(highest) - revision, leastBump) + (isUnknown ? unknownBump : 0);
 }
 
 /**
@@ -35,9 +36,9 @@ export function bumpAbove(known: {
  */
 export function chooseBump(
   flag: string,
-  snapshot: Snapshot,
+  snapshot: Pick<SnapshotFacts, 'revision'>,
   nodes: readonly Pick<ReadyNode, 'name' | 'nodeState'>[],
-  nowMs = Date.now(),
+  nowMs: number,
 ): { readonly bump: number | undefined; readonly warnings: readonly string[] } {
   if (flag !== 'auto' && !/^\d{1,15}$/.test(flag))
     throw wrongUsage({
@@ -64,7 +65,7 @@ export function chooseBump(
   if (flag !== 'auto') return { bump: Number(flag), warnings: warnIfTooLow(Number(flag), snapshot, nodes) };
   const highest = Math.max(0, ...nodes.flatMap(({ nodeState }) => nodeState.status?.revision ?? []));
   // If all members are behind the snapshot, they must have been recreated, so the cluster's last revision is unknown.
-  const least = highest < snapshot.revision ? unknownBump + writtenSince(snapshot, nowMs) : leastBump;
+  const least = highest < snapshot.revision ? bumpByClock(snapshot.revision, nowMs) : leastBump;
   // A stopped member may be ahead of the running ones, and an earlier restore may have bumped by more than this one
   // would.
   const onDisk = Math.max(
@@ -77,19 +78,20 @@ export function chooseBump(
       ...(nodeState.succeeded ?? []).map(({ revision = 0 }) => revision),
     ]),
   );
-  const above = Math.ceil(Math.max(highest, onDisk) * margin);
+  const above = withMargin(Math.max(highest, onDisk));
   // A fenced node never saw the bump of the restore that left it out.
   const unseen = nodes.some(({ nodeState }) => nodeState.fencedBy !== undefined) ? unknownBump : 0;
   return { bump: Math.max(above - snapshot.revision, least) + unseen, warnings: [] };
 }
 
 /**
- * The most revisions that can have been used since the snapshot was taken. New machines don't know that the same
- * snapshot was restored before. With a fixed bump they would repeat that cluster's revisions, and kubelets and
- * kube-proxy would resume their watches and miss changes without any error.
+ * The bump for machines that know nothing of earlier restores. It goes by the clock, so that each such restore ends up
+ * above the one before, whichever snapshots they use. Otherwise kubelets and kube-proxy would resume their watches at a
+ * revision that means something else, and miss changes without any error.
  */
-function writtenSince({ manifest }: Snapshot, nowMs: number): number {
-  return manifest === undefined ? 0 : Math.max(0, nowMs - Date.parse(manifest.time)) * revisionsPerMs;
+function bumpByClock(revision: number, nowMs: number): number {
+  const reached = Math.floor(Math.max(0, nowMs - clock.startMs) * clock.revisionsPerMs);
+  return reached > revision + leastBump ? reached - revision : reached + unknownBump;
 }
 
 /** An explicit bump is used as given, with a warning if it doesn't reach the cluster's current revision. */

@@ -1,9 +1,13 @@
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
-import { chooseBump } from '../../../../plugin/plans/restore/bump.ts';
+import { chooseBump as chooseBumpAt } from '../../../../plugin/plans/restore/bump.ts';
 import { nodeStateOf, without } from './facts.ts';
 
 const snapshot = { revision: 100_000_000 };
+
+/** Uses a clock that is too far behind to add anything. */
+const chooseBump = (flag: string, of: typeof snapshot, nodes: Parameters<typeof chooseBumpAt>[2]) =>
+  chooseBumpAt(flag, of, nodes, 0);
 
 /** One node per revision; undefined means that the node doesn't answer. */
 function nodesAt(...revisions: (number | undefined)[]) {
@@ -40,14 +44,20 @@ describe('an automatic revision bump', () => {
     expect(chooseBump('auto', snapshot, nodesAt(...revisions))).toEqual({ bump, warnings: [] });
   });
 
-  test.each<[what: string, revisions: number[], ageMs: number, bump: number]>([
-    ["grows with the snapshot's age on new machines", [1, 1, 1], 60_000, 1_000_600_000],
-    ['is still one billion if the clock is behind the snapshot', [1, 1, 1], -60_000, 1_000_000_000],
-    ["ignores the snapshot's age if a member knows the revision", [100_000_000], 60_000, 20_000_000],
-  ])('%s', (_what, revisions, ageMs, bump) => {
-    const time = '2026-11-21T10:00:00Z';
-    const dated = { ...snapshot, manifest: { time } };
-    expect(chooseBump('auto', dated, nodesAt(...revisions), Date.parse(time) + ageMs).bump).toBe(bump);
+  test.each([
+    ['the same snapshot', 100_000_000, 100_000_000],
+    ['an older snapshot', 150_000_000, 100_000_000],
+    ['a newer snapshot', 100_000_000, 150_000_000],
+    ['a snapshot that is ahead of the clock', 9e12, 9e12],
+  ])('on new machines, ends up above a restore of ten minutes ago when using %s', (_what, first, second) => {
+    const nowMs = Date.parse('2026-11-21T10:00:00Z');
+    const restored = (revision: number, atMs: number) =>
+      revision + (chooseBumpAt('auto', { revision }, nodesAt(1), atMs).bump ?? 0);
+    expect(restored(second, nowMs) - restored(first, nowMs - 600_000)).toBe(6_000_000);
+  });
+
+  test('adds at most a billion to a known revision', () => {
+    expect(chooseBump('auto', { revision: 3e11 }, nodesAt(3e11)).bump).toBe(1_000_000_000);
   });
 
   test.each<[what: string, onDisk: number, bump: number]>([
