@@ -6,24 +6,24 @@ import { receiveFile } from '../host/fs/receive-file.ts';
 const trustedForMs = 10 * 60_000;
 
 /**
- * Remembers the file that was last hashed as it arrived, so that the following steps need not hash it again. This is
+ * Remembers the file that was last hashed as it arrived, so that the `receive` step need not hash it again. This is
  * kept only in memory: after a crash, the file is checked again.
  */
 export class Arrivals {
-  #last: { readonly path: string; readonly stamp: string; readonly atMs: number } | undefined;
+  #last: { readonly path: string; readonly sha256: string; readonly stamp: string; readonly atMs: number } | undefined;
 
   /** Stores a file with `receiveFile`, and remembers it. */
   async receive(...all: Parameters<typeof receiveFile>): Promise<void> {
-    const [{ file }, , { folder }] = all;
+    const [{ file, sha256 }, , { folder }] = all;
     const path = join(folder, file);
     await receiveFile(...all);
-    this.#last = { path, stamp: await stampOf(path), atMs: performance.now() };
+    this.#last = { path, sha256, stamp: await stampOf(path), atMs: performance.now() };
   }
 
-  /** Whether this file arrived with the planned sha256 a moment ago, and is unchanged. */
-  async isFresh(path: string): Promise<boolean> {
+  /** Whether this file arrived with this sha256 a moment ago, and is unchanged. */
+  async isFresh(path: string, sha256: string): Promise<boolean> {
     const last = this.#last;
-    if (last?.path !== path || performance.now() - last.atMs > trustedForMs) return false;
+    if (last?.path !== path || last.sha256 !== sha256 || performance.now() - last.atMs > trustedForMs) return false;
     return last.stamp === (await stampOf(path).catch(() => undefined));
   }
 }

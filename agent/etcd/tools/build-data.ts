@@ -27,7 +27,7 @@ export interface BuildOptions {
   readonly peerUrls: readonly string[];
   /** How much to add to the snapshot's revision. The skipped revisions are marked as compacted. Defaults to 0. */
   readonly bumpRevision?: number | undefined;
-  /** For a member's own database file, which has no checksum, and for a snapshot that was just verified. */
+  /** For a member's own database file, which has no checksum. */
   readonly skipHashCheck?: boolean | undefined;
   /** Reports progress on the database file, which is most of the work. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;

@@ -31,13 +31,9 @@ export const buildStep: StepDriver<'build'> = {
     // Create these directories first, with their parent's owner. Otherwise the build would create them implicitly.
     for (const directory of [dataDir, walDir]) if (directory !== undefined) await makeFolderLikeParent(directory, root);
     const into = await root.here(built);
-    const snapshot = join(folder, step.snapshot);
-    // The tool would hash its copy of a file that we have just hashed. With several members, the `check` step covers
-    // that copy by comparing them.
-    const isHashed = step.identity.members.length > 1 && (await context.arrivals.isFresh(snapshot));
     const data = await buildData({
       tool,
-      snapshot,
+      snapshot: join(folder, step.snapshot),
       into,
       ...(builtWal === undefined ? {} : { walInto: await root.here(builtWal) }),
       name: step.name,
@@ -45,7 +41,7 @@ export const buildStep: StepDriver<'build'> = {
       token: step.token,
       peerUrls: own.peerUrls,
       ...defined({ bumpRevision: step.bumpRevision }),
-      skipHashCheck: step.withoutChecksum || isHashed,
+      skipHashCheck: step.withoutChecksum,
       signal,
     });
     assertMembersAsPlanned(step.identity, data.members, node);

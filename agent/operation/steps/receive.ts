@@ -30,7 +30,7 @@ export const receiveStep: StepDriver<'receive'> = {
       await fetchFile(step, from, context);
       return;
     }
-    if (await context.arrivals.isFresh(path)) return;
+    if (await context.arrivals.isFresh(path, step.sha256)) return;
     await using source = await openFile(path);
     const { sha256 } = await hashSource({
       source,

@@ -1,17 +1,14 @@
 /** Builds new data with etcd's own tool when etcd's directories are gone, and checks its ownership. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { createHash } from 'node:crypto';
 import { chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Readable } from 'node:stream';
 import { HostRoot } from '../../../../agent/host/fs/root.ts';
-import { Arrivals } from '../../../../agent/operation/arrivals.ts';
 import { buildStep } from '../../../../agent/operation/steps/build.ts';
 import { exchangeStep } from '../../../../agent/operation/steps/exchange.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import { identityOf } from '../../../../core/operation/identity.ts';
-import { fixtures, flipped, readFixture } from '../../../core/snapshot/fixtures/fixtures.ts';
+import { fixtures } from '../../../core/snapshot/fixtures/fixtures.ts';
 import { realEtcd } from '../../etcd/tools/real-etcd.ts';
 
 /** Only root can chown to another user; other users chown to themselves. */
@@ -67,43 +64,4 @@ test("recreates wiped directories with mode 0700 and the parent directory's owne
     expect({ path, uid: status.uid, gid: status.gid }).toEqual({ path, uid, gid });
   }
   for (const folder of [dataDir, walDir]) expect(lstatSync(folder).mode & 0o7777).toBe(0o700);
-});
-
-test.each([
-  ['from before a restart', ['n1', 'n2'], false],
-  ['for a single member', ['n1'], true],
-])("lets etcd's tool verify the checksum of a snapshot %s", async (_what, names, isRemembered) => {
-  const { folder: etcdFolder, version: etcdVersion } = await realEtcd('3.5');
-  const sound = await readFixture('etcd35');
-  const bytes = flipped(sound, sound.length - 1);
-  const arrivals = new Arrivals();
-  const parts: Partial<StepContext> = {
-    node: 'n1',
-    root: new HostRoot('/'),
-    folder: join(work, 'operation'),
-    stateDirectory: join(work, 'state'),
-    arrivals: isRemembered ? arrivals : new Arrivals(),
-    progress: () => undefined,
-  };
-  const context = parts as StepContext;
-  const file = {
-    file: 'snapshot.db',
-    sizeBytes: bytes.length,
-    sha256: createHash('sha256').update(bytes).digest('hex'),
-  };
-  await arrivals.receive(file, Readable.from([bytes]), context, () => undefined);
-  const members = names.map((name, at) => ({ name, peerUrls: [`http://127.0.0.1:${2380 + at}`] }));
-  const places = { dataDir: join(work, 'home/etcd'), besideData: join(work, 'home/etcd-beside/r-2345') };
-  const step = {
-    kind: 'build',
-    snapshot: file.file,
-    places,
-    etcdVersion,
-    etcdFolder,
-    name: 'n1',
-    token: 'r-2345',
-  } as const;
-  await expect(
-    buildStep.apply({ ...step, identity: identityOf(members, 'r-2345'), revision: 1, withoutChecksum: false }, context),
-  ).rejects.toMatchObject({ reason: 'restore-failed', why: expect.stringContaining('checksum') });
 });

@@ -145,6 +145,12 @@ describe('the receive step', () => {
     await expect(receiveStep.apply(step, own)).rejects.toMatchObject({ reason: 'snapshot-damaged' });
   });
 
+  test('notices that the plan names another file than the one that was uploaded', async () => {
+    const { own } = await uploaded();
+    const other = { ...step, sha256: '0'.repeat(64) };
+    await expect(receiveStep.apply(other, own)).rejects.toMatchObject({ reason: 'snapshot-damaged' });
+  });
+
   test('fetches the file from another node', async () => {
     await receiveStep.apply({ ...step, from: 'n2' }, context(snapshot));
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
