@@ -82,7 +82,7 @@ export function runnable(findings: readonly Finding[]): Remedy[] {
 
 /** Matches advice that can be checked with `--dry-run`: a complete command that should be run now. */
 const plannedAdvice =
-  /^(?:make sure that .* off, then: |or undo it: )?kubectl etcd ((?:member (?:add|rejoin|remove|start)|operation (?:resume|rollback)|recover|defrag|restore latest)(?: [a-z0-9.,-]+)*)$/;
+  /^(?:make sure that .* off, then: |or undo it: )?kubectl etcd ((?:member (?:add|rejoin|remove|start)|operation (?:resume|rollback)|recover|defrag|restore latest|certs renew|readdress)(?: [a-z0-9.,-]+)*)$/;
 
 function remedyIn(advice: string): Remedy[] {
   const [, words] = plannedAdvice.exec(advice) ?? [];
@@ -101,8 +101,7 @@ const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']
  */
 export async function checkRemedies(findings: readonly Finding[], caller: Caller): Promise<Finding[]> {
   const advised = findings.flatMap(({ severity, commands }) => (severity === 'info' ? [] : commands.flatMap(remedyIn)));
-  // Preventive remedies restart members and are slow to plan, so only `--fix` checks them.
-  const proposed = [...advised, ...runnable(findings).filter(({ prevents }) => prevents !== true)];
+  const proposed = [...advised, ...runnable(findings)];
   const distinct = new Map(proposed.map((remedy) => [commandLine(remedy), remedy]));
   const refusals = new Map<string, Failure>();
   // sshd allows only ten sessions on a connection.
