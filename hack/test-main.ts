@@ -55,7 +55,7 @@ async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
     files.filter((file) => !runsHere(file)),
     'they need Kubernetes 1.34, and so micromamba',
   );
-  // Use more workers than cores, because these tests spend most of their time waiting for elections.
+  // Use more workers than cores, so that a test that waits for an election leaves no core idle.
   await run.tests('integration tests', files.filter(runsHere), cores + 1);
 }
 

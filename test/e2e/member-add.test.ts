@@ -2,21 +2,23 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
+import { kubernetesOf } from '../lab/parts.ts';
+import { currentState } from '../lab/state.ts';
 import { checkout } from '../lab/where.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 
+const { version } = await kubernetesOf(await currentState());
+/** Since 1.33 a control-plane kubelet talks only to its local API server, which needs a local etcd. */
+const needsLocalEtcd = Number(/^v?1\.(\d+)/.exec(version)?.[1]) >= 33;
+
 describe('adding a member', () => {
   let stage: Stage;
 
-  /** Since 1.33 a control-plane kubelet talks only to its local API server, which needs a local etcd. */
-  let needsLocalEtcd = false;
-
   beforeAll(async () => {
     stage = await openStage();
-    needsLocalEtcd = Number(/^v?1\.(\d+)/.exec(stage.lab.kubernetesVersion)?.[1]) >= 33;
   }, caseMs);
   afterEach(() => stage.untilWell(), caseMs);
   afterAll(async () => {
@@ -118,10 +120,9 @@ describe('adding a member', () => {
     caseMs,
   );
 
-  testAll(
+  (needsLocalEtcd ? test.skip : testAll)(
     'replaces a lost node after the agent is copied to it by hand',
     async () => {
-      if (needsLocalEtcd) return;
       await write('/copied');
       await stage.lab.happens('wipe', 'cp3');
       await joinAsControlPlane('cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');

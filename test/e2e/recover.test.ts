@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { pausedEtcd, poweredOff, untilEtcd } from './injuries.ts';
 import { consent, recoverCaseMs as caseMs, Recovering } from './recovering.ts';
-import { testAll } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
 describe('recover', () => {
@@ -12,7 +11,7 @@ describe('recover', () => {
   }, caseMs);
   afterAll(() => recovering.close(), caseMs);
 
-  testAll(
+  test(
     'one command on the survivor rebuilds two members that lost their data',
     async () => {
       const { stage } = recovering;

@@ -114,19 +114,15 @@ testAll(
   120_000,
 );
 
-testAll(
-  "deletes the older half of a flood that is large enough to be listed from the member's file",
-  async () => {
-    const [directory, etcdDirectory] = [`${cluster.directory}/large`, await directoryOfEtcd()];
-    await using large = await startLocalCluster({ directory, etcdDirectory, members: 1 });
-    await writeFlood(large.member('n1').clientUrl, {
-      keys: 21_000,
-      oldKeys: 10_500,
-      signal: AbortSignal.timeout(120_000),
-    });
-    expect(done(await del('reports -A --older-than 1d', large)).stdout).toMatch(/^Deleted 10500 keys/);
-    expect(await del('reports -A --older-than 1d', large)).toMatchObject({ code: 1 });
-    expect(done(await del(`${reports} --prefix`, large)).stdout).toMatch(/^Deleted 10500 keys/);
-  },
-  180_000,
-);
+test("deletes the older half of a flood that is large enough to be listed from the member's file", async () => {
+  const [directory, etcdDirectory] = [`${cluster.directory}/large`, await directoryOfEtcd()];
+  await using large = await startLocalCluster({ directory, etcdDirectory, members: 1 });
+  await writeFlood(large.member('n1').clientUrl, {
+    keys: 21_000,
+    oldKeys: 10_500,
+    signal: AbortSignal.timeout(120_000),
+  });
+  expect(done(await del('reports -A --older-than 1d', large)).stdout).toMatch(/^Deleted 10500 keys/);
+  expect(await del('reports -A --older-than 1d', large)).toMatchObject({ code: 1 });
+  expect(done(await del(`${reports} --prefix`, large)).stdout).toMatch(/^Deleted 10500 keys/);
+}, 180_000);

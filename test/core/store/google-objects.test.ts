@@ -17,7 +17,6 @@ import { startHttpProxy } from '../../stores/fault-proxy.ts';
 import { startGoogleServer } from '../../stores/google-server.ts';
 import type { GoogleServer } from '../../stores/google-server.ts';
 import { inPieces, listed, readAll, storeSuite } from '../../suites/store.ts';
-import { testAll } from '../../local/tier.ts';
 
 const never = new AbortController().signal;
 const { privateKey, publicKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
@@ -128,46 +127,42 @@ describe('credentials', () => {
     await store.close();
   });
 
-  testAll(
-    'are exchanged for an access token at the token server named in the key',
-    async () => {
-      const claims: unknown[] = [];
-      await using server = createServer((request, answer) => {
-        void text(request).then((body) => {
-          const assertion = new URLSearchParams(body).get('assertion') ?? '';
-          claims.push(JSON.parse(Buffer.from(assertion.split('.')[1] ?? '', 'base64url').toString()));
-          const [status, reply] = isLetIn(assertion)
-            ? [200, { access_token: 'exchanged', expires_in: 3600 }]
-            : [400, { error: 'invalid_grant', error_description: 'Invalid JWT Signature.' }];
-          answer
-            .writeHead(status, { 'content-type': 'application/json', connection: 'close' })
-            .end(JSON.stringify(reply));
-        });
-      }).listen(0, '127.0.0.1');
-      await once(server, 'listening');
-      const list = async (port: number, secret = privateKey) => {
-        const pem = secret.export({ type: 'pkcs8', format: 'pem' });
-        const key = JSON.stringify({ ...account, private_key: pem, token_uri: `http://127.0.0.1:${port}/token` });
-        const store = await open('exchange', { credentials: { kind: 'google', key } });
-        return await listed(store)
-          .then(() => listed(store))
-          .finally(() => store.close());
-      };
-      const { port } = server.address() as AddressInfo;
-      expect(await list(port)).toEqual([]);
-      expect(google.asked.at(-1)?.authorization).toBe('Bearer exchanged');
-      expect(claims).toMatchObject([{ iss: account.client_email, scope: expect.stringContaining('devstorage') }]);
-      await expect(list(port, generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey)).rejects.toMatchObject({
-        reason: 'store-credentials-refused',
-        why: expect.stringContaining('Invalid JWT Signature'),
+  test('are exchanged for an access token at the token server named in the key', async () => {
+    const claims: unknown[] = [];
+    await using server = createServer((request, answer) => {
+      void text(request).then((body) => {
+        const assertion = new URLSearchParams(body).get('assertion') ?? '';
+        claims.push(JSON.parse(Buffer.from(assertion.split('.')[1] ?? '', 'base64url').toString()));
+        const [status, reply] = isLetIn(assertion)
+          ? [200, { access_token: 'exchanged', expires_in: 3600 }]
+          : [400, { error: 'invalid_grant', error_description: 'Invalid JWT Signature.' }];
+        answer
+          .writeHead(status, { 'content-type': 'application/json', connection: 'close' })
+          .end(JSON.stringify(reply));
       });
-      await expect(list(await freePort())).rejects.toMatchObject({
-        reason: 'store-unreachable',
-        why: expect.stringContaining("Google's token server"),
-      });
-    },
-    60_000,
-  );
+    }).listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const list = async (port: number, secret = privateKey) => {
+      const pem = secret.export({ type: 'pkcs8', format: 'pem' });
+      const key = JSON.stringify({ ...account, private_key: pem, token_uri: `http://127.0.0.1:${port}/token` });
+      const store = await open('exchange', { credentials: { kind: 'google', key } });
+      return await listed(store)
+        .then(() => listed(store))
+        .finally(() => store.close());
+    };
+    const { port } = server.address() as AddressInfo;
+    expect(await list(port)).toEqual([]);
+    expect(google.asked.at(-1)?.authorization).toBe('Bearer exchanged');
+    expect(claims).toMatchObject([{ iss: account.client_email, scope: expect.stringContaining('devstorage') }]);
+    await expect(list(port, generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey)).rejects.toMatchObject({
+      reason: 'store-credentials-refused',
+      why: expect.stringContaining('Invalid JWT Signature'),
+    });
+    await expect(list(await freePort())).rejects.toMatchObject({
+      reason: 'store-unreachable',
+      why: expect.stringContaining("Google's token server"),
+    });
+  }, 60_000);
 
   test('default to the identity of the machine or pod', async () => {
     const metadata = createServer((request, answer) => {

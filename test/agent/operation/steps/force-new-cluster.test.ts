@@ -74,7 +74,7 @@ async function serve(cluster: ThreeEtcds, step: StepOf<'force-new-cluster'>): Pr
   await cluster.untilHealthy('n1');
 }
 
-describeEach(etcdVersions, ['3.5'])('forcing a new cluster from one member of etcd %s', (version) => {
+describeEach(etcdVersions, ['3.4', '3.5'])('forcing a new cluster from one member of etcd %s', (version) => {
   testEach(['SIGKILL', 'SIGTERM'], ['SIGKILL'])(
     'keeps every acknowledged write after %s, and accepts new writes',
     async (signal) => {
