@@ -20,7 +20,7 @@ export class PageWriter {
    * The pages since the last `take`. They share a buffer because allocating each page would cost more than filling it.
    */
   #block: Buffer = Buffer.alloc(0);
-  /** The blocks that were taken last, oldest first. Reusing them spares the garbage collector a whole database. */
+  /** The last two blocks returned, oldest first. Reusing them avoids a database's worth of garbage. */
   readonly #taken: Buffer[] = [Buffer.alloc(0), Buffer.alloc(0)];
   #pendingBytes = 0;
   /** The open leaf: its keys and values back to back, and their lengths. */

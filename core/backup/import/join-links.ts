@@ -36,7 +36,7 @@ export async function* joinLinks<Each extends Link>(
     readonly identities: Identities;
     readonly folder: string;
     readonly signal: AbortSignal;
-    /** Is updated with the bytes of the result. */
+    /** Receives every byte of the joined snapshot. */
     readonly hash?: SnapshotHash;
     /** Called with the bytes fetched so far, unsealed. */
     readonly onFetched: (doneBytes: number) => void;

@@ -44,7 +44,7 @@ function listed(keys: readonly Buffer[], limit: number) {
 const sorted = (names: readonly string[]) =>
   names.map((name) => Buffer.from(name, 'latin1')).sort((one, other) => one.compare(other));
 
-/** Comparing one text is much faster than comparing thousands of buffers. */
+/** Comparing one string is much faster than comparing thousands of buffers. */
 const inHex = (keys: readonly Buffer[]) => keys.map((key) => key.toString('hex')).join('\n');
 
 const part = fc.constantFrom('a', 'b', '/', '\u00ff', '\0');

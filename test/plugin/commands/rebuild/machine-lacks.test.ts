@@ -84,7 +84,7 @@ test.each([
   ['its unit', { 'fail-swap-on': 'false' }, 0],
   ['its configuration file', { config: '/kubelet.yaml' }, 0],
   ['a file that it does not use', {}, 1],
-])('accepts swap only if a kubelet that was set up by hand does; allowed in %s', (_where, flags, count) => {
+])('checks the swap setting of a kubelet that was set up by hand, in %s', (_where, flags, count) => {
   const units = [{ component: 'kubelet', name: 'kubelet.service', program: '/usr/bin/kubelet', flags, files: [] }];
   const files = new Map([['/kubelet.yaml', Buffer.from('failSwapOn: false\n')]]);
   const swapping = machine(`${said('cp1', '10.0.0.11')}swap /dev/sda2\n`);

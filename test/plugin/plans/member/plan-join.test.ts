@@ -163,7 +163,7 @@ describe('adding a member', () => {
   test('warns about adding a fourth member', () => {
     const inspection = truthful({ nodes: 4, standings: { cp4: 'unlisted' } }, 4);
     expect(checkRejoin('cp4', inspection, { replaces: 'none' }).warnings).toEqual([
-      'the resulting 4 members are no safer than 3: in both cases 1 may fail',
+      'the resulting 4 members are no safer than 3: both tolerate 1 failure',
     ]);
   });
 });

@@ -131,7 +131,7 @@ describe('removing a member', () => {
 
   test('warns about an even number of members', () => {
     expect(checkRemove('cp3', inspectionOf()).warnings).toEqual([
-      'the remaining 2 members are no safer than 1: in both cases 0 may fail',
+      'the remaining 2 members are no safer than 1: both tolerate 0 failures',
     ]);
     expect(checkRemove('cp4', inspectionOf({ nodes: 4 })).warnings).toEqual([]);
   });
