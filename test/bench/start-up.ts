@@ -32,7 +32,7 @@ export async function measureStartUp(options: {
 }): Promise<Table> {
   const { directory, kubectl, lab, rounds } = options;
   // kubectl finds plugins by their name on PATH.
-  const onPath = join(directory, 'bin');
+  const onPath = join(directory, 'on-path');
   await mkdir(onPath, { recursive: true });
   await symlink(pluginProgram, join(onPath, 'kubectl-etcd'));
   const env = {
