@@ -95,10 +95,9 @@ export class Courier implements AsyncDisposable {
         return;
       } catch (thrown) {
         const failure = asFailure(thrown, { reason: 'program-not-delivered', what: 'cannot send the program', node });
-        const mayPass =
-          failure.reason === 'exec-refused' || failure.reason === 'agent-gone'
-            ? performance.now() < letInByMs
-            : failure.reason === 'program-not-delivered' && attempt < attempts;
+        const mayPass = isNotLetIn(failure)
+          ? performance.now() < letInByMs
+          : failure.reason === 'program-not-delivered' && attempt < attempts;
         if (!mayPass || this.#signal.aborted) {
           errand.state = failure;
           return;
@@ -124,4 +123,14 @@ export class Courier implements AsyncDisposable {
       this.#signal.removeEventListener('abort', stop);
     }
   }
+}
+
+/**
+ * Whether the exec never reached the pod. The API server may accept the connection first, and only then report that the
+ * kubelet refused. After an outage, a kubelet can take a minute to list its pods again.
+ */
+function isNotLetIn({ reason, why = '' }: Failure): boolean {
+  return (
+    ['exec-refused', 'agent-gone'].includes(reason) || /unable to upgrade connection|error dialing backend/.test(why)
+  );
 }

@@ -2,6 +2,7 @@ import { afterEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { WebSocketServer } from 'ws';
 import { Courier } from '../../../../plugin/commands/install/courier.ts';
 import type { ProgramStock } from '../../../../plugin/commands/install/program-stock.ts';
 import type { NodeView } from '../../../../plugin/connect/agent/reach.ts';
@@ -9,6 +10,10 @@ import type { Cluster } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 
 /** An API server whose kubelet does not answer: every exec is refused. */
 const server = createServer();
+const sockets = new WebSocketServer({ noServer: true });
+const message = 'Internal error occurred: unable to upgrade connection: pod does not exist';
+/** Channel 3 carries the status of an exec. */
+const podIsUnknown = Buffer.concat([Buffer.of(3), Buffer.from(JSON.stringify({ message }))]);
 let refused = 0;
 afterEach(() => {
   server.close();
@@ -16,13 +21,14 @@ afterEach(() => {
 });
 
 test('retries the delivery while a kubelet restarts, until the user interrupts', async () => {
-  server.on('upgrade', (_, socket) => {
+  server.on('upgrade', (request, socket, head) => {
     refused += 1;
     // The client may disconnect before reading the whole response.
     socket.on('error', () => undefined);
-    // Alternate between two errors, because Kubernetes 1.36 responds that the pod does not exist.
-    const status = refused % 2 === 0 ? '404 Not Found' : '500 Refused';
-    socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
+    // Kubernetes refuses with either of two statuses, or accepts the connection and then reports the error.
+    const status = ['500 Refused', '404 Not Found'][refused - 1];
+    if (status !== undefined) socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
+    else sockets.handleUpgrade(request, socket, head, (peer) => peer.send(podIsUnknown, () => peer.close()));
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
