@@ -80,8 +80,9 @@ export function chooseBump(
   );
   const above = withMargin(Math.max(highest, onDisk));
   // A fenced node never saw the bump of the restore that left it out.
-  const unseen = nodes.some(({ nodeState }) => nodeState.fencedBy !== undefined) ? unknownBump : 0;
-  return { bump: Math.max(above - snapshot.revision, least) + unseen, warnings: [] };
+  const isFenced = nodes.some(({ nodeState }) => nodeState.fencedBy !== undefined);
+  const bump = Math.max(above - snapshot.revision, least, isFenced ? bumpByClock(snapshot.revision, nowMs) : 0);
+  return { bump: bump + (isFenced ? unknownBump : 0), warnings: [] };
 }
 
 /**

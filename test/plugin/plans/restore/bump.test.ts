@@ -56,6 +56,13 @@ describe('an automatic revision bump', () => {
     expect(restored(second, nowMs) - restored(first, nowMs - 600_000)).toBe(6_000_000);
   });
 
+  test('on a fenced node, ends up above a bump by the clock that the node has missed', () => {
+    const nowMs = Date.parse('2026-11-21T10:00:00Z');
+    const fenced = nodesAt(200_000_000).map((node) => ({ ...node, nodeState: { ...node.nodeState, fencedBy: 'r-1' } }));
+    const missed = chooseBumpAt('auto', snapshot, nodesAt(1), nowMs).bump ?? Infinity;
+    expect(chooseBumpAt('auto', snapshot, fenced, nowMs).bump).toBeGreaterThan(missed);
+  });
+
   test('adds at most a billion to a known revision', () => {
     expect(chooseBump('auto', { revision: 3e11 }, nodesAt(3e11)).bump).toBe(1_000_000_000);
   });
