@@ -61,7 +61,7 @@ function sessionOver(socket: TLSSocket): ClientHttp2Session {
     settings: { initialWindowSize: windowBytes, enablePush: false },
   });
   session.on('error', () => undefined);
-  // The setting covers only streams. The connection's own window would allow 64 KiB per round trip.
+  // `initialWindowSize` applies only to streams. The connection's own window would allow 64 KiB per round trip.
   session.once('connect', () => session.destroyed || session.setLocalWindowSize(windowBytes));
   // A followed log can be silent for hours. Both sides close connections that show no sign of life, so ping.
   let unanswered = 0;

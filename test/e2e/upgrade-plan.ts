@@ -6,7 +6,7 @@ import { worker } from '../lab/worker/worker.ts';
 import { done } from '../local/expect-code.ts';
 import type { Stage } from './stage.ts';
 
-/** @throws if kubeadm fails. It is given a version, so that it doesn't look one up. */
+/** Passes the version to kubeadm, which would otherwise look it up online. @throws if kubeadm fails. */
 export async function upgradePlan(stage: Stage): Promise<string> {
   const version = stage.lab.kubernetesVersion;
   const images = await stage.shell('cp1', `kubeadm config images list --kubernetes-version ${version}`);

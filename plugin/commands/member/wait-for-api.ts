@@ -10,8 +10,8 @@ const answersWithinMs = scaled(90_000);
 const pollEveryMs = scaled(2_000);
 
 /**
- * Connects until the connection goes through the API server. A new machine needs the agents' CA, which they don't hand
- * to the holder of an access file.
+ * Reconnects until the API server answers. A new machine needs the agents' CA, and an access file isn't enough to
+ * fetch it.
  * @param options.ssh the new machine.
  * @param options.through a node whose agent answers.
  * @throws {Failure} `api-unreachable`.

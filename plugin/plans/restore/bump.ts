@@ -11,10 +11,10 @@ const unknownBump = 1_000_000_000;
 const margin = 1.2;
 /** Allows for writes while the user reads the plan. */
 const leastBump = 1_000_000;
-/** The clock counts revisions from this date, at 10,000 a second: more writes than a Kubernetes cluster sustains. */
+/** Converts a time into a revision: 10,000 per second since this date, which is more than any cluster sustains. */
 const clock = { startMs: Date.UTC(2026, 0, 1), revisionsPerMs: 10 };
 
-/** The margin is limited, or repeated restores would use up the revisions. */
+/** Caps the margin, because 20 % on every restore would eventually overflow the revision. */
 function withMargin(highest: number): number {
   return Math.min(Math.ceil(highest * margin), highest + unknownBump);
 }

@@ -29,7 +29,7 @@ test.each([
   expect(createdSecondsOf(Buffer.from(`ab${text}}`), 2, 2 + text.length)).toBe(seconds);
 });
 
-test('reads a timestamp as Date.parse does, and never finds another time in a damaged one', () => {
+test('agrees with Date.parse, and never returns a wrong time for a damaged timestamp', () => {
   const read = (time: string) => {
     const bytes = Buffer.from(`{"metadata":{"creationTimestamp":"${time}"}}`);
     return createdSecondsOf(bytes, 0, bytes.length);

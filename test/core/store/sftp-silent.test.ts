@@ -15,7 +15,7 @@ afterEach(() => {
   server?.close();
 });
 
-/** @param serve answers the request for SFTP, which starts only if it calls `begin`. */
+/** @param serve handles the client's SFTP request. It must call `begin` for SFTP to start. */
 async function storeOn(serve: (begin: () => SFTPWrapper) => void) {
   // Not Ed25519: ssh2 can't read about one in 256 of the Ed25519 keys that it generates.
   const { private: key, public: publicKey } = ssh2.utils.generateKeyPairSync('ecdsa', { bits: 256 });

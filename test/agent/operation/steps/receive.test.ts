@@ -145,7 +145,7 @@ describe('the receive step', () => {
     await expect(receiveStep.apply(step, own)).rejects.toMatchObject({ reason: 'snapshot-damaged' });
   });
 
-  test('notices that the plan names another file than the one that was uploaded', async () => {
+  test("rejects an uploaded file whose hash differs from the plan's", async () => {
     const { own } = await uploaded();
     const other = { ...step, sha256: '0'.repeat(64) };
     await expect(receiveStep.apply(other, own)).rejects.toMatchObject({ reason: 'snapshot-damaged' });

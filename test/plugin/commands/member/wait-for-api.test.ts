@@ -14,7 +14,7 @@ afterEach(() => {
   jest.restoreAllMocks();
 });
 
-test('connects again until the API server answers', async () => {
+test('keeps reconnecting until the API server answers', async () => {
   const connect = jest.fn<() => Promise<Reach>>().mockResolvedValueOnce(direct).mockResolvedValue(throughApi);
   expect(await waitForApi(connect, options)).toBe(throughApi);
 });

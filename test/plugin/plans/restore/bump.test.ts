@@ -5,7 +5,7 @@ import { nodeStateOf, without } from './facts.ts';
 
 const snapshot = { revision: 100_000_000 };
 
-/** Uses a clock that is too far behind to add anything. */
+/** Sets the time to 1970, so that the clock adds nothing to the bump. */
 const chooseBump = (flag: string, of: typeof snapshot, nodes: Parameters<typeof chooseBumpAt>[2]) =>
   chooseBumpAt(flag, of, nodes, 0);
 
@@ -49,14 +49,14 @@ describe('an automatic revision bump', () => {
     ['an older snapshot', 150_000_000, 100_000_000],
     ['a newer snapshot', 100_000_000, 150_000_000],
     ['a snapshot that is ahead of the clock', 9e12, 9e12],
-  ])('on new machines, ends up above a restore of ten minutes ago when using %s', (_what, first, second) => {
+  ])('on new machines, gives a higher revision than ten minutes earlier, using %s', (_what, first, second) => {
     const nowMs = Date.parse('2026-11-21T10:00:00Z');
     const restored = (revision: number, atMs: number) =>
       revision + (chooseBumpAt('auto', { revision }, nodesAt(1), atMs).bump ?? 0);
     expect(restored(second, nowMs) - restored(first, nowMs - 600_000)).toBe(6_000_000);
   });
 
-  test('on a fenced node, ends up above a bump by the clock that the node has missed', () => {
+  test('on a fenced node, exceeds a clock-based bump that the node missed', () => {
     const nowMs = Date.parse('2026-11-21T10:00:00Z');
     const fenced = nodesAt(200_000_000).map((node) => ({ ...node, nodeState: { ...node.nodeState, fencedBy: 'r-1' } }));
     const missed = chooseBumpAt('auto', snapshot, nodesAt(1), nowMs).bump ?? Infinity;
