@@ -122,7 +122,9 @@ class Reader {
         const { changes, isSound } = readLeaf(records, page.bytes, this.#place(page.place.offset, compacted, bit));
         if (!isSound) return page.count === 0;
         // Compaction would have removed this deletion, so this is an old page whose replacement never reached the disk.
-        if (changes.some(({ main, version }) => version === 0 && main < finished)) return false;
+        // The record of a revision bump only looks like a deletion: etcd keeps it forever.
+        if (changes.some(({ main, version, key }) => version === 0 && main < finished && records.nameOf(key) !== ''))
+          return false;
         for (const change of changes) records.add(change);
         oldest = Math.min(oldest, changes[0]?.main ?? Infinity);
         newest = Math.max(newest, changes.at(-1)?.main ?? 0);

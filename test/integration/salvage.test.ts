@@ -107,3 +107,18 @@ testAll(
   },
   120_000,
 );
+
+test("finds no damage in the record that a restore's revision bump leaves, which outlasts every compaction", async () => {
+  await scene.write(3);
+  const { header } = JSON.parse(await scene.etcdctl('n1', ['put', '/last', 'x', '-w', 'json'])) as {
+    header: { revision: number };
+  };
+  await scene.etcdctl('n1', ['compact', '--physical', String(header.revision)]);
+  const live = lines(await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only']));
+  await scene.flushed('n1');
+  await scene.powerCut('n1');
+  const { code, stdout } = await plugin('salvage', scene.path('n1', 'data'), '--to', 'again.db');
+  expect([code, stdout]).toEqual([0, expect.stringMatching(/all \d+ keys are exact/)]);
+  expect(stdout).not.toContain('damaged');
+  expect(lines((await plugin('snapshot', 'keys', 'again.db')).stdout)).toEqual(live);
+}, 120_000);
