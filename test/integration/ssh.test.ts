@@ -85,6 +85,15 @@ test("transfers bytes unchanged and reports a failed command's stderr", async ()
   });
 });
 
+test('reports the stderr of a command that fails while its input is still being sent', async () => {
+  await logIn(async (dialer, people) => {
+    const root = await RootShell.on(await dialer.connect('cp1'), people);
+    const stream = await root.open(['/bin/sh', '-c', 'echo no space left >&2; exit 1']);
+    stream.write(Buffer.alloc(64 * 1024 ** 2));
+    await expect(stream.toArray()).rejects.toMatchObject({ reason: 'ssh-command-failed', why: 'no space left' });
+  });
+});
+
 describe('through a jump host', () => {
   test('connects with ProxyJump', async () => {
     configure('  ProxyJump bastion');

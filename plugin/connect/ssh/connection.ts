@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createConnection } from 'node:net';
-import { Duplex, Readable } from 'node:stream';
+import { Duplex } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import ssh2 from 'ssh2';
 import type { Client, ClientChannel } from 'ssh2';
@@ -9,6 +9,7 @@ import { Failure, messageOf, refusal } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { hostKeyAlgorithms } from '../../../core/store/sftp/host-keys.ts';
 import { ciphers } from '../../../core/store/sftp/ciphers.ts';
+import { commandStream } from './command-stream.ts';
 import { checkHostKey, knownKeysOf } from './known-host.ts';
 import type { People } from './people.ts';
 import { sshSettings, type SshSettings } from './settings.ts';
@@ -38,11 +39,7 @@ export class SshConnection implements Disposable {
    * error.
    */
   async open(command: string): Promise<Duplex> {
-    const channel = await this.#start(command);
-    return Duplex.from({
-      readable: Readable.from(outputOf(channel, this.settings), { objectMode: false }),
-      writable: channel,
-    });
+    return commandStream(await this.#start(command), this.settings.host);
   }
 
   /** Runs a command to completion. A non-zero exit code is returned, not thrown. */
@@ -191,22 +188,6 @@ async function nextAcceptedMethod(ways: ReturnType<typeof loginMethods>, offered
     const type = way.value.type === 'agent' ? 'publickey' : way.value.type;
     if (offered === null || type === 'none' || offered.includes(type)) return way.value;
   }
-}
-
-async function* outputOf(channel: ClientChannel, { host }: SshSettings): AsyncGenerator<Buffer> {
-  const closed = once(channel, 'close') as Promise<[code?: number | null, signal?: string]>;
-  const complaints = text(channel.stderr);
-  // Avoid unhandled rejections: if the channel fails, the `yield*` below throws and these promises are never awaited.
-  for (const pending of [closed, complaints]) pending.catch(() => undefined);
-  yield* channel as AsyncIterable<Buffer>;
-  const [code, signal] = await closed;
-  if (code === 0) return;
-  throw new Failure({
-    reason: 'ssh-command-failed',
-    what: `the command on ${host} failed`,
-    node: host,
-    why: (await complaints).trim() || `it exited with ${signal ?? `code ${code ?? 'unknown'}`}`,
-  });
 }
 
 function failureOf(settings: SshSettings, error: Error & { level?: string }, withoutAgent: string): Failure {
