@@ -112,7 +112,8 @@ describe('a file that appears only when it is complete', () => {
       await expect(saved()).rejects.toMatchObject({ reason: 'disk-full', exit: 1 });
       expect(readdirSync(mounted)).toEqual(['lost+found']);
     } finally {
-      execFileSync('sh', ['-c', `umount ${mounted}; umount ${directory}`]);
+      // Lazily: if another test has just made a mount namespace, its copy of the loop mount keeps the disk open.
+      execFileSync('sh', ['-c', `umount ${mounted}; umount --lazy ${directory}`]);
     }
   });
 });
