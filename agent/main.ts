@@ -15,9 +15,10 @@ async function main(command: string): Promise<number> {
   const configuration = readConfiguration(process.env);
   switch (command) {
     case 'keep':
-      return (await import('./install/keep.ts')).keep(configuration, async (why) =>
-        (await import('./serve.ts')).serve(configuration, why),
-      );
+      return (await import('./install/keep.ts')).keep(configuration, {
+        woken: process.argv[3],
+        serveHere: async (why) => (await import('./serve.ts')).serve(configuration, why),
+      });
     case 'reside':
       return (await import('./install/keep.ts')).installByHand(configuration);
     case 'serve':

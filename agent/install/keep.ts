@@ -1,4 +1,4 @@
-import { mkdir, readdir, readFile, readlink, realpath, rm, stat, writeFile } from 'node:fs/promises';
+import { readdir, readFile, readlink, realpath, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf } from '../../core/failure.ts';
@@ -8,9 +8,11 @@ import type { Configuration } from '../configuration.ts';
 import { isThere } from '../host/fs/durable.ts';
 import { listens } from '../host/runtime/socket.ts';
 import { readEnvironmentFile } from '../host/systemd/environment-file.ts';
+import { doze } from './doze.ts';
+import { isLeaving, leavingMark } from './leaving.ts';
 import { nodeName } from './node-name.ts';
 import { environmentFile, installedFile, unitName } from './places.ts';
-import { copyIdentity, identityFolder, identityVariables } from './pod-identity.ts';
+import { copyIdentity, hasIdentityFiles, identityFolder, identityVariables } from './pod-identity.ts';
 import { isInPlace, leaveProgram, linkCommand, type ProgramSource } from './program.ts';
 import { chooseResidence, type Residence } from './residence.ts';
 import { takeOver, whyNotTakenOver } from './take-over.ts';
@@ -19,10 +21,6 @@ const answersWithinMs = 30_000;
 const pollEveryMs = 5_000;
 /** Restart the agent after this many failed checks in a row. */
 const silentPolls = 3;
-/**
- * How long to wait before reinstalling an agent that was uninstalled. The uninstall is about to delete this pod too.
- */
-const leavingMs = 60_000;
 
 /** The default metrics address, which must match manifests/daemonset.yaml. */
 const usualMetrics = '127.0.0.1:2382';
@@ -40,35 +38,60 @@ const own: ProgramSource = {
   ]),
 };
 
-/** Runs in the DaemonSet's pod: installs this version of the agent on the node, and keeps it running until SIGTERM. @returns the exit code. */
-export async function keep(configuration: Configuration, serveHere: (why: string) => Promise<number>): Promise<number> {
+/**
+ * Runs in the DaemonSet's pod: installs this version of the agent on the node, and keeps it running until SIGTERM.
+ * @param options.woken set when the keeper is started again after it has dozed: `awake` or `stopping`.
+ * @returns the exit code.
+ */
+export async function keep(
+  configuration: Configuration,
+  { woken, serveHere }: { readonly woken: string | undefined; readonly serveHere: (why: string) => Promise<number> },
+): Promise<number> {
   const { node, socketPath } = configuration;
   const told = new AbortController();
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => told.abort());
+  if (woken === undefined) {
+    await rm(leavingMark(socketPath), { force: true });
+    let kept: Kept;
+    try {
+      kept = await install(configuration);
+    } catch (thrown) {
+      const why = thrown instanceof Failure ? [thrown.what, thrown.why].filter(Boolean).join(': ') : messageOf(thrown);
+      say(`the agent cannot run on ${node} itself: ${why}; it runs in this pod`);
+      return await serveHere(why);
+    }
+    await watch(configuration, kept, told.signal);
+  } else if (woken === 'awake')
+    await watch(configuration, { residence: await residenceFor(configuration), stays: undefined }, told.signal);
+  await bridgesDone();
+  if (await isLeaving(socketPath)) await rm(identityFolder(socketPath), { recursive: true, force: true });
   await rm(leavingMark(socketPath), { force: true });
-  let residence: Residence;
-  let stays: string | undefined;
-  try {
-    await renewIdentity(socketPath);
-    const variables = { ...configuration.variables, ...identityVariables(process.env, identityFolder(socketPath)) };
-    residence = await chooseResidence({ ...configuration, variables });
-    stays = await bring(configuration, residence, !(await listens(socketPath)));
-    await waitForAgent(socketPath);
-  } catch (thrown) {
-    const why = thrown instanceof Failure ? [thrown.what, thrown.why].filter(Boolean).join(': ') : messageOf(thrown);
-    say(`the agent cannot run on ${node} itself: ${why}; it runs in this pod`);
-    return await serveHere(why);
-  }
+  return 0;
+}
+
+interface Kept {
+  readonly residence: Residence;
+  /** Why the installed agent was left unchanged, if it was. */
+  readonly stays: string | undefined;
+}
+
+async function install(configuration: Configuration): Promise<Kept> {
+  const { node, socketPath } = configuration;
+  await renewIdentity(socketPath);
+  const residence = await residenceFor(configuration);
+  const stays = await bring(configuration, residence, !(await listens(socketPath)));
+  await waitForAgent(socketPath);
   say(
     stays === undefined
       ? `${programVersion} is installed on ${node} (${residence.kind}) and answers on ${socketPath}`
       : `the agent on ${node} answers, and is not changed: ${stays}`,
   );
-  await watch(configuration, { residence, stays }, told.signal);
-  await bridgesDone();
-  if (await isLeaving(socketPath)) await rm(identityFolder(socketPath), { recursive: true, force: true });
-  await rm(leavingMark(socketPath), { force: true });
-  return 0;
+  return { residence, stays };
+}
+
+function residenceFor(configuration: Configuration): Promise<Residence> {
+  const identity = identityVariables(process.env, identityFolder(configuration.socketPath));
+  return chooseResidence({ ...configuration, variables: { ...configuration.variables, ...identity } });
 }
 
 /** Installs the agent on this node by hand, for machines that no DaemonSet reaches. @returns the exit code. */
@@ -108,12 +131,6 @@ export async function installByHand(configuration: Configuration): Promise<numbe
   return 0;
 }
 
-/** Tells the keeper that the agent is being removed on purpose. */
-export async function markLeaving(socketPath: string): Promise<void> {
-  await mkdir(dirname(socketPath), { recursive: true, mode: 0o700 });
-  await writeFile(leavingMark(socketPath), '');
-}
-
 /**
  * Installs this keeper's version of the agent. Restarts the agent if its version changed or it isn't responding
  * (`silent`).
@@ -134,12 +151,12 @@ async function bring(configuration: Configuration, residence: Residence, silent:
   return undefined;
 }
 
-async function watch(
-  configuration: Configuration,
-  { residence, stays }: { readonly residence: Residence; stays: string | undefined },
-  told: AbortSignal,
-): Promise<void> {
+async function watch(configuration: Configuration, kept: Kept, told: AbortSignal): Promise<void> {
   const { socketPath } = configuration;
+  const { residence } = kept;
+  let { stays } = kept;
+  // Tokens must be copied all the time. Try only once, because a pod that lacks the tools will never have them.
+  let mayDoze = !hasIdentityFiles(process.env);
   for (let silentFor = 0; ;) {
     await sleep(pollEveryMs, undefined, { signal: told }).catch(() => undefined);
     if (told.aborted) return;
@@ -161,6 +178,9 @@ async function watch(
         say(messageOf(thrown));
       }
       silentFor = 0;
+    } else if (mayDoze && silentFor === 0 && stays === undefined) {
+      await doze(socketPath, [own.node, join(own.folder, 'kubectl-etcd-agent.cjs')], told);
+      mayDoze = false;
     }
   }
 }
@@ -202,16 +222,6 @@ async function waitForAgent(socketPath: string): Promise<void> {
       });
     await sleep(200);
   }
-}
-
-async function isLeaving(socketPath: string): Promise<boolean> {
-  const mark = await stat(leavingMark(socketPath)).catch(() => undefined);
-  return mark !== undefined && Date.now() - mark.mtimeMs < leavingMs;
-}
-
-/** Next to the socket, in a directory that the agent and keeper share and that a reboot clears. */
-function leavingMark(socketPath: string): string {
-  return join(dirname(socketPath), 'leaving');
 }
 
 function say(line: string): void {

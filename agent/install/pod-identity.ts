@@ -49,6 +49,10 @@ export function identityVariables(environment: NodeJS.ProcessEnv, folder: string
   ]);
 }
 
+export function hasIdentityFiles(environment: NodeJS.ProcessEnv): boolean {
+  return files.some((name) => (environment[name] ?? '') !== '');
+}
+
 /** Updates the copies. Call it regularly: the kubelet renews tokens long before they expire. */
 export async function copyIdentity(environment: NodeJS.ProcessEnv, folder: string): Promise<void> {
   for (const name of files) {

@@ -8,7 +8,7 @@ import { damageFile } from '../host/damage-mark.ts';
 import { otherEtcdsFile } from '../host/other-etcds.ts';
 import { versionFile } from '../operation/keep-tools.ts';
 import { closedFile } from '../operation/store.ts';
-import { markLeaving } from './keep.ts';
+import { markLeaving } from './leaving.ts';
 import { accessFolder, backupFolder, commandLink, environmentFile, installedFile, programFolder } from './places.ts';
 import { isOurLink } from './program.ts';
 import { chooseResidence } from './residence.ts';

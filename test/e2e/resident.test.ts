@@ -37,6 +37,23 @@ describe('the agent as a host service', () => {
   );
 
   test(
+    'the idle pod runs no Node.js, and still starts an agent that was stopped',
+    async () => {
+      const untilOnlyShell = () =>
+        stage.shell('cp2', "until pgrep -f '[k]ubectl-etcd-keeper' && ! pgrep -f '[.]cjs keep'; do sleep 1; done");
+      const pod = await agentPod(stage, 'cp2');
+      const restarts = () => stage.kubectl('-n', 'kubectl-etcd', 'get', 'pod', pod, '-o', 'jsonpath={..restartCount}');
+      await untilOnlyShell();
+      const before = await restarts();
+      await stage.shell('cp2', 'systemctl stop kubectl-etcd-agent');
+      await stage.shell('cp2', 'until systemctl --quiet is-active kubectl-etcd-agent; do sleep 1; done');
+      await untilOnlyShell();
+      expect([await answersOn('cp2'), await restarts()]).toEqual([true, before]);
+    },
+    caseTimeoutMs,
+  );
+
+  test(
     "completes a direct save when the keeper's pod is deleted midway",
     async () => {
       await loadBallast(stage, ballastBytes);

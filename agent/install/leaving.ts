@@ -1,0 +1,21 @@
+/** A marker file that tells the keeper that the agent is being removed on purpose. */
+import { mkdir, stat, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+
+/** How long to wait before reinstalling an agent that was uninstalled. doze.sh waits just as long. */
+const leavingMs = 60_000;
+
+/** Next to the socket, in a directory that the agent and keeper share and that a reboot clears. */
+export function leavingMark(socketPath: string): string {
+  return join(dirname(socketPath), 'leaving');
+}
+
+export async function markLeaving(socketPath: string): Promise<void> {
+  await mkdir(dirname(socketPath), { recursive: true, mode: 0o700 });
+  await writeFile(leavingMark(socketPath), '');
+}
+
+export async function isLeaving(socketPath: string): Promise<boolean> {
+  const mark = await stat(leavingMark(socketPath)).catch(() => undefined);
+  return mark !== undefined && Date.now() - mark.mtimeMs < leavingMs;
+}

@@ -1,0 +1,100 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import script from '../../../agent/install/doze.sh';
+import { leavingMark, markLeaving } from '../../../agent/install/leaving.ts';
+import { until } from '../../lab/command.ts';
+
+let work: string;
+let socket: string;
+let program: string;
+let agent: ChildProcess;
+beforeEach(async () => {
+  work = mkdtempSync(join(tmpdir(), 'doze-'));
+  [socket, program] = [join(work, 'agent.sock'), join(work, 'program')];
+  writeFileSync(program, '');
+  const listen = "require('net').createServer().listen(process.argv[1], () => console.log())";
+  const started = spawn(process.execPath, ['-e', listen, socket]);
+  agent = started;
+  await once(started.stdout, 'data');
+});
+afterEach(() => {
+  agent.kill('SIGKILL');
+  rmSync(work, { recursive: true });
+});
+
+async function killAgent(): Promise<void> {
+  agent.kill('SIGKILL');
+  await once(agent, 'exit');
+}
+
+/** The PID of the shell's `sleep`, once it has started one for this many seconds. */
+async function untilSleeping({ pid = 0 }: ChildProcess, seconds: number): Promise<number> {
+  let child = 0;
+  const look = () => {
+    child = Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8'), 10);
+    const argv = spawnSync('cat', [`/proc/${child}/cmdline`], { encoding: 'utf8' }).stdout;
+    return Promise.resolve(argv === ['sleep', seconds, ''].join('\0') ? (true as const) : 'it does not sleep');
+  };
+  await until('the shell to sleep', look, { timeoutMs: 20_000, everyMs: 10 });
+  return child;
+}
+
+/** Starts the loop with `echo` in place of Node.js. `skipPause` ends the current five seconds early. */
+async function dozing() {
+  const shell = spawn('/bin/sh', ['-c', script, 'keeper', socket, leavingMark(socket), 'echo', program]);
+  const ended = Promise.all([text(shell.stdout), once(shell, 'exit')]).then(([said]) => [said, shell.exitCode]);
+  const sleeper = await untilSleeping(shell, 5);
+  return { shell, ended, skipPause: () => process.kill(sleeper) };
+}
+
+test('wakes the keeper when the agent was killed, although its socket file is still there', async () => {
+  const { ended, skipPause } = await dozing();
+  await killAgent();
+  skipPause();
+  expect(await ended).toEqual([`${program} keep awake\n`, 0]);
+  expect(existsSync(socket)).toBe(true);
+});
+
+test('wakes the keeper when the socket file of a running agent is deleted', async () => {
+  const { ended, skipPause } = await dozing();
+  rmSync(socket);
+  skipPause();
+  expect(await ended).toEqual([`${program} keep awake\n`, 0]);
+});
+
+test('hands SIGTERM to the keeper, which waits for open streams', async () => {
+  const { shell, ended } = await dozing();
+  shell.kill('SIGTERM');
+  expect(await ended).toEqual([`${program} keep stopping\n`, 0]);
+});
+
+test('exits when the program is deleted', async () => {
+  const { ended, skipPause } = await dozing();
+  rmSync(program);
+  skipPause();
+  expect(await ended).toEqual(['', 0]);
+});
+
+test('does not bring back an agent that is being uninstalled, and removes the marker with the pod', async () => {
+  const { shell, ended, skipPause } = await dozing();
+  await markLeaving(socket);
+  await killAgent();
+  skipPause();
+  await untilSleeping(shell, 60);
+  shell.kill('SIGTERM');
+  expect(await ended).toEqual(['', 0]);
+  expect(existsSync(leavingMark(socket))).toBe(false);
+});
+
+test('given only the socket, reports whether it has the tools to see the agent', async () => {
+  const probe = (PATH = process.env['PATH']) =>
+    spawnSync('/bin/sh', ['-c', script, 'keeper', socket], { env: { PATH } }).status;
+  expect([probe(), probe(work)]).toEqual([0, 1]);
+  await killAgent();
+  expect(probe()).toBe(1);
+});
