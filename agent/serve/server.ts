@@ -43,6 +43,10 @@ export function agentServer(routes: Routes, node: string): Http2Server {
     maxSessionInvalidFrames: 100,
     maxSessionRejectedStreams: 50,
   });
+  // `initialWindowSize` applies only to streams. The connection's own window would allow 64 KiB per round trip.
+  server.on('session', (session) => {
+    session.once('connect', () => session.destroyed || session.setLocalWindowSize(windowBytes));
+  });
   server.on('stream', (stream, headers) => {
     stream.on('error', () => undefined);
     void answer({ stream, routes, node, headers, method: headers[':method'], target: headers[':path'] });
