@@ -20,11 +20,13 @@ export async function receiveFile(
     await using handle = await open(part, 'w', 0o600);
     const written = new GrowingFile(handle);
     for await (const piece of bytes) {
-      hash.update(piece);
       arrivedBytes += piece.length;
       // An endless stream would fill the disk.
       if (arrivedBytes > step.sizeBytes) break;
-      await written.write(piece);
+      // Hash while another thread writes.
+      const writing = written.write(piece);
+      hash.update(piece);
+      await writing;
       onBytes(arrivedBytes);
     }
     await written.sync();

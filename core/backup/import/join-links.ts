@@ -1,7 +1,6 @@
 import { open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Database } from '../../bbolt/database.ts';
-import { GrowingFile } from '../../files/growing-file.ts';
 import { inMemory, openFile } from '../../files/source.ts';
 import { unseal, type Identities } from '../../seal/unseal.ts';
 import { snapshotAltered } from '../../snapshot/file/altered.ts';
@@ -122,12 +121,11 @@ async function fetchPlain(
   to: Unsealing & { readonly file: string; readonly onBytes: (bytes: number) => void },
 ): Promise<void> {
   await using handle = await open(to.file, 'wx', 0o600);
-  const written = new GrowingFile(handle);
+  // Not synced: the file is temporary, and is often deleted before the kernel has written it to disk.
   for await (const piece of checkedPlain(link, stored, to)) {
-    await written.write(piece);
+    await handle.appendFile(piece);
     to.onBytes(piece.length);
   }
-  await written.sync();
 }
 
 /** Unseals a file and checks its hash at the end. Don't trust the bytes until the stream ends without an error. */

@@ -11,6 +11,7 @@ import { isConfigurable, isEtcd, phaseOf, placesFor, touchesNode, type Steps } f
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { aftermathOfGone, startControlPlane, type Shrinking } from './api-server-nodes.ts';
 import type { LeftOut } from './left-out.ts';
+import { nodesToSave } from './nodes-to-save.ts';
 import { onEach, servesAt, startInTurn, workloadsOf, type ReadyNode } from './ready-node.ts';
 import { fencePhase, stopPhases } from './stop-and-fence.ts';
 import { aftermathOfPods } from './stranded-pods.ts';
@@ -142,7 +143,7 @@ function stage({ snapshot: { sizeBytes, sha256 }, first }: RestoreFacts): Steps 
 function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: ClusterIdentity): Steps {
   const { snapshot, first, id, bump } = facts;
   const { sizeBytes, sha256, revision, withoutChecksum } = snapshot;
-  const safe = nodesToSave(nodes);
+  const safe = nodesToSave(nodes, first);
   return onEach(nodes, ({ name, etcd, etcdVersion, nodeState, places: found }) => {
     const places = placesFor(id, found);
     return [
@@ -164,20 +165,6 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
       { kind: 'rehearse', places, workloads: workloadsOf(id, nodeState), ...flagsOf(nodeState, identity) },
     ];
   });
-}
-
-/**
- * Chooses where to take the safety snapshot: the most up-to-date answering member, or else every node that has data.
- */
-function nodesToSave(nodes: readonly ReadyNode[]): ReadonlySet<string> {
-  const running = nodes
-    .filter(({ nodeState }) => nodeState.status !== undefined)
-    .sort(
-      (one, other) => (other.nodeState.status?.raftAppliedIndex ?? 0) - (one.nodeState.status?.raftAppliedIndex ?? 0),
-    );
-  const furthest = running.find(({ nodeState }) => nodeState.damage === undefined) ?? running[0];
-  if (furthest !== undefined) return new Set([furthest.name]);
-  return new Set(nodes.filter(({ places }) => places.hasMember).map(({ name }) => name));
 }
 
 function exchange({ id }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {

@@ -250,11 +250,11 @@ describe('step contents', () => {
 });
 
 describe('the safety snapshot', () => {
-  const status = (node: string, raftAppliedIndex: number) => {
+  const status = (node: string, raftAppliedIndex: number, leader = '0') => {
     const nodeState = nodeStateOf(node);
     return nodeState.status === undefined
       ? nodeState
-      : { ...nodeState, status: { ...nodeState.status, raftAppliedIndex } };
+      : { ...nodeState, status: { ...nodeState.status, raftAppliedIndex, leader } };
   };
   const damaged = (nodeState: NodeState) => ({
     ...nodeState,
@@ -272,6 +272,14 @@ describe('the safety snapshot', () => {
       [status('cp1', 7), status('cp2', 9), status('cp3', 8)],
       ['cp2'],
     ],
+    [
+      'comes from the first node if it keeps up with its leader',
+      [status('cp1', 7, 'a002'), status('cp2', 9, 'a002')],
+      ['cp1'],
+    ],
+    ['does not come from a first node that lags', [status('cp1', 7, 'a002'), status('cp2', 900, 'a002')], ['cp2']],
+    ['does not come from a first node that is cut off', [status('cp1', 7), status('cp2', 9, 'a002')], ['cp2']],
+    ['does not come from a damaged first node', [damaged(status('cp1', 9, 'a002')), status('cp2', 9, 'a002')], ['cp2']],
     ['comes from an undamaged member if possible', [status('cp1', 7), damaged(status('cp2', 9))], ['cp1']],
     ['comes from a damaged member if no other answers', [silent('cp1'), damaged(status('cp2', 9))], ['cp2']],
     ['comes from the only answering member', [silent('cp1'), status('cp2', 1), silent('cp3')], ['cp2']],
