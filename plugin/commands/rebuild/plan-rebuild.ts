@@ -49,7 +49,7 @@ function restartKubelets(machines: RebuildFacts['machines']): Phase {
 const servesNewData = { touches: true, servesNewData: true };
 
 function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFacts): Phase[] {
-  const [first, ...others] = machines;
+  const [first] = machines;
   if (first === undefined) throw new Error('a rebuild needs at least one machine');
   const apiServer = apiServerOf(first, facts.old);
   const start = (machine: Pick<Machine, 'name' | 'address'>, components: readonly string[]) => ({
@@ -63,17 +63,16 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
   return [
     phaseOf(
       'start-api-server',
-      'the first API server, until it is ready',
-      [start(first, ['kube-apiserver'])],
+      machines.length === 1 ? 'the API server, until it is ready' : 'the API servers, until they are ready',
+      machines.map((machine) => start(machine, ['kube-apiserver'])),
       servesNewData,
     ),
     phaseOf(
       'start-control-plane',
-      `${others.length === 0 ? 'controller-manager and scheduler' : 'the other API servers, controller-managers and schedulers'}; a write and a read`,
+      'controller-manager and scheduler; a write and a read',
       [
-        start(first, controlPlane.slice(1)),
+        ...machines.map((machine) => start(machine, controlPlane.slice(1))),
         { node: first.name, does: { kind: 'canary', apiServer } },
-        ...others.map((machine) => start(machine, controlPlane)),
       ],
       servesNewData,
     ),

@@ -61,6 +61,17 @@ test('checks the data before starting an API server, and updates records last', 
   expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
 });
 
+test('starts the API servers of all machines in one phase, and the controllers after them', () => {
+  const started = (name: string) =>
+    planRebuild(facts)
+      .phases.find((phase) => phase.name === name)
+      ?.steps.flatMap(({ does }) =>
+        does.kind === 'start' ? [does.workloads.map(({ component }) => component).join()] : [],
+      );
+  expect(started('start-api-server')).toEqual(['kube-apiserver', 'kube-apiserver']);
+  expect(started('start-control-plane')).toEqual(Array(2).fill('kube-controller-manager,kube-scheduler'));
+});
+
 test('never stops units that are blocked from starting, because a rollback would start them on the empty etcd', () => {
   const component = 'kube-apiserver';
   const held = { by: 'systemd', component, unit: `${component}.service` } as const;
