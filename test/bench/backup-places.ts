@@ -6,22 +6,20 @@
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
 import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { OpenableStore } from '../../core/store/definition.ts';
 import { installPackages } from '../lab/packages.ts';
 import { startSftp } from '../stores/sftp-server.ts';
 import { startMinio } from './minio-server.ts';
-import { childrenSeconds, processorSeconds } from './peak-memory.ts';
 import { runTimed } from './run-timed.ts';
 
 export interface BackupPlace {
   readonly name: string;
-  readonly definition: OpenableStore;
-  /** The command that a runbook would use to upload the file to the same server. Undefined if no upload is needed. */
-  readonly upload:
-    | { readonly tool: string; readonly argv: (file: string) => readonly string[]; readonly env: NodeJS.ProcessEnv }
-    | undefined;
-  /** Returns the CPU time that the server has used for finished work. Undefined if there is no server. */
-  readonly serverSeconds: (() => Promise<number | undefined>) | undefined;
+  readonly title: string;
+  /** The URL and flags for `store add`. */
+  readonly flags: readonly string[];
+  /** The command that uploads the file `sealed` to the same server. Undefined for a directory. */
+  readonly upload: string | undefined;
+  /** The credentials, for `store add` and for the upload. */
+  readonly environment: NodeJS.ProcessEnv;
   /** Deletes all backups, to free space for the next run. */
   readonly empty: () => Promise<void>;
 }
@@ -49,7 +47,9 @@ export async function startPlaces(directory: string): Promise<AsyncDisposable & 
   const known = join(directory, 'known_hosts');
   await mkdir(plainDirectory);
   await writeFile(known, `[${sftp.address}]:${sftp.port} ${sftp.hostKey}\n`);
-  const rclone = {
+  const forS3 = {
+    AWS_ACCESS_KEY_ID: credentials.accessKeyId,
+    AWS_SECRET_ACCESS_KEY: credentials.secretAccessKey,
     RCLONE_S3_PROVIDER: 'Other',
     RCLONE_S3_ENDPOINT: endpoint,
     RCLONE_S3_REGION: region,
@@ -61,49 +61,37 @@ export async function startPlaces(directory: string): Promise<AsyncDisposable & 
     // Ignore the user's own rclone configuration.
     RCLONE_CONFIG: join(directory, 'rclone.conf'),
   };
-  const remote = (...words: readonly string[]) => ['rclone', '--s3-no-check-bucket', ...words];
-  const login = ['-P', String(sftp.port), '-i', join(sftp.directory, 'user'), '-o', `UserKnownHostsFile=${known}`];
+  const rclone = 'rclone --s3-no-check-bucket';
+  const key = join(sftp.directory, 'user');
   const empty = async (folder: string) => {
     await rm(folder, { recursive: true, force: true });
     await mkdir(folder);
   };
   const all: BackupPlace[] = [
     {
-      name: 'directory',
-      definition: { url: `node://${plainDirectory}` },
+      name: 'disk',
+      title: 'to a directory on the node, as it is',
+      flags: [`node://${plainDirectory}`],
       upload: undefined,
-      serverSeconds: undefined,
+      environment: {},
       empty: () => empty(plainDirectory),
     },
     {
-      name: 'S3',
-      definition: { url: `s3://${bucket}/b`, credentials, options: { endpoint, region } },
-      upload: { tool: 'rclone', argv: (file) => remote('copyto', file, `:s3:${bucket}/b/theirs`), env: rclone },
-      serverSeconds: () => processorSeconds(minio.pid),
+      name: 's3',
+      title: 'to S3, compressed and encrypted',
+      flags: [`s3://${bucket}/b`, '--endpoint', endpoint, '--region', region, '--credentials-env'],
+      upload: `${rclone} copyto sealed :s3:${bucket}/b/theirs`,
+      environment: forS3,
       empty: async () => {
-        await runTimed(remote('delete', `:s3:${bucket}`), { env: { ...process.env, ...rclone } });
+        await runTimed([...rclone.split(' '), 'delete', `:s3:${bucket}`], { env: { ...process.env, ...forS3 } });
       },
     },
     {
-      name: 'SFTP',
-      definition: {
-        url: sftp.url('/b'),
-        credentials: { kind: 'sftp', privateKey: sftp.privateKey },
-        options: { hostKeys: [sftp.hostKey] },
-      },
-      upload: {
-        tool: 'scp',
-        argv: (file) => [
-          'scp',
-          '-q',
-          '-s',
-          ...login,
-          file,
-          `${sftp.user}@${sftp.address}:${join(sftp.files, 'theirs')}`,
-        ],
-        env: {},
-      },
-      serverSeconds: () => childrenSeconds(sftp.pid),
+      name: 'sftp',
+      title: 'to SFTP, compressed and encrypted',
+      flags: [sftp.url('/b'), '--credentials-file', key, '--host-key', sftp.hostKey],
+      upload: `scp -q -s -P ${sftp.port} -i ${key} -o UserKnownHostsFile=${known} sealed ${sftp.user}@${sftp.address}:${sftp.files}/theirs`,
+      environment: {},
       empty: () => empty(sftp.files),
     },
   ];

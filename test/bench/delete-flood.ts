@@ -1,74 +1,48 @@
 /** Times `del` on a flood of custom resources. */
 import { createHash } from 'node:crypto';
-import { rm } from 'node:fs/promises';
-import { getPriority, loadavg } from 'node:os';
+import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Scene } from '../disasters/scene.ts';
-import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { pluginProgram, startLocalCluster } from '../local/local-cluster.ts';
+import { inTurns, rounds, type Bench } from './bench.ts';
+import { comparisonTable, each, highest } from './figures.ts';
 import { RawEtcd } from './fill.ts';
-import { peakBytes, processorSeconds } from './peak-memory.ts';
+import { confirmed, openLocalBench } from './local-bench.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
-import { megabytes, seconds, type Table } from './results.ts';
-import { runTimed } from './run-timed.ts';
+import type { Table } from './results.ts';
 
-interface Flood {
-  readonly directory: string;
-  readonly keys: number;
-  readonly say: (line: string) => void;
-  readonly signal: AbortSignal;
-}
-
-const olderThan = 'reports.example.io -n shop --older-than 1d';
-/** Each is a part of `hack/bench`. With half of the objects old, those to delete are scattered among the rest. */
-const forms = {
-  del: { what: '/registry/example.io/reports/ --prefix', oldShare: 1, title: 'by prefix' },
-  'del-older': { what: olderThan, oldShare: 1, title: 'by age' },
-  'del-scattered': { what: olderThan, oldShare: 0.5, title: 'the older half' },
-} as const;
-
-const aimSeconds = 120;
 const keysAtOnce = 125;
 
-export async function measureDeleteFlood(flood: Flood, form: keyof typeof forms): Promise<Table> {
-  const { what, oldShare, title } = forms[form];
-  const { tookSeconds, cpuSeconds, row } = await timed(flood, what, flood.keys * oldShare);
-  return {
-    title: `Deleting from a flood of ${flood.keys} objects under a NOSPACE alarm, the snapshot included: ${title}`,
-    columns: ['command', 'deleted', 'time', 'CPU: plugin', 'agent', 'etcd', 'memory: plugin', 'agent'],
-    rows: [row],
-    findings: [
-      `It takes ${seconds(tookSeconds)}, and ${seconds(cpuSeconds)} of CPU in all; the aim is ${aimSeconds} s for a million.`,
-      `The load average was ${(loadavg()[0] ?? NaN).toFixed(1)} at the end, and the run had niceness ${getPriority()}.`,
+export async function measureDeleteFlood(bench: Bench): Promise<Table> {
+  const keys = bench.isSmall ? 100_000 : 1_000_000;
+  const { all, half } = await inTurns(bench, rounds.minutes, {
+    all: () => timed(bench, '/registry/example.io/reports/ --prefix', { keys, oldKeys: keys }),
+    half: () => timed(bench, 'reports.example.io -n shop --older-than 1d', { keys, oldKeys: keys / 2 }),
+  });
+  const both = [...all, ...half];
+  return comparisonTable(
+    `Delete from a flood of ${keys.toLocaleString('en')} objects (one etcd under a NOSPACE alarm, ${rounds.minutes} rounds)`,
+    [
+      { work: '`del --prefix`, all of them', ours: each(all, 'seconds'), theirs: [] },
+      { work: '`del --older-than`, half of them, scattered', ours: each(half, 'seconds'), theirs: [] },
     ],
-  };
+    [
+      'The time includes the safety snapshot. The aim is two minutes.',
+      `Memory: plugin ${highest(each(both, 'peakBytes'))}, agent ${highest(each(both, 'agentBytes'))}.`,
+    ],
+  );
 }
 
-async function timed(flood: Flood, what: string, expected: number) {
-  const directory = join(flood.directory, 'flood');
+async function timed(bench: Bench, what: string, counts: { readonly keys: number; readonly oldKeys: number }) {
+  const directory = join(bench.directory, 'flood');
+  await mkdir(directory);
   try {
-    const etcdDirectory = await directoryOfEtcd();
-    await using cluster = await startLocalCluster({ directory, etcdDirectory, members: 1 });
-    flood.say(`writing ${flood.keys} objects`);
-    await writeFlood(cluster.member('n1').clientUrl, { ...flood, oldKeys: expected });
-    await new Scene(cluster, etcdDirectory).lowerQuota();
-    const { agent, etcd } = cluster.member('n1');
-    const used = () => Promise.all([agent, etcd].map(async ({ pid = 0 }) => (await processorSeconds(pid)) ?? NaN));
-    const before = await used();
-    const words = ['del', ...what.split(' ')];
-    flood.say(words.join(' '));
-    const argv = [pluginProgram, ...words, '--yes', '--cluster-name', 'local'];
-    const run = await runTimed(argv, { env: cluster.environment, cwd: directory });
-    if (!run.stdout.startsWith(`Deleted ${expected} keys`)) throw new Error(`not ${expected}: ${run.stdout}`);
-    const ofServers = (await used()).map((now, at) => now - (before[at] ?? NaN));
-    const row = [
-      `\`${words.join(' ')}\``,
-      String(expected),
-      ...[run.seconds, run.processorSeconds, ...ofServers].map(seconds),
-      ...[run.peakBytes, (await peakBytes(agent.pid ?? 0)) ?? NaN].map(megabytes),
-    ];
-    const cpuSeconds = ofServers.reduce((sum, each) => sum + each, run.processorSeconds);
-    return { tookSeconds: run.seconds, cpuSeconds, row };
+    await using local = await openLocalBench({ ...bench, directory });
+    await writeFlood(local.cluster.member('n1').clientUrl, { ...counts, signal: bench.signal });
+    await new Scene(local.cluster, local.etcdDirectory).lowerQuota();
+    const run = await local.measure(['del', ...what.split(' '), ...confirmed]);
+    if (!run.stdout.startsWith(`Deleted ${counts.oldKeys} keys`))
+      throw new Error(`not ${counts.oldKeys}: ${run.stdout}`);
+    return run;
   } finally {
     await rm(directory, { recursive: true, force: true });
   }
@@ -80,7 +54,7 @@ async function timed(flood: Flood, what: string, expected: number) {
  */
 export async function writeFlood(
   url: string,
-  { keys, oldKeys, signal }: Pick<Flood, 'keys' | 'signal'> & { readonly oldKeys: number },
+  { keys, oldKeys, signal }: { readonly keys: number; readonly oldKeys: number; readonly signal: AbortSignal },
 ): Promise<void> {
   using etcd = new RawEtcd({ url, credentials: {} });
   const body = new ProtobufWriter();

@@ -63,14 +63,7 @@ export async function fillEtcd(options: FillOptions): Promise<number> {
 /** Deletes the filler keys and compacts, so that a defragmentation can shrink the file. */
 export async function emptyEtcd(target: GrpcTarget): Promise<void> {
   using etcd = new RawEtcd(target);
-  // DeleteRangeRequest: key 1, range_end 2.
-  const request = new ProtobufWriter()
-    .text(1, keyPrefix)
-    .text(2, `${keyPrefix.slice(0, -1)}i`)
-    .take();
-  const revision = revisionOf(await etcd.call('KV/DeleteRange', request));
-  // CompactionRequest: revision 1, physical 2.
-  await etcd.call('KV/Compact', new ProtobufWriter().number(1, revision).number(2, 1).take());
+  await etcd.deleteAndCompact(keyPrefix, `${keyPrefix.slice(0, -1)}i`);
 }
 
 function* writesOf({ filling, seed = 'kubectl-etcd' }: FillOptions): Generator<Write, never> {
@@ -126,6 +119,16 @@ export class RawEtcd implements Disposable {
     const failed = await outcome;
     if (failed !== undefined) throw new Error(`${method}: ${failed.message}`);
     return reply.subarray(envelopeBytes);
+  }
+
+  /** Deletes a key, or the keys from there to `end`, and then all history. */
+  async deleteAndCompact(key: string, end = ''): Promise<void> {
+    // DeleteRangeRequest: key 1, range_end 2.
+    const revision = revisionOf(
+      await this.call('KV/DeleteRange', new ProtobufWriter().text(1, key).text(2, end).take()),
+    );
+    // CompactionRequest: revision 1, physical 2.
+    await this.call('KV/Compact', new ProtobufWriter().number(1, revision).number(2, 1).take());
   }
 
   async databaseBytes(): Promise<number> {

@@ -1,63 +1,58 @@
-/** Measures the memory and CPU that each node's agent and its keeper pod use while idle. */
+/** Measures the memory and CPU that the agent and its pod use on an idle node. */
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Lab } from '../lab/cluster.ts';
-import { agentProcesses } from './lab-parts.ts';
-import { peakBytes, processorSeconds } from './peak-memory.ts';
-import { judged, megabytes } from './results.ts';
+import { processesIn } from '../lab/cgroups.ts';
+import type { Node } from '../lab/where.ts';
+import { megabytes } from './figures.ts';
+import type { LabBench } from './lab-bench.ts';
+import { agentOf, argvOf } from './lab-parts.ts';
+import { usedDuring } from './peak-memory.ts';
 import type { Table } from './results.ts';
 
-const mostBytes = 150e6;
-
-interface Watched {
-  readonly node: string;
-  readonly who: 'agent' | 'keeper';
-  readonly pid: number;
-  readonly beganSeconds: number;
-}
-
-/** @throws {Error} if an agent restarts during the measurement. */
-export async function measureIdle(options: {
-  readonly lab: Lab;
-  readonly lastingMs: number;
-  readonly say: (line: string) => void;
-  readonly signal: AbortSignal;
-}): Promise<Table> {
-  const { lab, lastingMs, say, signal } = options;
-  const watched: Watched[] = [];
-  for (const node of lab.nodes)
-    for (const [who, command] of [
-      ['agent', 'serve'],
-      ['keeper', 'keep'],
-    ] as const) {
-      const [pid] = await agentProcesses(node, command);
-      const beganSeconds = pid === undefined ? undefined : await processorSeconds(pid);
-      if (pid === undefined || beganSeconds === undefined)
-        throw new Error(`no ${who} runs on ${node.name}: kubectl etcd install`);
-      watched.push({ node: node.name, who, pid, beganSeconds });
-    }
-  say(`idle: looking on for ${lastingMs / 1000} s`);
-  await sleep(lastingMs, undefined, { signal });
-  const rows: string[][] = [];
-  let highest = 0;
-  for (const { node, who, pid, beganSeconds } of watched) {
-    const [spent, peak, now] = await Promise.all([processorSeconds(pid), peakBytes(pid), residentBytes(pid)]);
-    if (spent === undefined || peak === undefined) throw new Error(`${who} of ${node} did not last`);
-    if (who === 'agent') highest = Math.max(highest, peak);
-    const share = ((spent - beganSeconds) / (lastingMs / 1000)) * 100;
-    rows.push([node, who, megabytes(now.all), megabytes(now.own), megabytes(peak), `${share.toFixed(2)} %`]);
-  }
+export async function measureIdle({ lab, isSmall, signal }: LabBench): Promise<Table> {
+  const lastingSeconds = isSmall ? 10 : 120;
+  // Let the agents finish starting.
+  await sleep(10_000, undefined, { signal });
+  const rows = await Promise.all(
+    lab.nodes.map(async (node) => {
+      const [agent, pod] = [await agentOf(node), await podOf(node)];
+      const used = await usedDuring([agent, ...pod.slice(0, 1)], () =>
+        sleep(lastingSeconds * 1000, undefined, { signal }),
+      );
+      const inPod = await podOf(node);
+      const [ofAgent, ofPod] = [await memoryOf([agent], 'VmRSS'), await memoryOf(inPod, 'VmRSS')];
+      const own = await memoryOf([agent, ...inPod], 'RssAnon');
+      const share = (100 * (used.agentSeconds + used.toolSeconds)) / lastingSeconds;
+      return [node.name, ...[ofAgent, ofPod, ofAgent + ofPod, own].map(megabytes), `${share.toFixed(2)} %`];
+    }),
+  );
   return {
-    title: `Idle (lab: three nodes, for ${Math.round(lastingMs / 6_000) / 10} minutes)`,
-    columns: ['node', 'who', 'memory', 'of it not shared', 'at its peak', 'of one processor'],
+    title: `An idle node (lab, ${lastingSeconds} s)`,
+    columns: ['node', 'agent', 'pod', 'together (aim: 90 MB)', 'of that, anonymous', 'of one core (aim: 0.5 %)'],
     rows,
-    findings: [judged('an agent, since its start', highest / 1e6, mostBytes / 1e6, 'MB')],
+    notes: [
+      "Memory is the resident size at the end, without the pod's pause process. What isn't anonymous is program code, which the kernel may reclaim.",
+      'With `install --image`, or with a cloud identity, the pod runs a second Node.js instead of a shell.',
+    ],
   };
 }
 
-/** Resident memory. `own` excludes file-backed pages, such as the Node binary, which processes share. */
-async function residentBytes(pid: number): Promise<{ readonly all: number; readonly own: number }> {
-  const status = await readFile(`/proc/${pid}/status`, 'utf8');
-  const of = (field: string) => Number(new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1]) * 1024;
-  return { all: of('VmRSS'), own: of('RssAnon') };
+/** The keeper's PID, followed by those of its children. */
+async function podOf(node: Node): Promise<number[]> {
+  for (const pid of await processesIn(node.cgroup)) {
+    const argv = await argvOf(pid);
+    if (!argv.includes('kubectl-etcd-keeper') && !argv.includes('keep')) continue;
+    const children = await readFile(`/proc/${pid}/task/${pid}/children`, 'utf8');
+    return [pid, ...children.split(' ').filter(Boolean).map(Number)];
+  }
+  throw new Error(`the agent's pod does not run on ${node.name}`);
+}
+
+async function memoryOf(pids: readonly number[], field: 'VmRSS' | 'RssAnon'): Promise<number> {
+  let bytes = 0;
+  for (const pid of pids) {
+    const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '');
+    bytes += Number(new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1] ?? 0) * 1024;
+  }
+  return bytes;
 }

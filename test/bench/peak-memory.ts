@@ -8,7 +8,7 @@ export async function peakBytes(pid: number): Promise<number | undefined> {
 }
 
 /** Resets the peak to the current usage. See clear_refs in proc(5). */
-export async function resetPeak(pid: number): Promise<void> {
+async function resetPeak(pid: number): Promise<void> {
   await writeFile(`/proc/${pid}/clear_refs`, '5');
 }
 
@@ -20,9 +20,22 @@ export async function processorSeconds(pid: number): Promise<number | undefined>
   return (await statOf(pid))?.ownSeconds;
 }
 
-/** Returns the CPU time of a process's exited descendants (fields 16 and 17 of /proc/PID/stat). */
-export async function childrenSeconds(pid = process.pid): Promise<number> {
-  return (await statOf(pid))?.childrenSeconds ?? NaN;
+/**
+ * Runs `work` and reports what the agents used meanwhile: the highest memory of any, their CPU time, and that of the
+ * programs that they ran.
+ */
+export async function usedDuring<Value>(pids: readonly number[], work: () => Promise<Value>) {
+  const total = async (field: 'ownSeconds' | 'childrenSeconds') =>
+    (await Promise.all(pids.map(statOf))).reduce((sum, stat) => sum + (stat?.[field] ?? NaN), 0);
+  await Promise.all(pids.map(resetPeak));
+  const before = [await total('ownSeconds'), await total('childrenSeconds')] as const;
+  const value = await work();
+  return {
+    value,
+    agentBytes: Math.max(...(await Promise.all(pids.map(peakBytes))).map((bytes) => bytes ?? NaN)),
+    agentSeconds: (await total('ownSeconds')) - before[0],
+    toolSeconds: (await total('childrenSeconds')) - before[1],
+  };
 }
 
 async function statOf(pid: number) {

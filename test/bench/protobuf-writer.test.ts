@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { readFields } from '../../core/protobuf.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
-import { median } from './run-timed.ts';
+import { median } from './figures.ts';
 
 function first(count: number, seed: string) {
   const history = kubernetesHistory({ seed, prefix: '/bench' });

@@ -5,86 +5,84 @@
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { cp, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { until } from '../lab/command.ts';
-import { apiServerAilment } from '../lab/health.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { bridge } from '../lab/where.ts';
-import { sshToNodes } from '../e2e/ssh-to-nodes.ts';
-import { pluginProgram } from '../local/local-cluster.ts';
 import { makeBucket, startSwift } from '../stores/swift-server.ts';
-import type { LabMeasurement } from './lab-parts.ts';
+import { inTurns, pluginOf, rounds, type Plugin } from './bench.ts';
+import { comparisonTable, each, seconds } from './figures.ts';
+import { confirmed, typed, type LabBench } from './lab-bench.ts';
+import { LabWatch } from './lab-watch.ts';
 import { configurationFor, given, rebuildByHand } from './rebuild-lines.ts';
-import { judged, seconds, type Table } from './results.ts';
-import { median, runTimed } from './run-timed.ts';
+import type { Table } from './results.ts';
 
-const aim = 2;
-const withinMs = 600_000;
 const bucket = 's3://etcd-backups/bench';
 
-/** Seconds since the first command started. */
-interface Round {
-  readonly first: number;
-  readonly last: number;
-}
-
 /** Runs the comparison. Afterwards the lab runs the same cluster, but on freshly set up machines. */
-export async function measureRebuild({ lab, directory, rounds, say, signal }: LabMeasurement): Promise<Table> {
+export async function measureRebuild(bench: LabBench): Promise<Table> {
+  const { lab, directory, say } = bench;
   await using undo = new AsyncDisposableStack();
-  const ssh = undo.use(await sshToNodes({ lab, work: directory }));
   const swift = undo.adopt(await startSwift({ address: bridge.address }), (server) => server.stop());
   await makeBucket(swift, 'etcd-backups');
   const identity = await generateIdentity();
   const key = join(directory, 'key.txt');
   await writeFile(key, `${identity}\n`, { mode: 0o600 });
-  const env = {
-    ...process.env,
-    PATH: ssh.PATH,
-    HOME: directory,
-    KUBECONFIG: lab.kubeconfig,
+  const plugin = pluginOf(bench, {
+    ...bench.environment,
     AWS_ACCESS_KEY_ID: swift.credentials.accessKeyId,
     AWS_SECRET_ACCESS_KEY: swift.credentials.secretAccessKey,
     AWS_ENDPOINT_URL_S3: swift.endpoint,
     AWS_REGION: swift.region,
-  };
-  const plugin = (...argv: string[]) => runTimed([pluginProgram, ...argv], { env });
-  const confirmed = ['--yes', '--cluster-name', 'bench'];
-  await plugin('install', '--name', 'bench', ...confirmed);
+  });
   const server = ['--endpoint', swift.endpoint, '--region', swift.region, '--credentials-env'];
-  await plugin('store', 'add', 'bench', bucket, ...server, '--encrypt-to', await identityToRecipient(identity));
-  await plugin('schedule', 'set', 'bench', '--cron', '0 3 1 1 *', '--store', 'bench');
-  await plugin('schedule', 'run', 'bench');
+  await plugin(['store', 'add', 'bench', bucket, ...server, '--encrypt-to', await identityToRecipient(identity)]);
+  await plugin(['schedule', 'set', 'bench', '--cron', '0 3 1 1 *', '--store', 'bench']);
+  await plugin(['schedule', 'run', 'bench']);
   await prepareByHand(lab, directory, plugin, key);
 
-  const product: Round[] = [];
-  const byHand: Round[] = [];
-  const machines = lab.nodes.map(({ name }) => `root@${name}`).join();
-  const rebuild = () => plugin('rebuild', '--from', bucket, '--ssh', machines, '--identity', key, ...confirmed);
-  for (let round = 1; round <= rounds; round += 1)
-    for (const [who, rows, work] of [
-      ['the same by hand', byHand, () => typeByHand(lab, directory)],
-      ['kubectl etcd rebuild', product, rebuild],
-    ] as const) {
-      signal.throwIfAborted();
-      await lab.happens('wipe', ...lab.nodes.map(({ name }) => name));
-      const begunMs = Date.now();
-      const ready = Promise.all(lab.nodes.map((node) => untilReady(node)));
-      await Promise.all([ready, work()]);
-      const took = (await ready).map((atMs) => (atMs - begunMs) / 1000);
-      rows.push({ first: Math.min(...took), last: Math.max(...took) });
-      say(`rebuild: ${who}, round ${round} of ${rounds}: an API server after ${seconds(Math.min(...took))}`);
-    }
-  return tableOf(product, byHand);
+  const names = lab.nodes.map(({ name }) => name);
+  const timed = async (rebuild: () => Promise<unknown>) => {
+    await lab.happens('wipe', ...names);
+    const begunMs = Date.now();
+    await using watch = new LabWatch(lab.nodes);
+    await rebuild();
+    const { firstMs, lastMs } = await watch.untilReadyAgain(begunMs);
+    const took = { first: (firstMs - begunMs) / 1000, last: (lastMs - begunMs) / 1000 };
+    say(`API servers after ${seconds(took.first)} to ${seconds(took.last)}`);
+    return took;
+  };
+  const machines = names.map((name) => `root@${name}`).join();
+  const { script, ours } = await inTurns(bench, rounds.minutes, {
+    script: () => timed(() => typeByHand(lab, directory)),
+    ours: () =>
+      timed(() => plugin(['rebuild', '--snapshot', bucket, '--ssh', machines, '--identity', key, ...confirmed])),
+  });
+  return comparisonTable(
+    `Rebuild three bare machines (lab, a small database, ${rounds.minutes} rounds)`,
+    [
+      {
+        work: 'from the command to the first API server',
+        ours: each(ours, 'first'),
+        theirs: each(script, 'first'),
+        aim: 1,
+      },
+      {
+        work: 'from the command to the last API server',
+        ours: each(ours, 'last'),
+        theirs: each(script, 'last'),
+        aim: 1.2,
+      },
+    ],
+    [
+      'We start from an encrypted backup in a bucket, and install the agents. The other way is a script of `kubeadm` and ' +
+        '`etcdutl` on all machines at once. It has the snapshot and the PKI at hand, unpacked, and checks nothing.',
+    ],
+  );
 }
 
 /** Prepares what an administrator would have at hand: the decrypted snapshot and PKI, and kubeadm's configuration. */
-async function prepareByHand(
-  lab: Lab,
-  directory: string,
-  plugin: (...argv: string[]) => Promise<unknown>,
-  key: string,
-): Promise<void> {
-  await plugin('bundle', 'extract', `${bucket}/latest`, join(directory, 'bundle'), '--identity', key);
-  await plugin('snapshot', 'save', join(directory, 'snapshot.db'));
+async function prepareByHand(lab: Lab, directory: string, plugin: Plugin, key: string): Promise<void> {
+  await plugin(['bundle', 'extract', `${bucket}/latest`, join(directory, 'bundle'), '--identity', key]);
+  await plugin(['snapshot', 'save', join(directory, 'snapshot.db')]);
   const said = async (name: string, field: string) =>
     (await lab.kubectl(['-n', 'kube-system', 'get', 'configmap', name, '-o', `jsonpath={.data.${field}}`])).stdout;
   const minor = lab.kubernetesVersion.split('.')[1] ?? '';
@@ -102,34 +100,7 @@ async function typeByHand(lab: Lab, directory: string): Promise<void> {
       await cp(join(directory, `${node.name}.yaml`), join(node.root, given.configuration));
       // Delete the old machine's certificates so that kubeadm issues new ones.
       const own = `find ${given.pki} -type f ! -name 'ca.*' ! -name 'sa.*' ! -name 'front-proxy-ca.*' -delete`;
-      const line = `${own}; ${rebuildByHand(node, lab.nodes)}`;
-      const { code, stderr } = await lab.on(node.name, ['sh', '-c', line], { timeoutMs: withinMs });
-      if (code !== 0) throw new Error(`${node.name}: ${stderr}`);
+      await typed(lab, node.name, `${own}; ${rebuildByHand(node, lab.nodes)}`);
     }),
   );
-}
-
-async function untilReady(node: Lab['nodes'][number]): Promise<number> {
-  const look = async () => (await apiServerAilment(node, 1_000)) ?? true;
-  await until(`the API server of ${node.name}`, look, { timeoutMs: withinMs, everyMs: 200 });
-  return Date.now();
-}
-
-function tableOf(product: readonly Round[], byHand: readonly Round[]): Table {
-  const row = (who: string, rounds: readonly Round[]) => [
-    who,
-    String(rounds.length),
-    seconds(median(rounds.map(({ first }) => first))),
-    seconds(median(rounds.map(({ last }) => last))),
-  ];
-  const ratio = median(product.map(({ first }) => first)) / median(byHand.map(({ first }) => first));
-  return {
-    title: 'A new control plane on three bare machines, from a bucket',
-    columns: ['who', 'rounds', 'first API server', 'last API server'],
-    rows: [row('kubectl etcd rebuild', product), row('kubeadm and etcdutl, scripted', byHand)],
-    findings: [
-      judged('first API server, against the script', ratio, aim),
-      'the script has its files on this machine, decrypted and unpacked, looks at nothing, and leaves no agents',
-    ],
-  };
 }

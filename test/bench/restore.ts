@@ -1,126 +1,95 @@
-/**
- * Compares `kubectl etcd restore` with the manual procedure run on all nodes in parallel, on a small or large database.
- * The two alternate within one run and are timed from outside in the same way, from just before their first stop.
- */
-import { readFile, rm, stat } from 'node:fs/promises';
+/** Compares `kubectl etcd restore` with the manual procedure, both from a file on this machine. */
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { networkAccess } from '../../core/access/access-file.ts';
-import { messageOf } from '../../core/failure.ts';
+import * as v from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import type { Lab } from '../lab/cluster.ts';
 import { run } from '../lab/command.ts';
-import { whileFilled } from './filled-lab.ts';
-import type { LabMeasurement } from './lab-parts.ts';
-import { watchLab } from './lab-watch.ts';
-import { begunAtMs, productRound, restoreReport } from './restore-milestones.ts';
-import type { Milestones, ProductRound } from './restore-milestones.ts';
-import { restoreTables } from './restore-tables.ts';
-import type { Compared } from './restore-tables.ts';
-import { seconds } from './results.ts';
+import { inTurns, rounds } from './bench.ts';
+import { comparisonTable, each, gigabytes, highest, median, seconds } from './figures.ts';
+import { filledSnapshot } from './filled-lab.ts';
+import { confirmed, withinMs, type LabBench } from './lab-bench.ts';
+import { agentOf } from './lab-parts.ts';
+import { LabWatch } from './lab-watch.ts';
+import { usedDuring } from './peak-memory.ts';
 import type { Table } from './results.ts';
-import { cleanNodes, runbookRound } from './runbook.ts';
-import { withAccess } from './straight-access.ts';
-import type { Straight } from './straight-access.ts';
+import { cleanNodes, runbookRound, type Stopped } from './runbook.ts';
 
-/** Targets, as a fraction of the runbook's time until the first API server is ready. */
-const aims = { small: 0.8, large: 0.6 };
-const readyWithinMs = 180_000;
 /** Controllers and schedulers are still busy when the API servers become ready, and would slow the next round. */
-const settleMs = 15_000;
+const settleMs = 10_000;
+const report = v.object({ phases: v.array(v.object({ name: v.string(), begunAt: v.string(), tookMs: v.number() })) });
 
-interface Rounds {
-  readonly lab: Lab;
-  readonly straight: Straight;
-  /** The name to pass to --cluster-name. */
-  readonly cluster: string;
-  readonly file: string;
-  readonly say: (line: string) => void;
-  readonly signal: AbortSignal;
-}
-
-/** @param options.rounds rounds per method. The large database gets one fewer, but at least one. */
-export async function measureRestore(options: LabMeasurement, database: 'small' | 'large'): Promise<Table[]> {
-  const { lab, directory, databaseBytes, rounds, say, signal } = options;
-  if (lab.etcdVersion.startsWith('3.4.'))
-    throw new Error('the runbook bumps the revision, which the etcdctl of this lab cannot: hack/lab up --etcd 3.5');
-  const compared = await withAccess(options, async (straight, accessFile) => {
-    const access = decodeJson(networkAccess, await readFile(accessFile, 'utf8'), { what: accessFile });
-    const each = { lab, straight, cluster: access.cluster.name, file: join(directory, 'restore.db'), say, signal };
-    if (database === 'small') return await inTurns(each, { rounds, atMost: aims.small, filled: (work) => work() });
-    return await inTurns(each, {
-      rounds: Math.max(1, rounds - 1),
-      atMost: aims.large,
-      // Refill for each round: a restore leaves a compacted database, which would make the next round easier.
-      filled: (work) => whileFilled({ lab, databaseBytes, filling: 'realistic', part: 'restore', say, signal }, work),
-    });
+/** The lab must be filled. */
+export async function measureRestore(bench: LabBench): Promise<Table> {
+  const { ours, script } = await inTurns(bench, rounds.minutes, {
+    ours: () => timed(bench, () => byProduct(bench)),
+    script: () => timed(bench, () => runbookRound(bench, filledSnapshot(bench))),
   });
-  return restoreTables([compared], lab.nodes.length);
+  const compare = (work: string, field: 'first' | 'last' | 'down') => ({
+    work,
+    ours: each(ours, field),
+    theirs: each(script, field),
+  });
+  const phases = [...(ours[0]?.phases.keys() ?? [])].map(
+    (name) => `${name} ${seconds(median(ours.map((round) => round.phases.get(name) ?? NaN)))}`,
+  );
+  const cpu = (field: 'pluginSeconds' | 'agentSeconds' | 'toolSeconds') => seconds(median(each(ours, field)));
+  return comparisonTable(
+    `Restore ${gigabytes(bench.databaseBytes)} to three nodes (lab, ${rounds.minutes} rounds)`,
+    [
+      { ...compare('time without an API server', 'down'), aim: 0.35 },
+      { ...compare('from the command to the first API server', 'first'), aim: 0.7 },
+      compare('from the command to the last API server', 'last'),
+    ],
+    [
+      'The other way is a script. On all nodes at once it copies the file over SSH, moves the manifests away, runs `etcdutl` and ' +
+        'moves them back. It checks no pages, shows no losses and takes no safety snapshot. The cluster is running when either starts.',
+      `Our phases: ${phases.join(', ')}.`,
+      `CPU time: plugin ${cpu('pluginSeconds')}, the three agents ${cpu('agentSeconds')}, their \`etcdutl\` ${cpu('toolSeconds')}.`,
+      `Memory: plugin ${highest(each(ours, 'pluginBytes'))}, agent ${highest(each(ours, 'agentBytes'))} (aim: 130 MB).`,
+    ],
+  );
 }
 
-async function inTurns(
-  each: Rounds,
-  options: {
-    readonly rounds: number;
-    readonly atMost: number;
-    /** Fills etcd, runs `work`, and removes the data again. */
-    readonly filled: (work: () => Promise<void>) => Promise<void>;
-  },
-): Promise<Compared> {
-  const { lab, file, say, signal } = each;
-  const { rounds, atMost, filled } = options;
-  const product: ProductRound[] = [];
-  const runbook: Milestones[] = [];
-  let databaseBytes = 0;
-  await cleanNodes(lab);
-  for (let round = 1; round <= rounds; round += 1) {
-    signal.throwIfAborted();
-    await filled(async () => {
-      say(`restore: kubectl etcd restore, round ${round} of ${rounds}`);
-      const restored = await byProduct(each);
-      product.push(restored);
-      databaseBytes = (await stat(file)).size;
-      await afterRound(each, restored.milestones);
-    });
-    signal.throwIfAborted();
-    await filled(async () => {
-      say(`restore: runbook, round ${round} of ${rounds}`);
-      const byHand = await runbookRound(lab);
-      runbook.push(byHand);
-      await afterRound(each, byHand);
-    });
-  }
-  await Promise.all([file, `${file}.json`].map((path) => rm(path, { force: true })));
-  return { databaseBytes, product, runbook, atMost };
-}
-
-/** Saves a snapshot and restores it with the product. Deletes the kept data once the cluster is healthy. */
-async function byProduct({ lab, straight, cluster, file }: Rounds): Promise<ProductRound> {
-  const [first] = lab.nodes;
-  const confirmed = ['--yes', '--cluster-name', cluster];
-  await straight(['snapshot', 'save', file, '--force', '--from', first?.name ?? '']);
-  // Flush pending writes, as the runbook round does.
+/** Adds the seconds until the API servers are ready to the result of a restore, and waits for the lab to calm down. */
+async function timed<Result extends Stopped>(bench: LabBench, restore: () => Promise<Result>) {
+  const { lab, say } = bench;
+  // Flush pending writes, so that they don't count against this round.
   await run(['sync']);
-  await using watch = await watchLab(lab);
-  const ran = await straight(['restore', file, ...confirmed, '-o', 'json']).catch((thrown: unknown) => {
-    throw new Error(
-      `kubectl etcd restore did not go through, and what it began is left as it is (kubectl etcd operation list):\n${messageOf(thrown)}`,
-      { cause: thrown },
-    );
-  });
-  const report = decodeJson(restoreReport, ran.stdout, { what: 'what kubectl etcd restore -o json says' });
-  await watch.untilReadyAgain(begunAtMs(report, 'stop-etcd'), { timeoutMs: readyWithinMs });
-  const nodes = lab.nodes.map(({ name }) => name);
-  const { ready, peaks } = watch;
-  const round = productRound(report, { ready, peaks, nodes, pluginBytes: ran.peakBytes });
-  await lab.untilHealthy({ timeoutMs: readyWithinMs });
-  await straight(['kept', 'delete', report.operation, ...confirmed]);
-  return round;
+  const begunMs = Date.now();
+  await using watch = new LabWatch(lab.nodes);
+  const result = await restore();
+  const { firstMs, lastMs } = await watch.untilReadyAgain(result.goneMs);
+  const took = {
+    first: (firstMs - begunMs) / 1000,
+    last: (lastMs - begunMs) / 1000,
+    down: (firstMs - result.stopMs) / 1000,
+  };
+  say(`an API server after ${seconds(took.first)}, of which ${seconds(took.down)} without one`);
+  await lab.untilHealthy({ timeoutMs: withinMs });
+  await Promise.all([cleanNodes(lab), bench.plugin(['kept', 'delete', '--all', ...confirmed]), sleep(settleMs)]);
+  return { ...result, ...took };
 }
 
-async function afterRound({ lab, say, signal }: Rounds, { firstApiServer, lastApiServer }: Milestones): Promise<void> {
-  say(`restore: API servers ready after ${seconds(firstApiServer)} to ${seconds(lastApiServer)}`);
-  await lab.untilHealthy({ timeoutMs: readyWithinMs });
-  await cleanNodes(lab);
-  await sleep(settleMs, undefined, { signal });
+async function byProduct(bench: LabBench) {
+  const { lab, plugin, directory } = bench;
+  // On a bad night, the snapshot has no index in the cache.
+  await rm(join(directory, 'cache/kubectl-etcd/keys'), { recursive: true, force: true });
+  const begunMs = Date.now();
+  const { value: ran, ...ofAgents } = await usedDuring(await Promise.all(lab.nodes.map(agentOf)), () =>
+    plugin(['restore', filledSnapshot(bench), ...confirmed, '-o', 'json']),
+  );
+  const { phases } = decodeJson(report, ran.stdout, { what: 'the output of restore' });
+  const begunAt = (name: string) => Date.parse(phases.find((phase) => phase.name === name)?.begunAt ?? '');
+  return {
+    ...ofAgents,
+    stopMs: begunAt('stop-control-plane'),
+    goneMs: begunAt('stop-etcd'),
+    pluginSeconds: ran.processorSeconds,
+    pluginBytes: ran.peakBytes,
+    phases: new Map([
+      ['reading, planning and upload', (begunAt('prepare') - begunMs) / 1000],
+      ...phases.slice(1).map(({ name, tookMs }) => [name, tookMs / 1000] as const),
+    ]),
+  };
 }

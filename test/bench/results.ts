@@ -1,75 +1,46 @@
-/** Renders the results as Markdown: one table per question, with its targets. */
-import { cpus, totalmem } from 'node:os';
+/** The page of results: a section for each part of the benchmark, and where and when each was measured. */
 
 export interface Table {
   readonly title: string;
   readonly columns: readonly string[];
   readonly rows: readonly (readonly string[])[];
-  /** One sentence per line: ratios, and whether the target is met. */
-  readonly findings: readonly string[];
+  /** What a reader must know to judge the figures. */
+  readonly notes: readonly string[];
 }
 
-export interface Circumstances {
-  readonly time: Date;
-  readonly versions: readonly string[];
-  /** Load average before the run. Results from a busy machine are unreliable. */
-  readonly loadBefore: number;
-  readonly small: boolean;
+export interface Section {
+  /** The commit, day, machine and versions, in one line. */
+  readonly measured: string;
+  readonly text: string;
 }
 
-/** Renders one part: when and on what machine it was measured, and its tables. */
-export function renderSection(circumstances: Circumstances, tables: readonly Table[]): string {
-  const { time, versions, loadBefore, small } = circumstances;
-  const machine = `${cpus().length} × ${cpus()[0]?.model.trim() ?? 'unknown processor'}, ${Math.round(totalmem() / 1024 ** 3)} GiB of memory`;
-  return [
-    `Measured on ${time.toISOString().slice(0, 16).replace('T', ' ')} UTC, in one run${small ? ', **with small sizes: to try it, not to judge by**' : ''}:`,
-    '',
-    `- machine: ${machine}; load before the run ${loadBefore.toFixed(1)}; everything, the cluster too, shares it`,
-    ...versions.map((version) => `- ${version}`),
-    '',
-    ...tables.flatMap(renderTable),
-  ].join('\n');
-}
+const method = `Commands are timed as people type them, \`kubectl etcd\` included. Ours and the other way alternate, and a figure is the
+median of the rounds, with the lowest and the highest in brackets. A ratio in **bold** is a comparison that we lose. Memory is a process's
+peak resident size.
 
-const title =
-  '# Figures\n\nWritten by `hack/bench`: it replaces the parts that it measures, and leaves the others as they are.\n';
+The lab is a real three-node kubeadm cluster. Its nodes, the stores and the plugin all share one machine, so work that real nodes
+would do side by side adds up here. Databases hold generated Kubernetes objects. \`hack/bench\` writes this page.`;
 
-/** Renders the whole page. Each part starts with a marker that holds its name. */
-export function renderResults(sections: ReadonlyMap<string, string>): string {
-  return [title, ...[...sections].map(([part, section]) => `<!-- ${part} -->\n\n${section}`)].join('\n');
+/** Each section starts with a marker, so that a later run can replace it. */
+export function renderResults(sections: ReadonlyMap<string, Section>): string {
+  const runs = [...Map.groupBy(sections, ([, { measured }]) => measured)];
+  const origins = runs.map(([measured, parts]) =>
+    runs.length === 1 ? `Measured on ${measured}.` : `- ${parts.map(([part]) => part).join(', ')}: ${measured}.`,
+  );
+  const parts = [...sections].map(([part, { measured, text }]) => `<!-- ${part}: ${measured} -->\n${text}`);
+  return [`# Figures\n${method}\n\n${origins.join('\n')}\n`, ...parts].join('\n');
 }
 
 /** Parses the output of `renderResults`. */
-export function readSections(page: string): Map<string, string> {
-  const [, ...marked] = page.split(/^<!-- ([a-z-]+) -->\n\n/m);
-  const sections = new Map<string, string>();
-  for (let at = 0; at + 1 < marked.length; at += 2)
-    sections.set(marked[at] ?? '', (marked[at + 1] ?? '').replace(/\n+$/, '\n'));
-  return sections;
-}
-
-function renderTable({ title, columns, rows, findings }: Table): string[] {
-  const widths = columns.map((name, column) =>
-    Math.max(3, ...[name, ...rows.map((row) => row[column] ?? '')].map((cell) => cell.length)),
+export function readSections(page: string): Map<string, Section> {
+  const found = page.matchAll(/^<!-- ([a-z-]+): (.*) -->\n((?:(?!<!-- ).*\n)*)/gm);
+  return new Map(
+    [...found].map(([, part = '', measured = '', text = '']) => [part, { measured, text: `${text.trim()}\n` }]),
   );
-  const line = (cells: readonly string[]) =>
-    `| ${widths.map((width, column) => (cells[column] ?? '').padEnd(width)).join(' | ')} |`;
-  return [
-    `## ${title}`,
-    '',
-    line(columns),
-    line(widths.map((width) => '-'.repeat(width))),
-    ...rows.map(line),
-    '',
-    ...findings.map((finding) => `- ${finding}`),
-    '',
-  ];
 }
 
-export const seconds = (value: number): string => (value < 2 ? `${value.toFixed(2)} s` : `${value.toFixed(1)} s`);
-export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
-
-/** Formats a finding: `WHAT: 0.87 x, aim at most 1.25 x: met`. */
-export function judged(what: string, ratio: number, atMost: number, unit = 'x'): string {
-  return `${what}: ${ratio.toFixed(2)} ${unit}, aim at most ${atMost} ${unit}: ${ratio <= atMost ? 'met' : '**missed**'}`;
+export function renderTable({ title, columns, rows, notes }: Table): string {
+  const line = (cells: readonly string[]) => `| ${cells.join(' | ')} |`;
+  const table = [line(columns), `|${'---|'.repeat(columns.length)}`, ...rows.map(line)];
+  return [`## ${title}`, ...table, '', ...notes.map((note) => `- ${note}`)].join('\n').trimEnd() + '\n';
 }

@@ -1,7 +1,5 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { createWriteStream } from 'node:fs';
-import { pipeline } from 'node:stream/promises';
 import { watchProcess } from './peak-memory.ts';
 import type { Used } from './peak-memory.ts';
 
@@ -13,17 +11,11 @@ export interface TimedRun extends Used {
 /**
  * Runs a program to completion, without a terminal or stdin. It gets its own process group, because Ctrl-C is meant for
  * the benchmark and would stop a restore halfway.
- * @param options.into a file to stream stdout into.
  * @throws {Error} with the program's output if the exit code is not in `options.exits` (default 0).
  */
 export async function runTimed(
   argv: readonly string[],
-  options: {
-    readonly env?: NodeJS.ProcessEnv;
-    readonly cwd?: string;
-    readonly into?: string;
-    readonly exits?: readonly number[];
-  } = {},
+  options: { readonly env?: NodeJS.ProcessEnv; readonly cwd?: string; readonly exits?: readonly number[] } = {},
 ): Promise<TimedRun> {
   const [program = '', ...rest] = argv;
   const begunMs = performance.now();
@@ -38,18 +30,11 @@ export async function runTimed(
   let stdout = '';
   let stderr = '';
   child.stderr.on('data', (chunk: Buffer) => (stderr += chunk.toString()));
-  if (options.into === undefined) child.stdout.on('data', (chunk: Buffer) => (stdout += chunk.toString()));
-  else await pipeline(child.stdout, createWriteStream(options.into));
+  child.stdout.on('data', (chunk: Buffer) => (stdout += chunk.toString()));
   const [code] = await closed;
   const seconds = (performance.now() - begunMs) / 1000;
   const result = { seconds, ...watched.stop(), stdout };
   if (!(options.exits ?? [0]).includes(code ?? -1))
-    throw new Error(`${argv.slice(0, 6).join(' ')} ended with ${String(code)}: ${stderr || stdout}`);
+    throw new Error(`${argv.slice(0, 6).join(' ')} ended with ${String(code)}: ${stderr}${stdout}`);
   return result;
-}
-
-export function median(numbers: readonly number[]): number {
-  const sorted = [...numbers].sort((one, other) => one - other);
-  const [low = NaN, high = low] = sorted.slice(Math.floor((sorted.length - 1) / 2), Math.floor(sorted.length / 2) + 1);
-  return (low + high) / 2;
 }

@@ -10,7 +10,13 @@ import type { RunbookPlaces } from './runbook-lines.ts';
 import { freePort } from '../local/free-ports.ts';
 
 const initialCluster = 'cp1=https://10.0.0.11:2380,cp2=https://10.0.0.12:2380';
-const member = { name: 'cp1', peerUrl: 'https://10.0.0.11:2380', initialCluster, token: 'bench-1' };
+const member = {
+  name: 'cp1',
+  peerUrl: 'https://10.0.0.11:2380',
+  initialCluster,
+  token: 'bench-1',
+  addedRevisions: 1_000_000_000,
+};
 
 /** A fake node root with two manifests, a data directory and a snapshot from a real etcd. */
 let root: string;

@@ -34,9 +34,8 @@ export interface NewMember {
   /** The value of `--initial-cluster`, such as `cp1=https://10.0.0.11:2380,cp2=...`. */
   readonly initialCluster: string;
   readonly token: string;
+  readonly addedRevisions: number;
 }
-
-const addedRevisions = 1_000_000_000;
 
 /** Moves all manifests away. */
 export const park = ({ parked, manifests }: RunbookPlaces): string =>
@@ -50,7 +49,7 @@ export const untilGone = 'while pgrep -x etcd >/dev/null || pgrep -x kube-apiser
  * later.
  */
 export function exchange({ old, dataDirectory, parked, manifests, ...at }: RunbookPlaces, member: NewMember): string {
-  const { name, peerUrl, initialCluster, token } = member;
+  const { name, peerUrl, initialCluster, token, addedRevisions } = member;
   const manifest = `${parked}/etcd.yaml`;
   return [
     `mv ${dataDirectory} ${old}`,

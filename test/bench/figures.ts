@@ -1,0 +1,49 @@
+/** Turns the rounds of a measurement into the cells of a table. */
+import type { Table } from './results.ts';
+
+export interface Comparison {
+  readonly work: string;
+  /** Seconds, one value for each round. */
+  readonly ours: readonly number[];
+  /** Empty if the standard tools can't do this. */
+  readonly theirs: readonly number[];
+  /** The highest ratio that we aim for. */
+  readonly aim?: number;
+}
+
+export function comparisonTable(title: string, comparisons: readonly Comparison[], notes: readonly string[]): Table {
+  const rows = comparisons.map(({ work, ours, theirs, aim }) => {
+    if (theirs.length === 0) return [work, spread(ours), '', '', ''];
+    const ratio = (median(ours) / median(theirs)).toFixed(2);
+    const verdict = aim === undefined ? '' : `${aim}, ${Number(ratio) <= aim ? 'met' : 'missed'}`;
+    return [work, spread(ours), spread(theirs), Number(ratio) > 1 ? `**${ratio}**` : ratio, verdict];
+  });
+  return { title, columns: ['work', '`kubectl etcd`', 'the other way', 'ratio', 'aim'], rows, notes };
+}
+
+/** Formats seconds as `MEDIAN s (LOWEST to HIGHEST)`. */
+export function spread(values: readonly number[]): string {
+  const middle = median(values);
+  const [lowest, highest] = [Math.min(...values), Math.max(...values)].map((value) => value.toFixed(digitsOf(middle)));
+  return values.length === 1 ? seconds(middle) : `${seconds(middle)} (${lowest} to ${highest})`;
+}
+
+export function median(numbers: readonly number[]): number {
+  const sorted = numbers.toSorted((one, other) => one - other);
+  const [low = NaN, high = low] = sorted.slice(Math.floor((sorted.length - 1) / 2), Math.floor(sorted.length / 2) + 1);
+  return (low + high) / 2;
+}
+
+/** One field of every round. */
+export function each<Field extends string>(rounds: readonly Readonly<Record<Field, number>>[], field: Field): number[] {
+  return rounds.map((round) => round[field]);
+}
+
+export const seconds = (value: number): string => `${value.toFixed(digitsOf(value))} s`;
+export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
+export const gigabytes = (bytes: number): string => `${Number((bytes / 1e9).toFixed(1))} GB`;
+export const highest = (bytes: readonly number[]): string => megabytes(Math.max(...bytes));
+
+function digitsOf(value: number): number {
+  return value < 2 ? 2 : value < 20 ? 1 : 0;
+}

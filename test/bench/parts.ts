@@ -1,0 +1,73 @@
+/** The parts of the benchmark. Those that need the same cluster share it, because filling one takes minutes. */
+import { measureBackup } from './backup.ts';
+import type { Bench } from './bench.ts';
+import { measureDay } from './day.ts';
+import { measureDeleteFlood } from './delete-flood.ts';
+import { measureEveryday } from './everyday.ts';
+import { fillEtcd } from './fill.ts';
+import { whileFilled } from './filled-lab.ts';
+import { measureIdle } from './idle.ts';
+import { openLabBench } from './lab-bench.ts';
+import { measureLabSave } from './lab-save.ts';
+import { openLocalBench } from './local-bench.ts';
+import { measureRebuild } from './rebuild.ts';
+import { measureRecover } from './recover.ts';
+import { measureRejoin } from './rejoin.ts';
+import { measureRestore } from './restore.ts';
+import type { Table } from './results.ts';
+import { measureScale } from './scale.ts';
+import { measureSnapshotRead } from './snapshot-read.ts';
+
+/** In the order of the page. */
+export const parts: readonly string[] =
+  'restore recover rejoin rebuild backup save day scale read del everyday idle'.split(' ');
+
+/** @param open provides an empty directory, until it is disposed of. */
+export async function measureParts(
+  wanted: readonly string[],
+  open: () => Promise<Bench & AsyncDisposable>,
+  keep: (part: string, table: Table) => Promise<void>,
+): Promise<void> {
+  const wants = (...names: string[]) => names.some((name) => wanted.includes(name));
+  const measure = async <Given extends Bench>(part: string, work: (bench: Given) => Promise<Table>, bench: Given) => {
+    if (!wants(part)) return;
+    bench.signal.throwIfAborted();
+    bench.say(`measuring ${part}`);
+    await keep(part, await work(bench));
+  };
+
+  if (wants('idle', 'everyday', 'save', 'rejoin', 'restore', 'recover', 'rebuild')) {
+    await using bench = await open();
+    await using onLab = await openLabBench(bench);
+    // Idle comes first, while the agents are fresh. Rebuild comes last, because it wipes the nodes.
+    await measure('idle', measureIdle, onLab);
+    await measure('everyday', measureEveryday, onLab);
+    await measure('recover', measureRecover, onLab);
+    if (wants('save', 'rejoin', 'restore'))
+      await whileFilled(onLab, async () => {
+        await measure('save', measureLabSave, onLab);
+        await measure('restore', measureRestore, onLab);
+        await measure('rejoin', measureRejoin, onLab);
+      });
+    await measure('rebuild', measureRebuild, onLab);
+  }
+  if (wants('backup', 'read')) {
+    await using bench = await open();
+    await using local = await openLocalBench(bench);
+    await fillEtcd({
+      ...bench,
+      etcd: { url: local.cluster.member('n1').clientUrl, credentials: {} },
+      filling: 'realistic',
+    });
+    await measure('backup', measureBackup, local);
+    await measure('read', measureSnapshotRead, local);
+  }
+  if (wants('day')) {
+    await using bench = await open();
+    await using local = await openLocalBench(bench);
+    await measure('day', measureDay, local);
+  }
+  await using bench = await open();
+  await measure('del', measureDeleteFlood, bench);
+  await measure('scale', measureScale, bench);
+}
