@@ -7,14 +7,14 @@ listens() { [ -S "$socket" ] && grep -qF " $socket" /proc/net/unix; }
 # In the background, because a signal doesn't interrupt a foreground command.
 pause() {
   sleep "$1" &
-  wait $! || kill $! 2> /dev/null
+  { [ $why = awake ] && wait $!; } || kill $! 2> /dev/null
 }
 if [ $# = 1 ]; then listens && exec sleep 0; exit 1; fi
 
 while [ $why = awake ] && [ -e "$program" ] && listens; do pause 5; done
-if [ -e "$leaving" ]; then
+if [ -n "$(find "$leaving" -mmin -1 2> /dev/null)" ]; then
   # The uninstall is deleting the program, and will delete this pod next.
-  [ $why = stopping ] || pause 60
+  for _ in 1 2 3 4 5 6; do [ $why = stopping ] || pause 10; done
   rm -f "$leaving"
   exit 0
 fi

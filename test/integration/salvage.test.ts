@@ -113,6 +113,8 @@ test("finds no damage in the record that a restore's revision bump leaves, which
   const { header } = JSON.parse(await scene.etcdctl('n1', ['put', '/last', 'x', '-w', 'json'])) as {
     header: { revision: number };
   };
+  // The restore in the previous case has bumped the revision.
+  expect(header.revision).toBeGreaterThan(1e9);
   await scene.etcdctl('n1', ['compact', '--physical', String(header.revision)]);
   const live = lines(await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only']));
   await scene.flushed('n1');

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
@@ -49,7 +49,7 @@ async function dozing() {
   const shell = spawn('/bin/sh', ['-c', script, 'keeper', socket, leavingMark(socket), 'echo', program]);
   const ended = Promise.all([text(shell.stdout), once(shell, 'exit')]).then(([said]) => [said, shell.exitCode]);
   const sleeper = await untilSleeping(shell, 5);
-  return { shell, ended, skipPause: () => process.kill(sleeper) };
+  return { shell, ended, skipPause: () => spawnSync('kill', [String(sleeper)]) };
 }
 
 test('wakes the keeper when the agent was killed, although its socket file is still there', async () => {
@@ -85,10 +85,18 @@ test('does not bring back an agent that is being uninstalled, and removes the ma
   await markLeaving(socket);
   await killAgent();
   skipPause();
-  await untilSleeping(shell, 60);
+  await untilSleeping(shell, 10);
   shell.kill('SIGTERM');
   expect(await ended).toEqual(['', 0]);
   expect(existsSync(leavingMark(socket))).toBe(false);
+});
+
+test('ignores the marker of an uninstall that failed long ago', async () => {
+  const { shell, ended } = await dozing();
+  await markLeaving(socket);
+  utimesSync(leavingMark(socket), 0, 0);
+  shell.kill('SIGTERM');
+  expect(await ended).toEqual([`${program} keep stopping\n`, 0]);
 });
 
 test('given only the socket, reports whether it has the tools to see the agent', async () => {
