@@ -9,9 +9,10 @@ import type { Lab } from '../lab/cluster.ts';
 import { bridge } from '../lab/where.ts';
 import { makeBucket, startSwift } from '../stores/swift-server.ts';
 import { inTurns, pluginOf, rounds, type Plugin } from './bench.ts';
-import { comparisonTable, each, seconds } from './figures.ts';
+import { comparisonTable, each, median, seconds } from './figures.ts';
 import { confirmed, typed, type LabBench } from './lab-bench.ts';
 import { LabWatch } from './lab-watch.ts';
+import { phaseIn } from './phases.ts';
 import { configurationFor, given, rebuildByHand } from './rebuild-lines.ts';
 import type { Table } from './results.ts';
 
@@ -40,22 +41,26 @@ export async function measureRebuild(bench: LabBench): Promise<Table> {
   await prepareByHand(lab, directory, plugin, key);
 
   const names = lab.nodes.map(({ name }) => name);
-  const timed = async (rebuild: () => Promise<unknown>) => {
+  const timed = async <Result>(rebuild: () => Promise<Result>) => {
     await lab.happens('wipe', ...names);
     const begunMs = Date.now();
     await using watch = new LabWatch(lab.nodes);
-    await rebuild();
+    const result = await rebuild();
     const { firstMs, lastMs } = await watch.untilReadyAgain(begunMs);
     const took = { first: (firstMs - begunMs) / 1000, last: (lastMs - begunMs) / 1000 };
     say(`API servers after ${seconds(took.first)} to ${seconds(took.last)}`);
-    return took;
+    return { ...took, begunMs, result };
   };
   const machines = names.map((name) => `root@${name}`).join();
   const { script, ours } = await inTurns(bench, rounds.minutes, {
     script: () => timed(() => typeByHand(lab, directory)),
     ours: () =>
-      timed(() => plugin(['rebuild', '--snapshot', bucket, '--ssh', machines, '--identity', key, ...confirmed])),
+      timed(() =>
+        plugin(['rebuild', '--snapshot', bucket, '--ssh', machines, '--identity', key, ...confirmed, '-o', 'json']),
+      ),
   });
+  const until = (phase: string) =>
+    seconds(median(ours.map(({ result, begunMs }) => (phaseIn(result.stdout, phase).begunMs - begunMs) / 1000)));
   return comparisonTable(
     `Rebuild three bare machines (lab, a small database, ${rounds.minutes} rounds)`,
     [
@@ -75,6 +80,7 @@ export async function measureRebuild(bench: LabBench): Promise<Table> {
     [
       'We start from an encrypted backup in a bucket, and install the agents. The other way is a script of `kubeadm` and ' +
         '`etcdutl` on all machines at once. It has the snapshot and the PKI at hand, unpacked, and checks nothing.',
+      `We have set up the machines and their agents after ${until('stage')}, and start the API servers after ${until('start-api-server')}.`,
     ],
   );
 }

@@ -1,16 +1,14 @@
 /** Compares `kubectl etcd member rejoin` with starting an empty member by hand and letting it catch up. */
-import * as v from 'valibot';
-import { decodeJson } from '../../core/protocol/decode.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { inTurns, rounds } from './bench.ts';
 import { comparisonTable, gigabytes } from './figures.ts';
 import { confirmed, typed, withinMs, type LabBench } from './lab-bench.ts';
+import { phaseIn } from './phases.ts';
 import * as line from './recover-lines.ts';
 import type { Table } from './results.ts';
 
 const through = 'cp1';
 const target = 'cp3';
-const report = v.object({ phases: v.array(v.object({ name: v.string(), begunAt: v.string(), tookMs: v.number() })) });
 
 /** The lab must be filled. */
 export async function measureRejoin(bench: LabBench): Promise<Table> {
@@ -37,10 +35,7 @@ export async function measureRejoin(bench: LabBench): Promise<Table> {
 /** @returns when the member was promoted. */
 async function byProduct({ plugin }: LabBench): Promise<number> {
   const { stdout } = await plugin(['member', 'rejoin', target, ...confirmed, '-o', 'json']);
-  const { phases } = decodeJson(report, stdout, { what: 'the output of member rejoin' });
-  const promotion = phases.find(({ name }) => name === 'promote');
-  if (promotion === undefined) throw new Error('member rejoin had no phase "promote"');
-  return Date.parse(promotion.begunAt) + promotion.tookMs;
+  return phaseIn(stdout, 'promote').endedMs;
 }
 
 async function byScript(lab: Lab): Promise<number> {

@@ -2,8 +2,6 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import * as v from 'valibot';
-import { decodeJson } from '../../core/protocol/decode.ts';
 import { run } from '../lab/command.ts';
 import { inTurns, rounds } from './bench.ts';
 import { comparisonTable, each, gigabytes, highest, median, seconds } from './figures.ts';
@@ -12,12 +10,12 @@ import { confirmed, withinMs, type LabBench } from './lab-bench.ts';
 import { agentOf } from './lab-parts.ts';
 import { LabWatch } from './lab-watch.ts';
 import { usedDuring } from './peak-memory.ts';
+import { phaseIn, phasesIn } from './phases.ts';
 import type { Table } from './results.ts';
 import { cleanNodes, runbookRound, type Stopped } from './runbook.ts';
 
 /** Controllers and schedulers are still busy when the API servers become ready, and would slow the next round. */
 const settleMs = 10_000;
-const report = v.object({ phases: v.array(v.object({ name: v.string(), begunAt: v.string(), tookMs: v.number() })) });
 
 /** The lab must be filled. */
 export async function measureRestore(bench: LabBench): Promise<Table> {
@@ -79,8 +77,8 @@ async function byProduct(bench: LabBench) {
   const { value: ran, ...ofAgents } = await usedDuring(await Promise.all(lab.nodes.map(agentOf)), () =>
     plugin(['restore', filledSnapshot(bench), ...confirmed, '-o', 'json']),
   );
-  const { phases } = decodeJson(report, ran.stdout, { what: 'the output of restore' });
-  const begunAt = (name: string) => Date.parse(phases.find((phase) => phase.name === name)?.begunAt ?? '');
+  const begunAt = (name: string) => phaseIn(ran.stdout, name).begunMs;
+  const [, ...afterUpload] = phasesIn(ran.stdout);
   return {
     ...ofAgents,
     stopMs: begunAt('stop-control-plane'),
@@ -89,7 +87,7 @@ async function byProduct(bench: LabBench) {
     pluginBytes: ran.peakBytes,
     phases: new Map([
       ['reading, planning and upload', (begunAt('prepare') - begunMs) / 1000],
-      ...phases.slice(1).map(({ name, tookMs }) => [name, tookMs / 1000] as const),
+      ...afterUpload.map(([name, phase]) => [name, (phase.endedMs - phase.begunMs) / 1000] as const),
     ]),
   };
 }

@@ -14,7 +14,7 @@ import type { Table } from './results.ts';
 const cart = '/registry/deployments/shop/cart';
 
 export async function measureScale(bench: Bench): Promise<Table> {
-  const sizes = bench.isSmall ? [30e6, 300e6] : [0.8e9, 8e9];
+  const sizes = bench.isSmall ? [0.1e9, 0.2e9] : [0.8e9, 8e9];
   const columns: Map<string, string>[] = [];
   for (const databaseBytes of sizes) {
     const directory = join(bench.directory, String(columns.length));
@@ -52,12 +52,12 @@ async function runAll(bench: LocalBench, { withIncrements }: { readonly withIncr
   await plugin(['schedule', 'set', 'main', '--cron', '0 3 1 1 *', '--no-with-pki']);
   note('`schedule run`, compressed and encrypted', await measure(['schedule', 'run', 'main']));
 
+  if (withIncrements) cells.set('`--increments 10s` while 1 % is written an hour', await costOfIncrements(bench, etcd));
+
   await etcd.deleteAndCompact(cart);
   const history = await measure(['history', 'deploy/cart', '-n', 'shop', '--no-log', '--identity', key]);
   if (!history.stdout.includes('backup')) throw new Error(`history did not read the backup: ${history.stdout}`);
   note('`history` of one object', history);
-
-  if (withIncrements) cells.set('`--increments 10s` while 1 % is written an hour', await costOfIncrements(bench, etcd));
 
   await cluster.killEtcd('n1');
   const data = join(cluster.member('n1').directory, 'data');
@@ -67,7 +67,6 @@ async function runAll(bench: LocalBench, { withIncrements }: { readonly withIncr
 
 async function costOfIncrements({ cluster, plugin, databaseBytes, isSmall, signal }: LocalBench, etcd: RawEtcd) {
   await plugin(['schedule', 'set', 'main', '--increments', '10s']);
-  await plugin(['schedule', 'run', 'main']);
   // Long enough to include one merge.
   const lastingSeconds = isSmall ? 30 : 250;
   const writes = kubernetesHistory({ seed: 'increments', prefix: keyPrefix });
