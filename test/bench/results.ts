@@ -18,7 +18,7 @@ const method = `Commands are timed as people type them, \`kubectl etcd\` include
 median of the rounds, with the lowest and the highest in brackets. A ratio in **bold** is a comparison that we lose. Memory is a process's
 peak resident size.
 
-The lab is a real three-node kubeadm cluster. Its nodes, the stores and the plugin all share one machine, so work that real nodes
+The lab is a real three-node kubeadm cluster with Kubernetes 1.34 and etcd 3.5. Its nodes, the stores and the plugin all share one machine, so work that real nodes
 would do side by side adds up here. Databases hold generated Kubernetes objects. \`hack/bench\` writes this page.`;
 
 /** Each section starts with a marker, so that a later run can replace it. */
