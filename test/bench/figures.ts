@@ -34,7 +34,7 @@ export function median(numbers: readonly number[]): number {
   return (low + high) / 2;
 }
 
-/** One field of every round. */
+/** Picks one field from each round. */
 export function each<Field extends string>(rounds: readonly Readonly<Record<Field, number>>[], field: Field): number[] {
   return rounds.map((round) => round[field]);
 }

@@ -22,7 +22,7 @@ import { measureSnapshotRead } from './snapshot-read.ts';
 export const parts: readonly string[] =
   'restore recover rejoin rebuild backup save day scale read del everyday idle'.split(' ');
 
-/** @param open provides an empty directory, until it is disposed of. */
+/** @param open creates an empty working directory, which is deleted on disposal. */
 export async function measureParts(
   wanted: readonly string[],
   open: () => Promise<Bench & AsyncDisposable>,
