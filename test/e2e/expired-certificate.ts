@@ -9,12 +9,14 @@ export async function expiredCertificate(
   { node, path }: { readonly node: string; readonly path: string },
 ): Promise<string> {
   const address = lab.nodes.find(({ name }) => name === node)?.address ?? '';
+  // kubeadm keeps the API server's client certificate for etcd beside Kubernetes' CA, but etcd's CA signs it.
+  const caFolder = join(dirname(path), path.endsWith('/apiserver-etcd-client.crt') ? 'etcd' : '.');
   const work = mkdtempSync('/tmp/kubectl-etcd-e2e-ca-');
   const at = (name: string) => join(work, name);
   try {
     for (const [name, from] of [
-      ['ca.crt', join(dirname(path), 'ca.crt')],
-      ['ca.key', join(dirname(path), 'ca.key')],
+      ['ca.crt', join(caFolder, 'ca.crt')],
+      ['ca.key', join(caFolder, 'ca.key')],
       ['own.key', path.replace(/crt$/, 'key')],
     ] as const)
       writeFileSync(at(name), await shell(node, `cat ${from}`), { mode: 0o600 });
