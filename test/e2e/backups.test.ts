@@ -27,7 +27,7 @@ beforeAll(async () => {
 }, caseMs);
 afterAll(async () => {
   await restoring.stage.plugin(['schedule', 'remove', 'main']);
-  await restoring.stage.plugin(['store', 'remove', 'offsite']);
+  await restoring.stage.plugin(['store', 'remove', 'offsite', ...consent]);
   await swift.stop();
   await restoring.close();
 }, caseMs);
