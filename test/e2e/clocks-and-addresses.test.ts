@@ -76,7 +76,8 @@ describe('clock skew and IPv6', () => {
       const access = JSON.parse(await readFile(stage.accessFile, 'utf8')) as { nodes: { addresses: string[] }[] };
       const nodes = access.nodes.map((node, at) => ({ ...node, addresses: [`fd99::1${at + 1}`] }));
       const file = join(stage.work, 'six.json');
-      writeFileSync(file, JSON.stringify({ ...access, nodes }), { mode: 0o600 });
+      // Read-only, or the first command would add the IPv4 addresses that the agents report.
+      writeFileSync(file, JSON.stringify({ ...access, nodes }), { mode: 0o400 });
       const { document, code } = await stage.status(['--access', file]);
       expect({ code, healthy: document.quorum?.healthy }).toEqual({ code: 0, healthy: 3 });
       expect(await straight(['snapshot', 'save', 'six.db', '--from', 'cp3'], {}, file)).toMatchObject({ code: 0 });
