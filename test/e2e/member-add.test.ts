@@ -106,7 +106,7 @@ describe('adding a member', () => {
       await stage.lab.happens('wipe', 'cp3');
       if (needsLocalEtcd) {
         done(await past('member', 'remove', 'cp3', ...consent));
-        await joinAsControlPlane('cp3');
+        await joinAsControlPlane('cp3', '--skip-phases=preflight');
         done(await stage.install());
       } else {
         await joinAsControlPlane('cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');
