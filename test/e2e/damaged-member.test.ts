@@ -52,7 +52,7 @@ async function installWithBackups(): Promise<void> {
 /** Lists the full backups scheduled after `stamp`. */
 async function backupsAfter(stamp: string) {
   const { snapshots } = JSON.parse(await plugin('snapshot', 'list', 'main', '-o', 'json')) as {
-    snapshots: { name: string; state: string; node: string | null }[];
+    snapshots: { name: string; state: string; takenFrom: string | null }[];
   };
   return snapshots.filter(
     ({ name, state }) => state === 'complete' && (/(\d{8}T\d{6}Z)\.db/.exec(name)?.[1] ?? '') > stamp,
@@ -95,7 +95,7 @@ test(
 
     const isTaken = async () => (await backupsAfter(spoilt)).length > 0 || 'no later backup';
     await until('the next scheduled backup', isTaken, { timeoutMs: nextTickMs });
-    expect((await backupsAfter(spoilt)).map(({ node }) => node)).not.toContain(follower);
+    expect((await backupsAfter(spoilt)).map(({ takenFrom }) => takenFrom)).not.toContain(follower);
     expect(await damagedByDoctor()).toEqual([follower]);
 
     await plugin('restore', 'latest', '--store', 'main', '--identity', 'key.txt', ...consent);
