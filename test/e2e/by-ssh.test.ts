@@ -35,7 +35,9 @@ describe('install --ssh', () => {
       expect(ran.stderr).toMatch(/warning: root@cp2: no agent[^]*warning: root@cp3: no agent/);
 
       const doctor = await plugin('doctor');
-      expect(doctor.stdout + doctor.stderr).toMatch(/etcd cannot accept writes on cp1[^]*docs\/recover.md/);
+      expect(doctor.stdout + doctor.stderr).toMatch(
+        /etcd cannot accept writes on cp1[^]*only if they are off for good.*doctor --fix --dead cp2,cp3$/m,
+      );
       const consent = ['--yes', '--cluster-name', clusterName];
       const recovered = await plugin('recover', '--from', 'cp1', '--dead', 'cp2,cp3', ...consent);
       expect(recovered).toMatchObject({ code: 0 });
