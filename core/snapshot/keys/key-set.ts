@@ -1,4 +1,4 @@
-/** Counts distinct keys by a 64-bit hash, in 16 bytes each. A collision among ten million keys is very unlikely. */
+/** Counts distinct keys by a 64-bit hash, in 24 to 48 bytes each. A collision among ten million keys is very unlikely. */
 export class KeySet {
   #low = new Uint32Array(1024);
   #high = new Uint32Array(1024);
@@ -19,6 +19,11 @@ export class KeySet {
   add(bytes: Uint8Array, start: number, end: number): boolean {
     hashKey(bytes, start, end);
     return this.#insert(hashLow, hashHigh, this.#count);
+  }
+
+  has(bytes: Uint8Array, start: number, end: number): boolean {
+    hashKey(bytes, start, end);
+    return this.#high[this.#find(hashLow, hashHigh)] !== 0;
   }
 
   delete(bytes: Uint8Array, start: number, end: number): void {

@@ -2,6 +2,7 @@
 import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';
 import { scanLeaves } from '../../bbolt/scan.ts';
+import { summarize } from '../file/summary.ts';
 import { plainBytes } from '../revision.ts';
 import { KeySet } from './key-set.ts';
 import { KeyValueParser } from './key-value.ts';
@@ -21,12 +22,11 @@ export interface MetRevision {
   readonly record: KeyValueParser;
   /** True if this is the key's last revision and isn't a deletion. */
   readonly isLive: boolean;
-  /** The key's ordinal in scan order, starting at 0. */
-  readonly number: number;
 }
 
 /**
- * Calls `onRevision` for every revision. The data is valid only during that call. Needs 24 bytes per key.
+ * Calls `onRevision` for every revision. The data is valid only during that call. Remembers only the keys that were
+ * changed or deleted since the last compaction, so memory doesn't grow with the database.
  * @throws {Failure} `snapshot-damaged`.
  */
 export async function eachNewestFirst(
@@ -41,7 +41,8 @@ export async function eachNewestFirst(
   const { onRevision, onProgress, signal } = options;
   const keys = await database.bucket('key');
   if (keys === undefined) return;
-  const seen = new KeySet();
+  const { compactedRevision = 0 } = await summarize(database);
+  const superseded = new KeySet();
   const record = new KeyValueParser();
   let doneBytes = 0;
   for await (const leaves of scanLeaves(database.pages, keys, { reverse: true })) {
@@ -57,9 +58,12 @@ export async function eachNewestFirst(
     const keyEnd = page.keyEnd(index);
     if (!record.parse(page.bytes, keyEnd, page.valueEnd(index)))
       throw page.damageAt(index, 'its value is not a KeyValue');
-    const isNewest = seen.add(page.bytes, record.keyStart, record.keyEnd);
-    // If the newest revision is a deletion, no revision of the key is live.
-    const isLive = isNewest && keyEnd - page.keyStart(index) === plainBytes;
-    onRevision({ page, index, record, isLive, number: seen.number });
+    const isDeletion = keyEnd - page.keyStart(index) !== plainBytes;
+    // Only a deletion can precede a key's creation, and a finished compaction leaves one revision of each key.
+    const hidesOlder = isDeletion || (record.version !== 1 && record.modRevision > compactedRevision);
+    const isNewest = hidesOlder
+      ? superseded.add(page.bytes, record.keyStart, record.keyEnd)
+      : !superseded.has(page.bytes, record.keyStart, record.keyEnd);
+    onRevision({ page, index, record, isLive: isNewest && !isDeletion });
   }
 }

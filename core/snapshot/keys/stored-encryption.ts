@@ -24,7 +24,7 @@ type Counted = { -readonly [Field in keyof StoredEncryption]: StoredEncryption[F
 const mostEntries = 10_000;
 
 /**
- * Scans the newest state of every object, using 16 bytes of memory per key.
+ * Scans the newest state of every object.
  * @param options.onLive called with each live key and its value, so that other facts need no scan of their own. The
  * value is valid only during the call.
  * @throws {Failure} `not-a-database`, `snapshot-damaged`, `snapshot-changed`.

@@ -3,6 +3,7 @@ import { checkDatabase } from '../../bbolt/check.ts';
 import type { RandomAccess } from '../../files/source.ts';
 import { parseKeyName } from '../../kubernetes/key-name.ts';
 import { openDatabase } from '../file/open-database.ts';
+import { KeySet } from './key-set.ts';
 import { LargestKeys, type KeySize } from './largest-keys.ts';
 import { eachNewestFirst, type MetRevision, type ObjectScanOptions } from './newest-first.ts';
 
@@ -53,6 +54,7 @@ export async function readUsage(source: RandomAccess, options: ObjectScanOptions
   });
   const entries = new Map<string, MutableEntry>();
   const keys = new LargestKeys();
+  const ordinals = new KeySet();
   await eachNewestFirst(database, {
     onRevision: count,
     onProgress: (doneBytes) => progress(usedPages * pageBytes + doneBytes),
@@ -70,13 +72,14 @@ export async function readUsage(source: RandomAccess, options: ObjectScanOptions
     overheadBytes: Math.max(0, usedPages * pageBytes - accounted),
   };
 
-  function count({ page, index, record, isLive, number }: MetRevision): void {
+  function count({ page, index, record, isLive }: MetRevision): void {
     const key = page.bytes.toString('utf8', record.keyStart, record.keyEnd);
     // Skip an empty key: etcd rejects those from clients, so it can only be the marker left by a revision bump.
     if (key === '') return;
     const entry = entryOf(entries, key, options.etcdPrefix);
     const sizeBytes = page.valueEnd(index) - page.keyStart(index);
-    keys.add(number, { sizeBytes, isLive }, () => key);
+    ordinals.add(page.bytes, record.keyStart, record.keyEnd);
+    keys.add(ordinals.number, { sizeBytes, isLive }, () => key);
     if (isLive) {
       entry.liveKeys += 1;
       entry.liveBytes += sizeBytes;

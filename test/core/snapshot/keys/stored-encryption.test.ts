@@ -1,4 +1,5 @@
 import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
 import { readStatus } from '../../../../core/snapshot/file/status.ts';
 import { readStoredEncryption } from '../../../../core/snapshot/keys/stored-encryption.ts';
 import { revisionKey } from '../../../../core/snapshot/revision.ts';
@@ -6,17 +7,23 @@ import { ProtobufWriter } from '../../../bench/protobuf-writer.ts';
 import { writeSnapshot } from '../fixtures/bbolt-writer.ts';
 import { inMemory, readFixture } from '../fixtures/fixtures.ts';
 
-/** Builds a snapshot from writes in order; undefined is a deletion. */
-function snapshotOf(...states: readonly (readonly [key: string, value: string | undefined])[]) {
-  const records = states.map(([key, value], index): [string, Buffer] => {
+type Write = readonly [key: string, value: string | undefined];
+
+/** Builds a snapshot from writes in order; undefined is a deletion. The first write is revision 2. */
+function snapshotOf(writes: readonly Write[], compactedRevision = 0) {
+  const versions = new Map<string, number>();
+  const records = writes.flatMap(([key, value], index): [string, Buffer][] => {
     const revision = index + 2;
-    const record = new ProtobufWriter().text(1, key).number(2, revision).number(3, revision).number(4, 1);
-    return [
-      `${revisionKey(revision).toString('latin1')}${value === undefined ? 't' : ''}`,
-      value === undefined ? new ProtobufWriter().text(1, key).take() : record.text(5, value).take(),
-    ];
+    const version = value === undefined ? 0 : (versions.get(key) ?? 0) + 1;
+    versions.set(key, version);
+    const isOverwritten = writes.slice(index + 1, compactedRevision - 1).some(([other]) => other === key);
+    if (revision < compactedRevision && (value === undefined || isOverwritten)) return [];
+    const record = new ProtobufWriter().text(1, key);
+    if (value !== undefined) record.number(2, revision).number(3, revision).number(4, version).text(5, value);
+    return [[`${revisionKey(revision).toString('latin1')}${value === undefined ? 't' : ''}`, record.take()]];
   });
-  return inMemory(writeSnapshot({ meta: {}, key: Object.fromEntries(records) }));
+  const meta = compactedRevision === 0 ? {} : { finishedCompactRev: revisionKey(compactedRevision) };
+  return inMemory(writeSnapshot({ meta, key: Object.fromEntries(records) }));
 }
 
 const sealed = (key: string) => `k8s:enc:${key}:xxxx`;
@@ -43,7 +50,7 @@ test.each(['etcd34', 'etcd35'] as const)('counts every live key of the snapshot 
 });
 
 test('counts only the newest state of each object, and skips deleted ones', async () => {
-  const source = snapshotOf(
+  const source = snapshotOf([
     ['/registry/secrets/a/rotated', sealed('aescbc:v1:old')],
     ['/registry/secrets/a/gone', sealed('aescbc:v1:lost')],
     ['/registry/secrets/a/kept', sealed('aescbc:v1:old')],
@@ -53,7 +60,7 @@ test('counts only the newest state of each object, and skips deleted ones', asyn
     ['/registry/secrets/a/plain', 'k8s\0'],
     ['/registry/example.com/widgets/a/b', sealed('secretbox:v1:box')],
     ['compact_rev_key', sealed('aescbc:v1:not-kubernetes')],
-  );
+  ]);
   expect(await readStoredEncryption(source)).toEqual([
     { resource: 'secrets', provider: 'aescbc', version: 'v1', keyName: 'old', keys: 1 },
     { resource: 'secrets', provider: 'identity', version: undefined, keyName: undefined, keys: 1 },
@@ -62,8 +69,22 @@ test('counts only the newest state of each object, and skips deleted ones', asyn
   ]);
 });
 
+test('finds exactly the live values, wherever the history was compacted', async () => {
+  const write = fc.tuple(fc.constantFrom('a', 'b', 'c'), fc.option(fc.string(), { nil: undefined, freq: 3 }));
+  await fc.assert(
+    fc.asyncProperty(fc.array(write, { minLength: 1, maxLength: 12 }), fc.nat(13), async (writes, revision) => {
+      const found: Write[] = [];
+      await readStoredEncryption(snapshotOf(writes, Math.min(revision, writes.length + 1)), {
+        onLive: (key, value) => found.push([key, value.toString()]),
+      });
+      const live = [...new Map(writes)].filter(([, value]) => value !== undefined);
+      expect(found.toSorted()).toEqual(live.toSorted());
+    }),
+  );
+});
+
 test('respects a custom etcd prefix', async () => {
-  const source = snapshotOf(['/other/secrets/a/b', sealed('aescbc:v1:key')]);
+  const source = snapshotOf([['/other/secrets/a/b', sealed('aescbc:v1:key')]]);
   expect(await readStoredEncryption(source)).toEqual([]);
   expect(await readStoredEncryption(source, { etcdPrefix: '/other' })).toHaveLength(1);
 });
