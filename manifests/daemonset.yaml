@@ -85,9 +85,9 @@ spec:
             - name: KUBECTL_ETCD_INSTALLED
               value: ''
             # A small young generation frees buffers sooner: streaming gigabytes then takes under 150 MB of memory
-            # instead of 180.
+            # instead of 180. A limit on the old one, far above what is needed, makes V8 collect that sooner too.
             - name: NODE_OPTIONS
-              value: --max-semi-space-size=1
+              value: --max-semi-space-size=1 --max-old-space-size=512
             # Threads for file I/O, DNS and compression. A call to a dead network file system blocks one of them
             # forever.
             - name: UV_THREADPOOL_SIZE

@@ -3,6 +3,7 @@ import { staticPodName } from './places.ts';
 
 /** The same environment variables as in manifests/daemonset.yaml, which explains them. */
 const ofProcess = {
+  NODE_OPTIONS: '--max-semi-space-size=1 --max-old-space-size=512',
   UV_THREADPOOL_SIZE: '16',
   MALLOC_ARENA_MAX: '2',
   MALLOC_MMAP_THRESHOLD_: '131072',

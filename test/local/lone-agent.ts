@@ -49,7 +49,7 @@ export class LoneAgent implements AsyncDisposable {
       env: {
         ...process.env,
         NODE_NAME: node,
-        NODE_OPTIONS: '--max-semi-space-size=1',
+        NODE_OPTIONS: '--max-semi-space-size=1 --max-old-space-size=512',
         KUBECTL_ETCD_SOCKET: join(directory, 'agent.sock'),
         KUBECTL_ETCD_PROCESS_DIR: directory,
         KUBECTL_ETCD_STATE: join(directory, 'state'),
