@@ -13,6 +13,7 @@ import { abortable } from './agent/dial-place.ts';
 import { reachFromNode, type OwnNode } from './agent/from-node.ts';
 import { reachDirectly } from './agent/reach-directly.ts';
 import { isBrokenExec, type Reach } from './agent/reach.ts';
+import { withFallback } from './agent/with-fallback.ts';
 import type { ConnectionFlags, CommandContext } from './context.ts';
 import { isExpired, isSilence } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
@@ -163,11 +164,9 @@ function openOrBypassKubelet(
   terminal: Terminal,
 ): Reach['open'] {
   return async (node, signal) => {
-    try {
-      return await through.open(node, signal);
-    } catch (thrown) {
+    if (!access.nodes.some(({ name }) => name === node.name)) return await through.open(node, signal);
+    const instead = async (thrown: unknown) => {
       if (signal.aborted || !(thrown instanceof Failure) || !isBrokenExec(thrown)) throw thrown;
-      if (!access.nodes.some(({ name }) => name === node.name)) throw thrown;
       try {
         const stream = await openDirect(node, signal);
         noteOnce(terminal, `${node.name}: not reachable through the API server; reaching the agent directly`);
@@ -176,7 +175,8 @@ function openOrBypassKubelet(
         // Report the exec's failure, not the fallback's.
         throw thrown;
       }
-    }
+    };
+    return await through.open(node, signal).then((exec) => withFallback(exec, instead), instead);
   };
 }
 

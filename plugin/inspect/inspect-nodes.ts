@@ -13,7 +13,7 @@ import { path } from '../../core/protocol/paths.ts';
 import { isMemberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
-import { isBrokenExec, openBriefSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
+import { openBriefSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
 import { noAnswer } from './ask-agent.ts';
 import { checkedState } from './backup-states.ts';
 import { reachedNodes, factsOf } from './facts.ts';
@@ -47,7 +47,7 @@ export async function inspectNodes(
   const sessions = new Map<string, AgentSession>();
   try {
     const answers = await Promise.all(
-      reach.nodes.map((node) => inspectByAnyWay(reach, node, { sessions, signal, reachWithinMs })),
+      reach.nodes.map((node) => inspectNode(reach, node, { sessions, signal, reachWithinMs })),
     );
     signal.throwIfAborted();
     const nodes = thoseWith(reach.etcd, answers);
@@ -90,19 +90,6 @@ interface InspectOptions {
   readonly reachWithinMs: number;
   readonly sessions: Map<string, AgentSession>;
   readonly signal: AbortSignal;
-}
-
-/**
- * Retries over a direct connection if the exec broke. The API server accepts an exec before it asks the kubelet, so a
- * pod that isn't running shows only once the stream is open.
- */
-async function inspectByAnyWay(reach: Reach, node: NodeView, options: InspectOptions): Promise<InspectedNode> {
-  const first = await inspectNode(reach, node, options);
-  const isBroken = first.details instanceof Failure && isBrokenExec(first.details);
-  if (!isBroken || reach.openDirect === undefined) return first;
-  options.sessions.get(node.name)?.[Symbol.dispose]();
-  const second = await inspectNode({ ...reach, open: reach.openDirect }, node, options);
-  return second.details instanceof Failure ? first : second;
 }
 
 async function inspectNode(

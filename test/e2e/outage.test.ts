@@ -170,7 +170,9 @@ describe('with one faulty node', () => {
       await using _ = await withoutKubelet(stage, 'cp2');
       const saved = await stage.plugin(['snapshot', 'save', 'no-kubelet.db', '--from', 'cp2']);
       expectCode(saved, 0);
-      expect(saved.stderr).toContain('cp2: not reachable through the API server; reaching the agent directly');
+      const logs = await stage.plugin(['logs', 'cp2']);
+      expectCode(logs, 0);
+      expect(logs.stderr).toContain('cp2: not reachable through the API server; reaching the agent directly');
       expectCode(await stage.status(), 0);
     },
     caseTimeoutMs,

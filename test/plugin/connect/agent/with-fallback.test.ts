@@ -1,0 +1,68 @@
+import { expect, jest, test } from '@jest/globals';
+import { once } from 'node:events';
+import { duplexPair, type Duplex } from 'node:stream';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { withFallback } from '../../../../plugin/connect/agent/with-fallback.ts';
+
+function open() {
+  const [exec, behindExec] = duplexPair();
+  const [direct, behindDirect] = duplexPair();
+  const instead = jest.fn<(thrown: unknown) => Promise<Duplex>>(() => Promise.resolve(direct));
+  const stream = withFallback(exec, instead);
+  stream.write('request');
+  return { stream, exec, behindExec, direct, behindDirect, instead };
+}
+
+const nextText = async (stream: Duplex) => String((await once(stream, 'data'))[0]);
+const broken = new Error('error dialing backend');
+
+test('uses the exec once the agent has spoken', async () => {
+  const { stream, behindExec, instead } = open();
+  behindExec.write('settings');
+  expect(await Promise.all([nextText(stream), nextText(behindExec)])).toEqual(['settings', 'request']);
+  expect(instead).not.toHaveBeenCalled();
+});
+
+test('sends a request only the other way if the exec fails first', async () => {
+  const { stream, exec, behindExec, behindDirect, instead } = open();
+  await nextTurn();
+  exec.destroy(broken);
+  behindDirect.write('settings');
+  expect(await Promise.all([nextText(stream), nextText(behindDirect)])).toEqual(['settings', 'request']);
+  expect(instead).toHaveBeenCalledWith(broken);
+  expect(behindExec.read()).toBeNull();
+});
+
+test('fails without switching if the exec breaks later', async () => {
+  const { stream, exec, behindExec, instead } = open();
+  behindExec.write('settings');
+  await nextText(stream);
+  exec.destroy(broken);
+  expect(await once(stream, 'error')).toEqual([broken]);
+  expect(instead).not.toHaveBeenCalled();
+});
+
+test('fails if the other way fails too', async () => {
+  const { stream, exec, instead } = open();
+  instead.mockRejectedValue(broken);
+  exec.destroy(new Error('first'));
+  expect(await once(stream, 'error')).toEqual([broken]);
+});
+
+test('closes an exec that has not answered yet', async () => {
+  const { stream, exec, instead } = open();
+  stream.destroy();
+  await once(exec, 'close');
+  expect(instead).not.toHaveBeenCalled();
+});
+
+test('closes a connection that opens after the caller has given up', async () => {
+  const { stream, exec, direct, instead } = open();
+  instead.mockImplementation(async () => {
+    await once(stream.destroy(), 'close');
+    return direct;
+  });
+  exec.destroy(broken);
+  await once(direct, 'close');
+  expect(direct.destroyed).toBe(true);
+});
