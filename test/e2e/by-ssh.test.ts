@@ -38,6 +38,8 @@ describe('install --ssh', () => {
       expect(doctor.stdout + doctor.stderr).toMatch(
         /etcd cannot accept writes on cp1[^]*only if they are off for good.*doctor --fix --dead cp2,cp3$/m,
       );
+      const declared = await plugin('doctor', '--dead', 'cp2,cp3');
+      expect(declared.stdout + declared.stderr).toContain('recover --dead cp2 --dead cp3');
       const consent = ['--yes', '--cluster-name', clusterName];
       const recovered = await plugin('recover', '--from', 'cp1', '--dead', 'cp2,cp3', ...consent);
       expect(recovered).toMatchObject({ code: 0 });

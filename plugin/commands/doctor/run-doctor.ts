@@ -86,9 +86,9 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
       what: 'Kubernetes lists no control-plane nodes in this cluster',
       next: 'in a managed cluster the provider runs etcd; otherwise label the nodes that run etcd',
     });
-  for (const node of flags.dead ?? []) nodeNamed(reach, node);
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
   const ofNodes = await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
+  checkDead(flags.dead ?? [], ofNodes, reach);
   const inspection = await withWorkers(ofNodes, reach, signal);
   // Add what the planners see, which includes the files of members that are down. Without quorum, compare all members.
   const isKept = factsOf(inspection).quorum === 'kept';
@@ -105,6 +105,13 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
   });
   const stateOf = (name: string) => nodeStates.find(({ node }) => node === name);
   return { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };
+}
+
+/** A member that was already dead when the agents were installed is no known node, but can be declared dead too. */
+function checkDead(dead: readonly string[], inspection: Inspection, reach: Reach): void {
+  const { members } = factsOf(inspection);
+  for (const name of dead)
+    if (!members.some((member) => member.node === undefined && member.name === name)) nodeNamed(reach, name);
 }
 
 async function withWorkers(inspection: Inspection, reach: Reach, signal: AbortSignal): Promise<Inspection> {
