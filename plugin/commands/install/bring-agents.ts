@@ -67,6 +67,8 @@ export async function bringAgents(options: {
   readonly lifeSeconds: number;
   /** The UID of kube-system, used if no machine knows it. */
   readonly clusterUid?: string | undefined;
+  /** Environment variables for the agents. The flags override them. */
+  readonly variables?: Readonly<Record<string, string>> | undefined;
   /** Extra setup for each machine before its agent starts. Runs while the program is being copied. */
   readonly prepare?: (destination: string) => Promise<void>;
   /** An existing installation to join, if none of the machines is enrolled yet. */
@@ -76,7 +78,8 @@ export async function bringAgents(options: {
 }): Promise<BroughtAgents> {
   const { destinations, logIn, flags, lifeSeconds, progress, context } = options;
   const { signal } = context;
-  const told = agentVariables(flags);
+  const given = Object.entries(options.variables ?? {}).map(([name, value]) => `${name}=${value}`);
+  const told = [...given, ...agentVariables(flags)];
   await using stock = await ProgramStock.open();
   const { name: program } = stock.program;
   const sending = new Sending(destinations, progress);

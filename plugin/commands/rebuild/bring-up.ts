@@ -51,6 +51,8 @@ export async function bringUp(
     destinations: machines.map(({ destination }) => destination),
     logIn: logins.to,
     flags: install,
+    // With any other settings, the restored DaemonSet would restart the agents during the first backup.
+    variables: cluster.agentVariables,
     lifeSeconds: lifeFlag(install.life),
     progress,
     context,

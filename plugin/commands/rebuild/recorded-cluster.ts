@@ -1,4 +1,4 @@
-/** Reads a cluster's setup from a snapshot: kubeadm's ConfigMaps and the nodes. */
+/** Reads a cluster's setup from a snapshot: kubeadm's ConfigMaps, the nodes and the agents' DaemonSet. */
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 import { openFile } from '../../../core/files/source.ts';
@@ -26,10 +26,14 @@ export interface RecordedCluster {
   /** The KubeletConfiguration that joining nodes are given. */
   readonly kubelet: string | undefined;
   readonly nodes: readonly RecordedNode[];
+  /** What `install` set in the DaemonSet, by environment variable. */
+  readonly agentVariables?: Readonly<Record<string, string>>;
 }
 
 const configMaps = '/registry/configmaps/kube-system/';
 const nodes = '/registry/minions/';
+const agents = '/registry/daemonsets/kubectl-etcd/';
+const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|INSTALLED|CLUSTER_NAME)$/;
 const controlPlaneRoles = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
 
 const clusterConfiguration = v.object({ kubernetesVersion: v.string(), controlPlaneEndpoint: v.nullish(v.string()) });
@@ -39,6 +43,13 @@ const node = v.object({
   metadata: v.object({ name: v.string(), labels: v.nullish(v.record(v.string(), v.string())) }),
   spec: v.nullish(v.object({ taints: v.nullish(v.array(taint)) })),
   status: v.nullish(v.object({ addresses: v.nullish(v.array(v.object({ address: v.string() }))) })),
+});
+
+const container = v.object({
+  env: v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),
+});
+const daemonSet = v.object({
+  spec: v.object({ template: v.object({ spec: v.object({ containers: v.array(container) }) }) }),
 });
 
 /** @param atRest the API server's keys, if it encrypts objects. */
@@ -58,24 +69,33 @@ export async function readRecordedCluster(
   const read = v.safeParse(clusterConfiguration, text === undefined ? undefined : parseBoundedYaml(text));
   const found: RecordedNode[] = [];
   let kubelet: string | undefined;
-  for await (const record of readKeys({ database, prefixes: [nodes, `${configMaps}kubelet-config`], signal })) {
+  const agentVariables: Record<string, string> = {};
+  for await (const record of readKeys({ database, prefixes: [nodes, agents, `${configMaps}kubelet-config`], signal })) {
     // Up to Kubernetes 1.23 the ConfigMap's name includes the version, and each upgrade adds another ConfigMap. The
     // last is the newest.
     if (record.key.startsWith(configMaps)) kubelet = dataIn(await valueOf(record.key))?.['kubelet'] ?? kubelet;
+    else if (record.key.startsWith(agents)) Object.assign(agentVariables, variablesIn(await valueOf(record.key)));
     else found.push(...nodeIn(await valueOf(record.key)));
   }
-  if (!read.success || text === undefined) return { kubelet, nodes: found };
+  if (!read.success || text === undefined) return { kubelet, nodes: found, agentVariables };
   const { kubernetesVersion, controlPlaneEndpoint } = read.output;
   return {
     kubeadm: { text, kubernetesVersion, controlPlaneEndpoint: controlPlaneEndpoint ?? undefined },
     kubelet,
     nodes: found,
+    agentVariables,
   };
 }
 
 function dataIn(value: Buffer) {
   const read = v.safeParse(configMap, objectIn(value));
   return read.success ? read.output.data : undefined;
+}
+
+function variablesIn(value: Buffer): Record<string, string> {
+  const read = v.safeParse(daemonSet, objectIn(value));
+  const all = read.success ? read.output.spec.template.spec.containers.flatMap(({ env }) => env) : [];
+  return Object.fromEntries(all.filter(({ name }) => setByInstall.test(name)).map((each) => [each.name, each.value]));
 }
 
 function nodeIn(value: Buffer): RecordedNode[] {
