@@ -2,7 +2,7 @@
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
 import { checkout, filesOf, readSource } from '../test/environment/projects.ts';
-import { readOptions, usage, type Options } from './test-options.ts';
+import { readOptions, shareOf, usage, type Options, type Part } from './test-options.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 
 /**
@@ -87,27 +87,41 @@ async function timed(run: TestRun): Promise<void> {
   await onLab(run, filesOf('e2e').filter(hasLimits));
 }
 
-async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
-  if (tier === 'timed') {
-    await timed(run);
-    return;
-  }
+async function withoutLab(run: TestRun, tier: Options['tier']): Promise<void> {
   await Promise.all([checkSource(run), unitTests(run)]);
   if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
   else await integration(run, tier);
+}
 
+async function everything(run: TestRun, part: Part | undefined): Promise<void> {
+  if (part === undefined || part.number === 1) {
+    await withoutLab(run, 'all');
+    await checkCompatibility(run);
+    await run.check('the image builds, and has the files that the lab tests', ['hack/image-check']);
+  } else run.skip([...filesOf('story'), ...filesOf('unit'), ...filesOf('integration')], 'left to other parts');
+  const share = shareOf(filesOf('e2e'), part);
+  for (const flags of [[], ['--kubernetes', '1.20']]) {
+    if (share.length > 0) await onLab(run, share, { flags });
+    run.skip(
+      filesOf('e2e').filter((file) => !share.includes(file)),
+      'left to other parts',
+    );
+  }
+}
+
+async function usualTier(run: TestRun, tier: Options['tier']): Promise<void> {
+  await withoutLab(run, tier);
   const stories = labStories.map((name) => `test/e2e/${name}.test.ts`);
   const others = filesOf('e2e').filter((file) => !stories.includes(file));
-  if (tier === 'all') {
-    await onLab(run, [...stories, ...others], { meanwhile: checkCompatibility });
-    await onLab(run, [...stories, ...others], { flags: ['--kubernetes', '1.20'] });
-    await run.check('the image builds, and has the files that the lab tests', ['hack/image-check']);
-    return;
-  }
   if (tier === 'integration') await checkCompatibility(run);
   if (tier === 'lab') await onLab(run, stories, { meanwhile: checkCompatibility });
   else run.skip(stories, 'left to --lab');
   run.skip(others, 'left to --all');
+}
+
+function runTier(run: TestRun, { tier, part }: Options): Promise<void> {
+  if (tier === 'timed') return timed(run);
+  return tier === 'all' ? everything(run, part) : usualTier(run, tier);
 }
 
 /** The test files of a room (source folder), given as either `status` or `plugin/commands/status`. */
@@ -147,7 +161,7 @@ async function main(): Promise<number> {
   prepareEnvironment(options);
   using run = new TestRun(options);
   if (await run.check('build', [node, 'build.ts']))
-    await (room === undefined ? runTier(run, options.tier) : run.tests('tests', room, cores));
+    await (room === undefined ? runTier(run, options) : run.tests('tests', room, cores));
   return run.finish() ? 0 : 1;
 }
 

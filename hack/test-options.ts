@@ -1,20 +1,27 @@
 import { parseArgs } from 'node:util';
 import { messageOf } from '../core/failure.ts';
 
-export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --all | --timed] [--again] [--coverage]
+export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --all [--part N/M] | --timed] [--again] [--coverage]
   (nothing)      types, lint, format, the tests that start no process, and one story on real etcds; needs no root
   ROOM           only the tests of one room, such as status or plugin/commands/status
   --integration  adds the tests that start processes, and the compatibility check; needs root on Debian 12
   --lab          adds those and the most important stories on a real Kubernetes cluster
   --all          runs every case, with long fuzzing and simulation, and the lab also on Kubernetes 1.20; takes hours
+  --part N/M     runs one of M parts of --all: the first has everything that needs no lab, and the others share the lab's files
   --timed        a benchmark for an idle machine: runs the files that have time limits one by one, and enforces the limits
   --again        runs a file that fails once more, and counts the cases that needed it
   --coverage     reports which share of each room's lines the tests ran
 `;
 
+export interface Part {
+  readonly number: number;
+  readonly of: number;
+}
+
 export interface Options {
   readonly tier: 'first' | 'integration' | 'lab' | 'all' | 'timed';
   readonly room: string | undefined;
+  readonly part: Part | undefined;
   readonly again: boolean;
   readonly coverage: boolean;
 }
@@ -26,13 +33,36 @@ export function readOptions(args: string[]): Options | 'help' | { readonly probl
     const { values, positionals } = parseArgs({
       args,
       allowPositionals: true,
-      options: { integration: flag, lab: flag, all: flag, timed: flag, again: flag, coverage: flag, help: flag },
+      options: {
+        part: { type: 'string' },
+        integration: flag,
+        lab: flag,
+        all: flag,
+        timed: flag,
+        again: flag,
+        coverage: flag,
+        help: flag,
+      },
     });
     if (values.help) return 'help';
     const tier = (['timed', 'all', 'lab', 'integration'] as const).find((name) => values[name]) ?? 'first';
     if (positionals.length > (tier === 'first' ? 1 : 0)) return { problem: 'give either one room or a tier' };
-    return { tier, room: positionals[0], again: values.again, coverage: values.coverage };
+    const part = values.part === undefined ? undefined : readPart(values.part);
+    if (part !== undefined && tier !== 'all') return { problem: '--part needs --all' };
+    return { tier, room: positionals[0], part, again: values.again, coverage: values.coverage };
   } catch (thrown) {
     return { problem: messageOf(thrown) };
   }
+}
+
+function readPart(text: string): Part {
+  const [number = 0, of = 0] = /^(\d+)\/(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
+  if (number < 1 || number > of || of < 2)
+    throw new Error(`--part ${text} is not one of at least two parts, such as 2/8`);
+  return { number, of };
+}
+
+/** A part's share of the lab's files. The first part has none. */
+export function shareOf(files: readonly string[], part: Part | undefined): readonly string[] {
+  return part === undefined ? files : files.filter((_, index) => index % (part.of - 1) === part.number - 2);
 }

@@ -49,6 +49,11 @@ jobs:
           PATH=$RUNNER_TEMP/lint/bin:$PATH actionlint
 
   cluster:
+    # A job may run for six hours, which is too short for all of --all.
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(inputs.all && '[1, 2, 3, 4, 5, 6, 7, 8]' || '[1]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ inputs.all && 360 || 60 }}
     container:
@@ -67,7 +72,7 @@ jobs:
       - if: ${{ !inputs.all }}
         run: .ci/run
       - if: ${{ inputs.all }}
-        run: hack/test.sh --all
+        run: hack/test.sh --all --part ${{ matrix.part }}/8
 
   coverage:
     if: ${{ inputs.all }}
