@@ -19,7 +19,7 @@ const pageBytes = 4096;
 const differentWrites = 20_000;
 
 /**
- * Writes a snapshot of the given size, with no deleted objects, much faster than etcd could be filled.
+ * Writes a snapshot of the given size, just compacted and with no deleted objects, much faster than etcd could be filled.
  * @param like the snapshot to copy the small buckets from.
  * @returns the last revision.
  */
@@ -46,9 +46,10 @@ export async function writeLargeSnapshot(file: string, sizeBytes: number, like: 
       }
     } else
       for await (const { page, first } of bucket.leaves())
-        for (let at = first; at < page.count; at += 1)
-          if (!page.key(at).toString().endsWith('CompactRev'))
-            writer.add(Buffer.concat([page.key(at), page.value(at)]), page.key(at).length);
+        for (let at = first; at < page.count; at += 1) {
+          const value = page.key(at).toString().endsWith('CompactRev') ? revisionKey(revision) : page.value(at);
+          writer.add(Buffer.concat([page.key(at), value]), page.key(at).length);
+        }
     const head = Buffer.alloc(16);
     const root = writer.endTree();
     if (root === undefined) continue;

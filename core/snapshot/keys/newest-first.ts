@@ -26,7 +26,7 @@ export interface MetRevision {
 
 /**
  * Calls `onRevision` for every revision. The data is valid only during that call. Remembers only the keys that were
- * changed or deleted since the last compaction, so memory doesn't grow with the database.
+ * written or deleted since the last compaction, so memory doesn't grow with the database.
  * @throws {Failure} `snapshot-damaged`.
  */
 export async function eachNewestFirst(
@@ -59,8 +59,8 @@ export async function eachNewestFirst(
     if (!record.parse(page.bytes, keyEnd, page.valueEnd(index)))
       throw page.damageAt(index, 'its value is not a KeyValue');
     const isDeletion = keyEnd - page.keyStart(index) !== plainBytes;
-    // Only a deletion can precede a key's creation, and a finished compaction leaves one revision of each key.
-    const hidesOlder = isDeletion || (record.version !== 1 && record.modRevision > compactedRevision);
+    // A finished compaction leaves one revision of each key. Versions prove nothing: a salvage may lack a deletion.
+    const hidesOlder = isDeletion || record.modRevision > compactedRevision;
     const isNewest = hidesOlder
       ? superseded.add(page.bytes, record.keyStart, record.keyEnd)
       : !superseded.has(page.bytes, record.keyStart, record.keyEnd);

@@ -11,15 +11,12 @@ type Write = readonly [key: string, value: string | undefined];
 
 /** Builds a snapshot from writes in order; undefined is a deletion. The first write is revision 2. */
 function snapshotOf(writes: readonly Write[], compactedRevision = 0) {
-  const versions = new Map<string, number>();
   const records = writes.flatMap(([key, value], index): [string, Buffer][] => {
     const revision = index + 2;
-    const version = value === undefined ? 0 : (versions.get(key) ?? 0) + 1;
-    versions.set(key, version);
     const isOverwritten = writes.slice(index + 1, compactedRevision - 1).some(([other]) => other === key);
     if (revision < compactedRevision && (value === undefined || isOverwritten)) return [];
     const record = new ProtobufWriter().text(1, key);
-    if (value !== undefined) record.number(2, revision).number(3, revision).number(4, version).text(5, value);
+    if (value !== undefined) record.number(2, revision).number(3, revision).number(4, 1).text(5, value);
     return [[`${revisionKey(revision).toString('latin1')}${value === undefined ? 't' : ''}`, record.take()]];
   });
   const meta = compactedRevision === 0 ? {} : { finishedCompactRev: revisionKey(compactedRevision) };
