@@ -15,10 +15,7 @@ import type { WorkloadControl } from '../host/workload-control.ts';
 
 /** Keep checking, because someone may restart a unit or put a manifest back. */
 const pollEveryMs = scaled(3_000);
-/**
- * Polling interval without a fence. Changes wake the keeper anyway, so this only serves to forget a lifted fence once
- * etcd runs again.
- */
+/** Polling interval without a fence, active or lifted. Changes wake the keeper anyway, so this only retries errors. */
 const idlePollEveryMs = 60_000;
 /** A short wait is enough before killing etcd, because acknowledged writes are already in the write-ahead log. */
 const graceSeconds = 2;
@@ -77,7 +74,7 @@ export class FenceKeeper {
         if (this.#problem !== messageOf(thrown)) this.#parts.say(`fence: ${messageOf(thrown)}`);
         this.#problem = messageOf(thrown);
       }
-      const afterMs = this.fence === undefined ? idlePollEveryMs : pollEveryMs;
+      const afterMs = (this.fence ?? this.#kept) === undefined ? idlePollEveryMs : pollEveryMs;
       const passed = new AbortController();
       const waiting = sleep(afterMs, undefined, { signal: AbortSignal.any([signal, passed.signal]), ref: false });
       await Promise.race([waiting, this.#woken.promise]).catch(() => undefined);

@@ -230,6 +230,19 @@ describe('the fence keeper', () => {
     await until(() => later.keptStopped() === undefined);
   });
 
+  test('stops warning soon after a rejoin has started etcd', async () => {
+    fences = [fence];
+    const keeper = startAgent();
+    await allStopped();
+    fences = [];
+    change();
+    await until(() => readFileSync(join(root, 'var/lib/kubectl-etcd/fence.json'), 'utf8').includes('"lifted": true'));
+    await sleep(50);
+    expect(keeper.keptStopped()).toMatchObject({ reason: 'fence-lifted' });
+    running.add('etcd');
+    await until(() => keeper.keptStopped() === undefined);
+  }, 15_000);
+
   test('lets an uninstall remove the fence record only once the fence is lifted and etcd runs', async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
     const staysAfterAsking = () => keeper.forgetIfOver().then(() => existsSync(kept));
