@@ -10,6 +10,9 @@ const hashWithinMs = 60_000;
 const healthyWithinMs = 90_000;
 const pollEveryMs = 100;
 
+/** etcd reads every key when it starts and when it hashes, so allow another 100 s for each million. */
+const extraMs = ({ liveKeys = 0 }: Pick<StepOf<'check'>, 'liveKeys'>) => Math.round(liveKeys / 10);
+
 /** Checks the new cluster before any API server sees it: the planned members, one leader, and the same keys on all of them. */
 export const checkStep: OneWayStep<'check'> = {
   apply: async (step, context) => {
@@ -21,7 +24,7 @@ export const checkStep: OneWayStep<'check'> = {
 };
 
 async function waitUntilHealthy(step: StepOf<'check'>, own: MemberEndpoint, context: StepContext): Promise<void> {
-  const endMs = performance.now() + healthyWithinMs;
+  const endMs = performance.now() + healthyWithinMs + extraMs(step);
   for (;;) {
     const ailments = await Promise.all(step.endpoints.map((each) => findProblem(step, each, own)));
     const [first] = ailments.filter((ailment) => ailment !== undefined);
@@ -86,7 +89,7 @@ async function compareHashes(
   const hashes = await Promise.all(
     endpoints.map(async ({ name, url }) => {
       using client = otherMember(url, own);
-      const { hash, compactRevision } = await client.hashKv(revision, hashWithinMs);
+      const { hash, compactRevision } = await client.hashKv(revision, hashWithinMs + extraMs({ liveKeys }));
       return { name, hash: `${hash} (compacted to ${compactRevision})`, compactRevision };
     }),
   );
