@@ -165,10 +165,10 @@ function openOrBypassKubelet(
 ): Reach['open'] {
   return async (node, signal) => {
     if (!access.nodes.some(({ name }) => name === node.name)) return await through.open(node, signal);
-    const instead = async (thrown: unknown) => {
-      if (signal.aborted || !(thrown instanceof Failure) || !isBrokenExec(thrown)) throw thrown;
+    const instead = async (thrown: unknown, wanted = signal) => {
+      if (wanted.aborted || !(thrown instanceof Failure) || !isBrokenExec(thrown)) throw thrown;
       try {
-        const stream = await openDirect(node, signal);
+        const stream = await openDirect(node, wanted);
         noteOnce(terminal, `${node.name}: not reachable through the API server; reaching the agent directly`);
         return stream;
       } catch {

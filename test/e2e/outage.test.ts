@@ -179,6 +179,21 @@ describe('with one faulty node', () => {
   );
 
   testAll(
+    'reaches the agent directly when its kubelet hangs',
+    async () => {
+      await using undo = new AsyncDisposableStack();
+      await stage.shell('cp2', 'systemctl kill --signal=STOP kubelet');
+      undo.defer(async () => {
+        await stage.shell('cp2', 'systemctl kill --signal=CONT kubelet');
+      });
+      const { stderr } = await stage.plugin(['doctor']);
+      expect(stderr).toContain('cp2: not reachable through the API server; reaching the agent directly');
+      expectCode(await stage.plugin(['logs', 'cp2']), 0);
+    },
+    caseTimeoutMs,
+  );
+
+  testAll(
     'status with an access file names an unplugged node within 3.5 s',
     async () => {
       await using _ = await unplugged(stage, 'cp3');

@@ -1,4 +1,4 @@
-import { expect, jest, test } from '@jest/globals';
+import { afterEach, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
 import { duplexPair, type Duplex } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -7,7 +7,7 @@ import { withFallback } from '../../../../plugin/connect/agent/with-fallback.ts'
 function open() {
   const [exec, behindExec] = duplexPair();
   const [direct, behindDirect] = duplexPair();
-  const instead = jest.fn<(thrown: unknown) => Promise<Duplex>>(() => Promise.resolve(direct));
+  const instead = jest.fn<(thrown: unknown, signal: AbortSignal) => Promise<Duplex>>(() => Promise.resolve(direct));
   const stream = withFallback(exec, instead);
   stream.write('request');
   return { stream, exec, behindExec, direct, behindDirect, instead };
@@ -15,6 +15,8 @@ function open() {
 
 const nextText = async (stream: Duplex) => String((await once(stream, 'data'))[0]);
 const broken = new Error('error dialing backend');
+
+afterEach(() => void jest.useRealTimers());
 
 test('uses the exec once the agent has spoken', async () => {
   const { stream, behindExec, instead } = open();
@@ -29,8 +31,26 @@ test('sends a request only the other way if the exec fails first', async () => {
   exec.destroy(broken);
   behindDirect.write('settings');
   expect(await Promise.all([nextText(stream), nextText(behindDirect)])).toEqual(['settings', 'request']);
-  expect(instead).toHaveBeenCalledWith(broken);
+  expect(instead).toHaveBeenCalledWith(broken, expect.any(AbortSignal));
   expect(behindExec.read()).toBeNull();
+});
+
+test('switches if the exec stays silent', async () => {
+  jest.useFakeTimers({ doNotFake: ['nextTick', 'queueMicrotask'] });
+  const { exec, behindDirect } = open();
+  await jest.advanceTimersByTimeAsync(6_000);
+  expect(await nextText(behindDirect)).toBe('request');
+  expect(exec.destroyed).toBe(true);
+});
+
+test('keeps waiting for a slow exec if the other way is closed', async () => {
+  jest.useFakeTimers({ doNotFake: ['nextTick', 'queueMicrotask'] });
+  const { behindExec, instead } = open();
+  instead.mockRejectedValue(broken);
+  await jest.advanceTimersByTimeAsync(6_000);
+  behindExec.write('settings');
+  expect(await nextText(behindExec)).toBe('request');
+  expect(instead).toHaveBeenCalledTimes(1);
 });
 
 test('fails without switching if the exec breaks later', async () => {
