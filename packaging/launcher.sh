@@ -43,10 +43,11 @@ fi
 # V8 frees buffers only when its young generation fills up, however large they are. A small young generation keeps a
 # stream of gigabytes under 150 MB instead of 180. The smallest size slows short commands by 10%, so the plugin gets a
 # larger one from the start.
+case $name in *-agent) space=1 ;; *) space=4 ;; esac
+set -- --max-semi-space-size=$space --min-semi-space-size=$space "$here/$name.cjs" "$@"
 # On a large machine V8 also lets the old generation grow to four times its live size between collections. With a limit,
-# it collects much sooner. The limit itself is far above what either program needs.
-case $name in *-agent) young=1 old=512 ;; *) young=4 old=1024 ;; esac
-set -- --max-semi-space-size=$young --min-semi-space-size=$young --max-old-space-size=$old "$here/$name.cjs" "$@"
+# it collects much sooner. This one is twenty times what an agent needs.
+case $name in *-agent) set -- --max-old-space-size=512 "$@" ;; esac
 
 # Threads for file I/O, DNS and compression. A call to a dead network file system blocks one forever, and with the
 # default of four an agent could soon be unable to write its journal. This must be set before Node starts; the manifests
