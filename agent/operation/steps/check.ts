@@ -106,7 +106,7 @@ async function compareHashes(
   // hashes must suffice.
   if (hashes.some(({ compactRevision }) => compactRevision > revisionAtLeast))
     return { revision, keys: undefined, hash: hashes[0]?.hash };
-  const keys = await countKeys(own, revisionAtLeast);
+  const keys = await countKeys(own, revisionAtLeast, hashWithinMs + extraMs({ liveKeys }));
   if (liveKeys !== undefined && keys !== liveKeys)
     throw new Failure({
       reason: 'keys-differ',
@@ -118,7 +118,7 @@ async function compareHashes(
   return { revision, keys, hash: hashes[0]?.hash };
 }
 
-async function countKeys(own: MemberEndpoint, revision: number): Promise<number> {
+async function countKeys(own: MemberEndpoint, revision: number, withinMs: number): Promise<number> {
   using client = new MemberClient(own);
-  return await client.countKeys(revision, hashWithinMs);
+  return await client.countKeys(revision, withinMs);
 }
