@@ -62,7 +62,7 @@ function noSurvivor(nodeStates: readonly NodeState[], unreached: ReadonlyMap<str
   const silent = [...unreached].map(([node, { what, why }]) => `${node}: ${why ?? what}`);
   return refusal({
     reason: 'no-survivor',
-    what: 'no member has usable data',
+    what: silent.length === 0 ? 'no member has usable data' : 'no member that could be reached has usable data',
     why: [...nodeStates.map(whyNoCandidate), ...silent].join('\n') || 'no agent answers',
     next: [
       ...soundDatabases(nodeStates),
