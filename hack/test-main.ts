@@ -55,8 +55,9 @@ async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
     files.filter((file) => !runsHere(file)),
     'they need Kubernetes 1.34, and so micromamba',
   );
-  // Use more workers than cores, so that a test that waits for an election leaves no core idle.
-  await run.tests('integration tests', files.filter(runsHere), cores + 1);
+  // Use more workers than cores, so that a test that waits for an election leaves no core idle. With --all, many
+  // files run several clusters at once, and a further worker would starve their agents.
+  await run.tests('integration tests', files.filter(runsHere), tier === 'all' ? cores : cores + 1);
 }
 
 function checkCompatibility(run: TestRun): Promise<boolean> {
