@@ -15,7 +15,7 @@ import { openFile, type RandomAccess } from '../../files/source.ts';
 import { flatten } from '../../flatten.ts';
 import type { KeyRun } from './key-run.ts';
 import type { KeyRecord } from './revision-match.ts';
-import { mergeRuns, readRun, writeRun, type StoredRun } from './run-file.ts';
+import { mergeRuns, readRun, writeRun, type ReadAt, type StoredRun } from './run-file.ts';
 
 const format = 'kubectl-etcd keys 3';
 const suffix = '.keys';
@@ -56,7 +56,7 @@ export class KeyIndex implements AsyncDisposable {
 
   /** Yields the keys with a prefix, ascending. @throws {Failure} if a block is damaged or unreadable. */
   range(prefix: string): AsyncGenerator<KeyRecord, void, undefined> {
-    const read = async (offset: number, lengthBytes: number) => await this.#source.read(offset, lengthBytes);
+    const read: ReadAt = async (offset, lengthBytes, into) => await this.#source.read(offset, lengthBytes, into);
     return flatten(mergeRuns(this.#runs.map((run) => readRun(read, run, prefix))));
   }
 

@@ -16,7 +16,7 @@ export interface StoredBlock {
 /** The blocks of one run, ascending. */
 export type StoredRun = readonly StoredBlock[];
 
-export type ReadAt = (offset: number, lengthBytes: number) => Promise<Buffer>;
+export type ReadAt = (offset: number, lengthBytes: number, into: Buffer) => Promise<Buffer>;
 
 /**
  * The failure for a block with a wrong checksum. Callers discard a damaged index, so users see this only if the
@@ -62,15 +62,18 @@ type Records = Iterator<KeyRecord, void, undefined>;
 export type SortedRun = Iterator<Records, void, undefined> | AsyncIterator<Records, void, undefined>;
 
 /**
- * Yields the records of a run whose keys begin with `prefix`.
+ * Yields the records of a run whose keys begin with `prefix`. A block is valid until the next is requested.
  * @throws {Failure} `sorted-keys-damaged`; any error from `read`.
  */
 export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): AsyncGenerator<Records, void, undefined> {
   // The last block that starts before the prefix may contain matching keys.
   const first = run.findLastIndex(({ firstKey }) => firstKey < prefix);
+  // Reused, because in a merge of many runs each block lives long enough to escape the frequent garbage collections.
+  let into = Buffer.alloc(0);
   for (const block of run.slice(Math.max(0, first))) {
     if (block.firstKey > prefix && !block.firstKey.startsWith(prefix)) return;
-    const bytes = await read(block.offset, block.lengthBytes);
+    if (into.length < block.lengthBytes) into = Buffer.allocUnsafe(block.lengthBytes);
+    const bytes = await read(block.offset, block.lengthBytes, into);
     if (bytes.length !== block.lengthBytes || crc32(bytes) !== block.crc) throw damaged(block.offset);
     yield prefix === '' ? recordsOf(bytes) : withPrefix(recordsOf(bytes), prefix);
   }

@@ -1,7 +1,7 @@
 import type { FileHandle } from 'node:fs/promises';
 import { openUnlinkedFile } from '../../files/unlinked-file.ts';
 import type { KeyRun } from './key-run.ts';
-import { readRun, writeRun, type SortedRun, type StoredRun } from './run-file.ts';
+import { readRun, writeRun, type ReadAt, type SortedRun, type StoredRun } from './run-file.ts';
 
 /** Holds runs that don't fit in memory, in a temporary file. */
 export class SpilledRuns implements AsyncDisposable {
@@ -15,14 +15,9 @@ export class SpilledRuns implements AsyncDisposable {
 
   /** Returns one reader per run, in the order written, limited to keys with `prefix`. */
   read(prefix = ''): SortedRun[] {
-    const read = async (offset: number, lengthBytes: number) => await this.#readAt(offset, lengthBytes);
+    const read: ReadAt = async (offset, lengthBytes, into) =>
+      into.subarray(0, (await this.#handle?.read(into, 0, lengthBytes, offset))?.bytesRead ?? 0);
     return this.#runs.map((run) => readRun(read, run, prefix));
-  }
-
-  async #readAt(offset: number, lengthBytes: number): Promise<Buffer> {
-    const bytes = Buffer.allocUnsafe(lengthBytes);
-    const read = await this.#handle?.read(bytes, 0, lengthBytes, offset);
-    return bytes.subarray(0, read?.bytesRead ?? 0);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
