@@ -71,8 +71,10 @@ export async function writeIncrements(
       const store = await openStore({ url: `file://${path}` }, { onNode: false, signal });
       newest.set(path, await take(store, time, newest.get(path)).finally(() => store.close()));
     }
+    // Compacting between two increments would break the chain.
+    const isSaved = options.stores.every(({ everyMinutes }) => minute % everyMinutes === 0);
     // CompactionRequest: revision 1, physical 2.
-    if (minute % 10 === 0 || minute === minutes)
+    if ((isSaved && minute % 10 === 0) || minute === minutes)
       await etcd.call('KV/Compact', new ProtobufWriter().number(1, revision).number(2, 1).take());
   }
 
@@ -99,6 +101,7 @@ export async function writeIncrements(
     const opened = await (after ? openIncrement(endpoint, 'n1', after, signal) : openSnapshot(endpoint, 'n1', signal));
     const describe = (hashes: FileHashes): SnapshotManifest => {
       const { source, increment } = opened;
+      if (increment?.facts.increment?.anew !== undefined) throw new Error(increment.facts.increment.anew);
       const verdict = increment ?? opened.verdict?.();
       if (verdict === undefined || !('summary' in verdict)) throw new Error('the pages were not checked');
       const plain = manifestOf({ source, hashes, summary: verdict.summary, cluster: { name: 'local' }, time });
