@@ -1,3 +1,4 @@
+import { defaultAgentPort } from '../../../core/access/names.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { Logins } from '../../connect/ssh/logins.ts';
@@ -52,7 +53,7 @@ export async function bringUp(
     logIn: logins.to,
     flags: install,
     // With any other settings, the restored DaemonSet would restart the agents during the first backup.
-    variables: cluster.agentVariables,
+    variables: withoutOtherPort(cluster.agentVariables),
     lifeSeconds: lifeFlag(install.life),
     progress,
     context,
@@ -64,4 +65,10 @@ export async function bringUp(
     machines.map((machine) => machine.name),
   );
   return await reachMachines(brought, context.signal);
+}
+
+/** Only `--port` chooses a port other than the default. */
+function withoutOtherPort(variables: Readonly<Record<string, string>> = {}): Readonly<Record<string, string>> {
+  const { KUBECTL_ETCD_PORT: port, ...others } = variables;
+  return port === String(defaultAgentPort) ? variables : others;
 }

@@ -16,7 +16,7 @@ export const rebuild = defineCommand({
     },
     ...sshFlag('Machines of the new control plane: root@cp1,root@cp2,root@cp3'),
     '--endpoint <host:port>': 'New address of the API servers; default: the old one',
-    '--port <number>': 'Port on which the agents listen; default: as before, or 2378',
+    '--port <number>': 'Port on which the agents listen; default: 2378',
     ...identityFlag,
     ...allowUnsignedFlag,
     ...consentFlags,
