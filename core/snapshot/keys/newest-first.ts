@@ -59,7 +59,8 @@ export async function eachNewestFirst(
     if (!record.parse(page.bytes, keyEnd, page.valueEnd(index)))
       throw page.damageAt(index, 'its value is not a KeyValue');
     const isDeletion = keyEnd - page.keyStart(index) !== plainBytes;
-    // A finished compaction leaves one revision of each key. Versions prove nothing: a salvage may lack a deletion.
+    // A finished compaction leaves one revision of each key. Version 1 doesn't rule out an older live revision, because
+    // a salvaged snapshot may have lost the deletion in between.
     const hidesOlder = isDeletion || record.modRevision > compactedRevision;
     const isNewest = hidesOlder
       ? superseded.add(page.bytes, record.keyStart, record.keyEnd)

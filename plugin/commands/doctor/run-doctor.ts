@@ -107,7 +107,7 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
   return { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };
 }
 
-/** A member that was already dead when the agents were installed is no known node, but can be declared dead too. */
+/** Accepts members as well as nodes, because a member that died before the agents were installed has no known node. */
 function checkDead(dead: readonly string[], inspection: Inspection, reach: Reach): void {
   const { members } = factsOf(inspection);
   for (const name of dead)

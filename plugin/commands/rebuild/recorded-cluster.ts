@@ -26,7 +26,7 @@ export interface RecordedCluster {
   /** The KubeletConfiguration that joining nodes are given. */
   readonly kubelet: string | undefined;
   readonly nodes: readonly RecordedNode[];
-  /** What `install` set in the DaemonSet, by environment variable. */
+  /** The environment variables that `install` set in the DaemonSet. */
   readonly agentVariables?: Readonly<Record<string, string>>;
 }
 

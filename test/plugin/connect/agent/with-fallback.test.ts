@@ -18,14 +18,14 @@ const broken = new Error('error dialing backend');
 
 afterEach(() => void jest.useRealTimers());
 
-test('uses the exec once the agent has spoken', async () => {
+test('uses the exec once the agent has sent its first bytes', async () => {
   const { stream, behindExec, instead } = open();
   behindExec.write('settings');
   expect(await Promise.all([nextText(stream), nextText(behindExec)])).toEqual(['settings', 'request']);
   expect(instead).not.toHaveBeenCalled();
 });
 
-test('sends a request only the other way if the exec fails first', async () => {
+test('sends a request only over the direct connection if the exec fails first', async () => {
   const { stream, exec, behindExec, behindDirect, instead } = open();
   await nextTurn();
   exec.destroy(broken);
@@ -43,7 +43,7 @@ test('switches if the exec stays silent', async () => {
   expect(exec.destroyed).toBe(true);
 });
 
-test('keeps waiting for a slow exec if the other way is closed', async () => {
+test('keeps waiting for a slow exec if the direct connection fails', async () => {
   jest.useFakeTimers({ doNotFake: ['nextTick', 'queueMicrotask'] });
   const { behindExec, instead } = open();
   instead.mockRejectedValue(broken);
@@ -62,7 +62,7 @@ test('fails without switching if the exec breaks later', async () => {
   expect(instead).not.toHaveBeenCalled();
 });
 
-test('fails if the other way fails too', async () => {
+test('fails if the direct connection fails too', async () => {
   const { stream, exec, instead } = open();
   instead.mockRejectedValue(broken);
   exec.destroy(new Error('first'));
