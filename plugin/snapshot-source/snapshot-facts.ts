@@ -102,7 +102,7 @@ export async function readSnapshotFacts(file: string, reading: Reading): Promise
 
 // These assume the API server's default key prefix.
 const kubeSystemKey = '/registry/namespaces/kube-system';
-const agentsKey = '/registry/daemonsets/kubectl-etcd/';
+export const agentsKey = '/registry/daemonsets/kubectl-etcd/';
 const bootstrapKey = '/bootstrap/';
 const webhookKey = /^\/registry\/(?:validating|mutating)webhookconfigurations\/(.+)$/;
 const mostNames = 100;

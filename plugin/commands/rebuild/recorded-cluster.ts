@@ -6,6 +6,7 @@ import { decodeObject } from '../../../core/kubernetes/object.ts';
 import { openDatabase } from '../../../core/snapshot/file/open-database.ts';
 import type { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
 import { readKey, readKeys, readValue } from '../../../core/snapshot/keys/keyspace.ts';
+import { agentsKey } from '../../snapshot-source/snapshot-facts.ts';
 
 export interface RecordedNode {
   readonly name: string;
@@ -32,7 +33,6 @@ export interface RecordedCluster {
 
 const configMaps = '/registry/configmaps/kube-system/';
 const nodes = '/registry/minions/';
-const agents = '/registry/daemonsets/kubectl-etcd/';
 const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|INSTALLED|CLUSTER_NAME)$/;
 const controlPlaneRoles = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
 
@@ -70,11 +70,15 @@ export async function readRecordedCluster(
   const found: RecordedNode[] = [];
   let kubelet: string | undefined;
   const agentVariables: Record<string, string> = {};
-  for await (const record of readKeys({ database, prefixes: [nodes, agents, `${configMaps}kubelet-config`], signal })) {
+  for await (const record of readKeys({
+    database,
+    prefixes: [nodes, agentsKey, `${configMaps}kubelet-config`],
+    signal,
+  })) {
     // Up to Kubernetes 1.23 the ConfigMap's name includes the version, and each upgrade adds another ConfigMap. The
     // last is the newest.
     if (record.key.startsWith(configMaps)) kubelet = dataIn(await valueOf(record.key))?.['kubelet'] ?? kubelet;
-    else if (record.key.startsWith(agents)) Object.assign(agentVariables, variablesIn(await valueOf(record.key)));
+    else if (record.key.startsWith(agentsKey)) Object.assign(agentVariables, variablesIn(await valueOf(record.key)));
     else found.push(...nodeIn(await valueOf(record.key)));
   }
   if (!read.success || text === undefined) return { kubelet, nodes: found, agentVariables };
