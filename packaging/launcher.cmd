@@ -4,5 +4,5 @@ setlocal
 if not defined NODE_COMPILE_CACHE if defined LOCALAPPDATA set "NODE_COMPILE_CACHE=%LOCALAPPDATA%\kubectl-etcd"
 set "ASKED="
 if /i "%~n0"=="kubectl_complete-etcd" set "ASKED=__complete"
-"%~dp0program\node.exe" --max-semi-space-size=4 --min-semi-space-size=4 "%~dp0program\kubectl-etcd.cjs" %ASKED% %*
+"%~dp0program\node.exe" --max-semi-space-size=4 --min-semi-space-size=4 --heap-growing-percent=30 "%~dp0program\kubectl-etcd.cjs" %ASKED% %*
 exit /b %ERRORLEVEL%

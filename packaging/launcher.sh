@@ -46,8 +46,12 @@ fi
 case $name in *-agent) space=1 ;; *) space=4 ;; esac
 set -- --max-semi-space-size=$space --min-semi-space-size=$space "$here/$name.cjs" "$@"
 # On a large machine V8 also lets the old generation grow to four times its live size between collections. With a limit,
-# it collects much sooner. This one is twenty times what an agent needs.
-case $name in *-agent) set -- --max-old-space-size=512 "$@" ;; esac
+# it collects much sooner. The agent's limit is twenty times what it needs, and is the same as in the manifests. The
+# plugin may hold a whole namespace in memory, so it gets slower growth instead of a limit.
+case $name in
+*-agent) set -- --max-old-space-size=512 "$@" ;;
+*) set -- --heap-growing-percent=30 "$@" ;;
+esac
 
 # Threads for file I/O, DNS and compression. A call to a dead network file system blocks one forever, and with the
 # default of four an agent could soon be unable to write its journal. This must be set before Node starts; the manifests

@@ -41,9 +41,8 @@ if (Number(process.versions.node.split('.')[0]) >= 24) {
     );
     process.exit(1);
   }
-  const child = spawn(node, ['--max-semi-space-size=4', '--min-semi-space-size=4', main, ...argv], {
-    stdio: 'inherit',
-  });
+  const heap = ['--max-semi-space-size=4', '--min-semi-space-size=4', '--heap-growing-percent=30'];
+  const child = spawn(node, [...heap, main, ...argv], { stdio: 'inherit' });
   // Both processes get Ctrl-C. Ignore it here, and let the child decide.
   process.on('SIGINT', () => undefined);
   for (const signal of ['SIGTERM', 'SIGHUP']) process.on(signal, () => child.kill(signal));
