@@ -66,3 +66,10 @@ testAll('a deleted backup does not block recover', async () => {
   mkdirSync(join(work, 'disk/backups'));
   done(await plugin('recover', '--dry-run'));
 });
+
+test('if no agent answers, recover says so, and claims nothing about the data or the stores', async () => {
+  for (const name of ['n1', 'n2', 'n3']) await cluster.killAgent(name);
+  const { stderr } = expectCode(await plugin('recover', '--dry-run', '--dead', 'n2,n3'), 5);
+  expect(stderr).toContain('no member that could be reached has usable data');
+  expect(stderr).not.toContain('warning:');
+});

@@ -24,8 +24,9 @@ export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]>
   const warn = (what: string, thrown: unknown) => {
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
-    // Agents without a CA have no stores.
-    if (thrown.reason !== 'not-enrolled') terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
+    // Agents without a CA have no stores. If no agent answers, the command fails and says why.
+    if (thrown.reason === 'not-enrolled' || thrown.reason === 'no-agents') return;
+    terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
   };
   const reach = await parts.open();
   const [known, trust, { states }] = await Promise.all([
