@@ -19,7 +19,8 @@ median of the rounds, with the lowest and the highest in brackets. A ratio in **
 peak resident size.
 
 The lab is a real three-node kubeadm cluster with Kubernetes 1.34 and etcd 3.5. Its nodes, the stores and the plugin all share one machine, so work that real nodes
-would do side by side adds up here. Databases hold generated Kubernetes objects. \`hack/bench\` writes this page.`;
+would do side by side adds up here. The machine is virtual and its speed varies, so trust the ratios and the spread more than the seconds.
+Databases hold generated Kubernetes objects. \`hack/bench\` writes this page.`;
 
 /** Each section starts with a marker, so that a later run can replace it. */
 export function renderResults(sections: ReadonlyMap<string, Section>): string {
