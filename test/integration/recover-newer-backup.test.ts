@@ -67,7 +67,7 @@ testAll('a deleted backup does not block recover', async () => {
   done(await plugin('recover', '--dry-run'));
 });
 
-test('if no agent answers, recover says so, and claims nothing about the data or the stores', async () => {
+test('recover reports unreachable members, without a warning about stores, if no agent answers', async () => {
   for (const name of ['n1', 'n2', 'n3']) await cluster.killAgent(name);
   const { stderr } = expectCode(await plugin('recover', '--dry-run', '--dead', 'n2,n3'), 5);
   expect(stderr).toContain('no member that could be reached has usable data');

@@ -68,7 +68,7 @@ export type SortedRun = Iterator<Records, void, undefined> | AsyncIterator<Recor
 export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): AsyncGenerator<Records, void, undefined> {
   // The last block that starts before the prefix may contain matching keys.
   const first = run.findLastIndex(({ firstKey }) => firstKey < prefix);
-  // Reused, because in a merge of many runs each block lives long enough to escape the frequent garbage collections.
+  // Reuse one buffer. When many runs are merged, blocks live long enough that only a full collection would free them.
   let into = Buffer.alloc(0);
   for (const block of run.slice(Math.max(0, first))) {
     if (block.firstKey > prefix && !block.firstKey.startsWith(prefix)) return;

@@ -67,7 +67,7 @@ export async function bringUp(
   return await reachMachines(brought, context.signal);
 }
 
-/** Only `--port` chooses a port other than the default. */
+/** Drops the recorded port unless it is the default, because any other port must be requested with `--port`. */
 function withoutOtherPort(variables: Readonly<Record<string, string>> = {}): Readonly<Record<string, string>> {
   const { KUBECTL_ETCD_PORT: port, ...others } = variables;
   return port === String(defaultAgentPort) ? variables : others;

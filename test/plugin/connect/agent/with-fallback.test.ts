@@ -25,7 +25,7 @@ test('uses the exec once the agent has sent its first bytes', async () => {
   expect(instead).not.toHaveBeenCalled();
 });
 
-test('sends a request only over the direct connection if the exec fails first', async () => {
+test('sends the request directly, and not through the exec, if the exec fails first', async () => {
   const { stream, exec, behindExec, behindDirect, instead } = open();
   await nextTurn();
   exec.destroy(broken);
