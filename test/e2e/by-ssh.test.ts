@@ -1,9 +1,10 @@
 /** Recovers a cluster that has no agents, no quorum and no API server, using only SSH. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { testAll } from '../local/tier.ts';
 import { makeLabAnew } from './injuries.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import type { SshToNodes } from './ssh-to-nodes.ts';
-import { caseTimeoutMs, clusterName, openStage, testAll } from './stage.ts';
+import { caseTimeoutMs, clusterName, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

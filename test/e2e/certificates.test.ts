@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { testAll } from '../local/tier.ts';
 import { expiredCertificate } from './expired-certificate.ts';
 import { movedAside, replaced } from './injuries.ts';
-import { caseTimeoutMs, openStage, testAll } from './stage.ts';
+import { caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

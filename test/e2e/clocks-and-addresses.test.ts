@@ -4,8 +4,9 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { run } from '../lab/command.ts';
+import { testAll } from '../local/tier.ts';
 import { agentClock, fakeTimeLibrary } from './agent-clock.ts';
-import { caseTimeoutMs, openStage, testAll } from './stage.ts';
+import { caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

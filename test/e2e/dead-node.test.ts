@@ -2,9 +2,9 @@
  * A lab node dies permanently during a restore, and the others continue without it. The lab is recreated afterwards.
  */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
+import { everything, testAll } from '../local/tier.ts';
 import { makeLabAnew } from './injuries.ts';
 import { restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
-import { testAll } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
 const dead = 'cp3';
@@ -13,12 +13,12 @@ describe('a node that dies during a restore', () => {
   let restoring: Restoring;
 
   beforeAll(async () => {
-    if (process.env['KUBECTL_ETCD_TEST_ALL'] !== 'yes') return;
+    if (!everything) return;
     restoring = await Restoring.open();
     await restoring.writeLater();
   }, caseMs);
   afterAll(async () => {
-    if (process.env['KUBECTL_ETCD_TEST_ALL'] !== 'yes') return;
+    if (!everything) return;
     await restoring.stage.close();
     await makeLabAnew(restoring.stage);
   }, caseMs);

@@ -5,11 +5,11 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import { done, expectCode } from '../local/expect-code.ts';
-import { everything } from '../local/tier.ts';
+import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { expiredCertificate } from './expired-certificate.ts';
 import { labOf, makeLabAnew, replaced } from './injuries.ts';
-import { clusterName, openStage, testAll, type Stage } from './stage.ts';
+import { clusterName, openStage, type Stage } from './stage.ts';
 
 const caseMs = 480_000;
 const consent = ['--yes', '--cluster-name', clusterName];

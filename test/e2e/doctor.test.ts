@@ -2,9 +2,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { until } from '../lab/command.ts';
+import { testAll } from '../local/tier.ts';
 import { expiredCertificate } from './expired-certificate.ts';
 import { pausedEtcd, replaced, untilEtcd, withoutApiServers } from './injuries.ts';
-import { caseTimeoutMs, clusterName, openStage, testAll } from './stage.ts';
+import { caseTimeoutMs, clusterName, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 

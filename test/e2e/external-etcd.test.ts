@@ -10,10 +10,10 @@ import { externalSetups, possibleMachinesOf } from '../lab/machines.ts';
 import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { everything, testAll } from '../local/tier.ts';
 import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
-import { caseTimeoutMs, clusterName, openStage, testAll, type Stage } from './stage.ts';
+import { caseTimeoutMs, clusterName, openStage, type Stage } from './stage.ts';
 
-const isWanted = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 const consent = ['--yes', '--cluster-name', clusterName];
 
 describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
@@ -21,7 +21,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   let ssh: SshToNodes;
   let before: LabShape;
   beforeAll(async () => {
-    if (!isWanted) return;
+    if (!everything) return;
     before = await currentState();
     if (before.externalEtcd !== externalEtcd) {
       await down();
@@ -31,7 +31,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     ssh = await sshToNodes({ ...stage, lab: { ...stage.lab, nodes: possibleMachinesOf(stage.lab.shape) } });
   }, 2 * caseTimeoutMs);
   afterAll(async () => {
-    if (!isWanted) return;
+    if (!everything) return;
     await ssh[Symbol.asyncDispose]();
     await stage.close();
     if (before.externalEtcd === externalEtcd) return;

@@ -3,10 +3,10 @@
  * nothing of the restore. The lab is recreated afterwards, because the fenced node is never rejoined.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { testAll } from '../local/tier.ts';
 import { makeLabAnew } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
 import type { Report } from './restoring.ts';
-import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 

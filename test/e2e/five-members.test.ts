@@ -1,24 +1,23 @@
 /** Adds, removes and replaces members on a five-node lab. The lab gets its original size back afterwards. */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
+import { everything, testAll } from '../local/tier.ts';
 import { endEtcd, labOf } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
-import { openStage, testAll } from './stage.ts';
+import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
-
-const isAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 
 describe('on five nodes', () => {
   let stage: Stage;
   let nodesBefore = 0;
 
   beforeAll(async () => {
-    if (!isAll) return;
+    if (!everything) return;
     nodesBefore = await labOf(5);
     stage = await openStage();
   }, 2 * caseMs);
   afterAll(async () => {
-    if (!isAll) return;
+    if (!everything) return;
     await stage.close();
     await labOf(nodesBefore);
   }, 2 * caseMs);

@@ -4,7 +4,8 @@ import { join } from 'node:path';
 import { attempt } from '../lab/command.ts';
 import { loadAgentImage } from '../lab/load-image.ts';
 import { checkout } from '../lab/where.ts';
-import { caseTimeoutMs, clusterName, openStage, testAll } from './stage.ts';
+import { testAll } from '../local/tier.ts';
+import { caseTimeoutMs, clusterName, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

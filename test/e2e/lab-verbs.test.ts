@@ -7,8 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { useLab } from '../lab/cluster.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { apiServerPort } from '../lab/where.ts';
+import { testAll } from '../local/tier.ts';
 import { poweredOff, unplugged } from './injuries.ts';
-import { caseTimeoutMs, testAll } from './stage.ts';
+import { caseTimeoutMs } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 describe('lab fault commands', () => {

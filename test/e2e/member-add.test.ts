@@ -5,8 +5,9 @@ import { run } from '../lab/command.ts';
 import { kubernetesOf } from '../lab/parts.ts';
 import { currentState } from '../lab/state.ts';
 import { checkout } from '../lab/where.ts';
+import { testAll } from '../local/tier.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
-import { openStage, testAll } from './stage.ts';
+import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 

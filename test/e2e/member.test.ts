@@ -1,9 +1,10 @@
 /** Rejoins a kubeadm static-pod member in the lab while the others take writes. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { testAll } from '../local/tier.ts';
 import { endEtcd } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
-import { openStage, testAll } from './stage.ts';
+import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 

@@ -1,6 +1,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
+import { testAll } from '../local/tier.ts';
 import { movedAside, untilEtcd } from './injuries.ts';
-import { agentPod, caseTimeoutMs, openStage, testAll } from './stage.ts';
+import { agentPod, caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

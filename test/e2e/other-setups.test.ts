@@ -6,12 +6,13 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
+import { testAll } from '../local/tier.ts';
 import { agentClock } from './agent-clock.ts';
 import type { AgentClock } from './agent-clock.ts';
 import { endEtcd, makeLabAnew } from './injuries.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { consent, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
-import { clusterName, testAll } from './stage.ts';
+import { clusterName } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 

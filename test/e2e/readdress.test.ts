@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { onLab } from '../disasters/on-lab.ts';
 import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
-import { testAll } from './stage.ts';
+import { testAll } from '../local/tier.ts';
 import { consent, openWorkerStage, storyTimeoutMs, type WorkerStage } from './with-worker.ts';
 
 let stage: WorkerStage;

@@ -9,9 +9,9 @@ import { etcdOf, kubernetesOf } from '../lab/parts.ts';
 import { nodeNumber } from '../lab/where.ts';
 import { virtualIp } from '../lab/worker/virtual-ip.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { testAll } from '../local/tier.ts';
 import { becomesAnother, openRebuilding, type Rebuilding } from './rebuilding.ts';
 import { restoreCaseMs as caseMs } from './restoring.ts';
-import { testAll } from './stage.ts';
 
 const machine = nodeNumber(1);
 const units = ['etcd', ...controlPlaneBinaries].join(' ');

@@ -3,10 +3,10 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { until } from '../lab/command.ts';
 import { worker } from '../lab/worker/worker.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { everything, testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
 import { becomesAnother, openRebuilding, type Rebuilding } from './rebuilding.ts';
 import { restoreCaseMs as caseMs } from './restoring.ts';
-import { testAll } from './stage.ts';
 import { upgradePlan } from './upgrade-plan.ts';
 
 const kubeletClient = '/etc/kubernetes/pki/apiserver-kubelet-client';
@@ -31,7 +31,7 @@ const localChanges = [
 
 let story: Rebuilding;
 beforeAll(async () => {
-  if (process.env['KUBECTL_ETCD_TEST_ALL'] !== 'yes') return;
+  if (!everything) return;
   story = await openRebuilding();
   const manifest = '/etc/kubernetes/manifests/kube-apiserver.yaml';
   const encryption = encrypts(Buffer.alloc(32, 7).toString('base64'), 'secrets, configmaps');
@@ -45,7 +45,7 @@ beforeAll(async () => {
   expect(stored.stdout).toContain('k8s:enc:aescbc');
   expect(await story.backUp()).toContain('have everything to rebuild the cluster');
 }, 2 * caseMs);
-afterAll(() => (process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? story.close() : undefined), caseMs);
+afterAll(() => (everything ? story.close() : undefined), caseMs);
 
 async function expectLasting(): Promise<void> {
   const { stage, names, kubectl } = story;

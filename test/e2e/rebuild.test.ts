@@ -7,13 +7,14 @@ import { until } from '../lab/command.ts';
 import { bridge } from '../lab/where.ts';
 import { makeBucket, startSwift } from '../stores/swift-server.ts';
 import type { SwiftServer } from '../stores/swift-server.ts';
+import { testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
 import { makeLabAnew } from './injuries.ts';
 import { becomesAnother } from './rebuilding.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import type { SshToNodes } from './ssh-to-nodes.ts';
-import { openStage, testAll } from './stage.ts';
+import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 

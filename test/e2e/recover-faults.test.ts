@@ -2,10 +2,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Ran } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 import { crashingEtcd, poweredOff, unplugged, untilEtcd } from './injuries.ts';
 import type { Injury } from './injuries.ts';
 import { consent, nodes, recoverCaseMs as caseMs, Recovering } from './recovering.ts';
-import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 import { expectInTime } from '../local/time-limits.ts';

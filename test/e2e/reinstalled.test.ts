@@ -2,28 +2,28 @@
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
+import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { makeLabAnew } from './injuries.ts';
 import { consent, kills, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import type { SshToNodes } from './ssh-to-nodes.ts';
-import { openStage, testAll } from './stage.ts';
+import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 
 describe('lost members under systemd', () => {
   let stage: Stage;
   let ssh: SshToNodes;
-  const isAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
   beforeAll(async () => {
-    if (!isAll) return;
+    if (!everything) return;
     stage = await openStage();
     ssh = await sshToNodes(stage);
     await Promise.all(stage.lab.nodes.map(({ name }) => stage.shell(name, becomesUnit)));
     await stage.lab.untilHealthy({ timeoutMs: 120_000 });
   }, caseMs);
   afterAll(async () => {
-    if (!isAll) return;
+    if (!everything) return;
     await ssh[Symbol.asyncDispose]();
     await stage.close();
     await makeLabAnew(stage);

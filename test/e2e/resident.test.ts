@@ -6,8 +6,9 @@ import { agentFiles, entrypoint, env, runtimeLayer } from '../lab/agent-image.ts
 import { writeImageArchive } from '../lab/image-archive.ts';
 import { loadAgentImage } from '../lab/load-image.ts';
 import { checkout } from '../lab/where.ts';
+import { testAll } from '../local/tier.ts';
 import { dropBallast, loadBallast } from './ballast.ts';
-import { agentPod, caseTimeoutMs, openStage, testAll } from './stage.ts';
+import { agentPod, caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';

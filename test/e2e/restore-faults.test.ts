@@ -4,11 +4,11 @@
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
+import { testAll } from '../local/tier.ts';
 import { changedSnapshot } from './changed-snapshot.ts';
 import { expiredCertificate } from './expired-certificate.ts';
 import { replaced } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
-import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

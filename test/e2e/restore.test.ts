@@ -1,10 +1,10 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { testAll } from '../local/tier.ts';
 import { untilEtcd } from './injuries.ts';
 import { before, consent, kills, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
 import type { Report } from './restoring.ts';
-import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 

@@ -7,7 +7,8 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { attempt, run } from '../lab/command.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { caseTimeoutMs, clusterName, openStage, roles, testAll } from './stage.ts';
+import { testAll } from '../local/tier.ts';
+import { caseTimeoutMs, clusterName, openStage, roles } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 

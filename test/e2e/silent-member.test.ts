@@ -1,7 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
+import { testAll } from '../local/tier.ts';
 import { movedAside, pausedEtcd, untilEtcd } from './injuries.ts';
-import { caseTimeoutMs, openStage, roles, testAll } from './stage.ts';
+import { caseTimeoutMs, openStage, roles } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';

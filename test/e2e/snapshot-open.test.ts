@@ -2,7 +2,8 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { expectCode } from '../local/expect-code.ts';
 import { eventually } from '../local/local-kubernetes.ts';
 import { openSnapshot } from '../local/open-snapshot.ts';
-import { caseTimeoutMs, openStage, testAll, type Stage } from './stage.ts';
+import { testAll } from '../local/tier.ts';
+import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
 
 describe('snapshot open', () => {
   let stage: Stage;

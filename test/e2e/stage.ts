@@ -2,7 +2,6 @@
  * The fixture for all end-to-end tests: a healthy lab with this build's agents installed under the name `demo`, the
  * built plugin as cluster administrator, and a temporary directory.
  */
-import { test } from '@jest/globals';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, messageOf } from '../../core/failure.ts';
@@ -15,9 +14,6 @@ import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { Ran, RunOptions } from '../local/run-plugin.ts';
-
-/** A test that runs only with `hack/test.sh --lab --all`. */
-export const testAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? test : test.skip;
 
 /** Timeout for one test, including the time that the cluster needs to recover. */
 export const caseTimeoutMs = 180_000;

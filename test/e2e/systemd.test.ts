@@ -3,10 +3,10 @@
  * lab is recreated afterwards.
  */
 import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
+import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { makeLabAnew } from './injuries.ts';
 import { consent, kills, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
-import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
@@ -16,19 +16,19 @@ describe('etcd under systemd', () => {
   const onAll = (line: string) => Promise.all(restoring.nodes.map((node) => stage.shell(node, line)));
 
   beforeAll(async () => {
-    if (process.env['KUBECTL_ETCD_TEST_ALL'] !== 'yes') return;
+    if (!everything) return;
     restoring = await Restoring.open();
     ({ stage } = restoring);
     await onAll(becomesUnit);
     await stage.lab.untilHealthy({ timeoutMs: 120_000 });
   }, caseMs);
   afterAll(async () => {
-    if (process.env['KUBECTL_ETCD_TEST_ALL'] !== 'yes') return;
+    if (!everything) return;
     await stage.close();
     await makeLabAnew(stage);
   }, caseMs);
   afterEach(async () => {
-    if (process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes') await restoring.tidy();
+    if (everything) await restoring.tidy();
   }, caseMs);
 
   const stateIn = async (node: string) =>

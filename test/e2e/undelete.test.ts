@@ -6,9 +6,10 @@ import { join } from 'node:path';
 import { done } from '../local/expect-code.ts';
 import { eventually } from '../local/local-kubernetes.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../local/shop.ts';
+import { testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
 import { makeLabAnew } from './injuries.ts';
-import { openStage, testAll, type Stage } from './stage.ts';
+import { openStage, type Stage } from './stage.ts';
 
 const caseMs = 420_000;
 let stage: Stage;

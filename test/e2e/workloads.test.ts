@@ -1,15 +1,15 @@
 /** After a restore or a recovery, the workloads on a worker must work once the printed advice is followed. */
 import { afterAll, beforeAll } from '@jest/globals';
 import { done } from '../local/expect-code.ts';
+import { everything, testAll } from '../local/tier.ts';
 import { openRebuilding, type Rebuilding } from './rebuilding.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
-import { testAll } from './stage.ts';
 
 let story: Rebuilding;
 beforeAll(async () => {
-  if (process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes') story = await openRebuilding({ count: 3 });
+  if (everything) story = await openRebuilding({ count: 3 });
 }, 2 * caseMs);
-afterAll(() => (process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? story.close() : undefined), caseMs);
+afterAll(() => (everything ? story.close() : undefined), caseMs);
 
 testAll(
   'workloads work after a restore',
