@@ -1,7 +1,7 @@
 /** The program behind hack/test.sh: which checks and tests belong to which tier. */
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
-import { checkout, filesOf, readSource } from '../test/environment/projects.ts';
+import { checkout, filesOf, needsRecentKubernetes, readSource } from '../test/environment/projects.ts';
 import { readOptions, shareOf, usage, type Options, type Part } from './test-options.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 
@@ -101,13 +101,12 @@ async function everything(run: TestRun, part: Part | undefined): Promise<void> {
     await run.check('the image builds, and has the files that the lab tests', ['hack/image-check']);
   } else run.skip([...filesOf('story'), ...filesOf('unit'), ...filesOf('integration')], 'left to other parts');
   const share = shareOf(filesOf('e2e'), part);
-  for (const flags of [[], ['--kubernetes', '1.20']]) {
-    if (share.length > 0) await onLab(run, share, { flags });
-    run.skip(
-      filesOf('e2e').filter((file) => !share.includes(file)),
-      'left to other parts',
-    );
-  }
+  const others = filesOf('e2e').filter((file) => !share.includes(file));
+  run.skip(others, 'left to other parts');
+  if (share.length > 0) await onLab(run, share);
+  const onOldLab = share.filter((file) => !needsRecentKubernetes(file));
+  run.skip(share.filter(needsRecentKubernetes), 'the lab has no worker or external etcd on Kubernetes 1.20');
+  if (onOldLab.length > 0) await onLab(run, onOldLab, { flags: ['--kubernetes', '1.20'] });
 }
 
 async function usualTier(run: TestRun, tier: Options['tier']): Promise<void> {

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { everything } from '../local/tier.ts';
-import { filesOf, projectOf } from './projects.ts';
+import { filesOf, needsRecentKubernetes, projectOf } from './projects.ts';
 
 const spawns = "import { spawn } from 'node:child_process';";
 const others: Readonly<Record<string, string>> = {
@@ -39,6 +39,16 @@ test('classifies tests on real clusters by their folder', () => {
 test('classifies the files of this checkout', () => {
   expect(filesOf('unit')).toContain('test/environment/projects.test.ts');
   expect(filesOf('integration')).toContain('test/environment/watchdog.test.ts');
+});
+
+test.each([
+  ['readdress', true],
+  ['workloads', true],
+  ['external-etcd', true],
+  ['rebuild', false],
+  ['restore', false],
+])('whether the lab test %s needs a recent Kubernetes: %s', (name, needs) => {
+  expect(needsRecentKubernetes(`test/e2e/${name}.test.ts`)).toBe(needs);
 });
 
 test('property tests have a fixed seed, except with --all', () => {
