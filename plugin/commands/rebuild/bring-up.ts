@@ -1,4 +1,3 @@
-import { defaultAgentPort } from '../../../core/access/names.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { Logins } from '../../connect/ssh/logins.ts';
@@ -53,7 +52,7 @@ export async function bringUp(
     logIn: logins.to,
     flags: install,
     // With any other settings, the restored DaemonSet would restart the agents during the first backup.
-    variables: withoutOtherPort(cluster.agentVariables),
+    variables: cluster.agentVariables,
     lifeSeconds: lifeFlag(install.life),
     progress,
     context,
@@ -65,10 +64,4 @@ export async function bringUp(
     machines.map((machine) => machine.name),
   );
   return await reachMachines(brought, context.signal);
-}
-
-/** Drops the recorded port unless it is the default, because any other port must be requested with `--port`. */
-function withoutOtherPort(variables: Readonly<Record<string, string>> = {}): Readonly<Record<string, string>> {
-  const { KUBECTL_ETCD_PORT: port, ...others } = variables;
-  return port === String(defaultAgentPort) ? variables : others;
 }

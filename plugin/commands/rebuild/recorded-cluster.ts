@@ -7,6 +7,7 @@ import { openDatabase } from '../../../core/snapshot/file/open-database.ts';
 import type { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
 import { readKey, readKeys, readValue } from '../../../core/snapshot/keys/keyspace.ts';
 import { agentsKey } from '../../snapshot-source/snapshot-facts.ts';
+import { agentVariablesIn } from './agent-variables.ts';
 
 export interface RecordedNode {
   readonly name: string;
@@ -27,13 +28,12 @@ export interface RecordedCluster {
   /** The KubeletConfiguration that joining nodes are given. */
   readonly kubelet: string | undefined;
   readonly nodes: readonly RecordedNode[];
-  /** The environment variables that `install` set in the DaemonSet. */
+  /** The environment variables for the new agents. */
   readonly agentVariables?: Readonly<Record<string, string>>;
 }
 
 const configMaps = '/registry/configmaps/kube-system/';
 const nodes = '/registry/minions/';
-const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|INSTALLED|CLUSTER_NAME)$/;
 const controlPlaneRoles = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
 
 const clusterConfiguration = v.object({ kubernetesVersion: v.string(), controlPlaneEndpoint: v.nullish(v.string()) });
@@ -43,13 +43,6 @@ const node = v.object({
   metadata: v.object({ name: v.string(), labels: v.nullish(v.record(v.string(), v.string())) }),
   spec: v.nullish(v.object({ taints: v.nullish(v.array(taint)) })),
   status: v.nullish(v.object({ addresses: v.nullish(v.array(v.object({ address: v.string() }))) })),
-});
-
-const container = v.object({
-  env: v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),
-});
-const daemonSet = v.object({
-  spec: v.object({ template: v.object({ spec: v.object({ containers: v.array(container) }) }) }),
 });
 
 /** @param atRest the API server's keys, if it encrypts objects. */
@@ -78,7 +71,8 @@ export async function readRecordedCluster(
     // Up to Kubernetes 1.23 the ConfigMap's name includes the version, and each upgrade adds another ConfigMap. The
     // last is the newest.
     if (record.key.startsWith(configMaps)) kubelet = dataIn(await valueOf(record.key))?.['kubelet'] ?? kubelet;
-    else if (record.key.startsWith(agentsKey)) Object.assign(agentVariables, variablesIn(await valueOf(record.key)));
+    else if (record.key.startsWith(agentsKey))
+      Object.assign(agentVariables, agentVariablesIn(objectIn(await valueOf(record.key))));
     else found.push(...nodeIn(await valueOf(record.key)));
   }
   if (!read.success || text === undefined) return { kubelet, nodes: found, agentVariables };
@@ -94,12 +88,6 @@ export async function readRecordedCluster(
 function dataIn(value: Buffer) {
   const read = v.safeParse(configMap, objectIn(value));
   return read.success ? read.output.data : undefined;
-}
-
-function variablesIn(value: Buffer): Record<string, string> {
-  const read = v.safeParse(daemonSet, objectIn(value));
-  const all = read.success ? read.output.spec.template.spec.containers.flatMap(({ env }) => env) : [];
-  return Object.fromEntries(all.filter(({ name }) => setByInstall.test(name)).map((each) => [each.name, each.value]));
 }
 
 function nodeIn(value: Buffer): RecordedNode[] {
