@@ -1,5 +1,7 @@
 /** The last check before an API server sees the new data, against three real etcd members. */
-import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer, type AddressInfo } from 'node:net';
 import { checkStep } from '../../../../agent/operation/steps/check.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOf } from '../../../../core/operation/steps.ts';
@@ -47,6 +49,26 @@ test("the check after a restore fails if the revision is too low or a member isn
     checkStep.apply(step({ identity: { clusterId, members: members.slice(1) } }), context),
   ).rejects.toMatchObject({ reason: 'members-not-healthy' });
 }, 30_000);
+
+test.each([
+  [10, 100],
+  [1_000_000, 200],
+])(
+  'with %d keys, the check gives up on a member that is still starting after %d s',
+  async (liveKeys, seconds) => {
+    await using starting = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
+    await once(starting, 'listening');
+    const endpoints = [{ name: 'n2', url: `http://127.0.0.1:${(starting.address() as AddressInfo).port}` }];
+    let waitedMs = 0;
+    using _clock = jest.spyOn(performance, 'now').mockImplementation(() => waitedMs);
+    const progress = () => void (waitedMs += 50_000);
+    await expect(checkStep.apply(step({ endpoints, liveKeys }), { ...context, progress })).rejects.toMatchObject({
+      reason: 'members-not-healthy',
+    });
+    expect(waitedMs).toBe(seconds * 1000);
+  },
+  30_000,
+);
 
 test('skips the key count if etcd has already compacted the restored revision, as when an operation is resumed late', async () => {
   for (let index = 0; index < 3; index += 1) await cluster.put('n1', 'later');
