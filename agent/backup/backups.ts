@@ -1,14 +1,9 @@
 import { join } from 'node:path';
 import type { BackupEvent } from '../../core/backup/messages.ts';
 import type { RunRecord } from '../../core/backup/node-state.ts';
-import {
-  defaultLimitSeconds,
-  readSchedules,
-  type ScheduleRecord,
-  type SealChoice,
-} from '../../core/backup/schedule.ts';
+import { readSchedules, type ScheduleRecord, type SealChoice } from '../../core/backup/schedule.ts';
 import type { StoreChoice } from '../../core/backup/store-messages.ts';
-import { messageOf, refusal, wrongUsage, type Failure } from '../../core/failure.ts';
+import { refusal, wrongUsage, type Failure } from '../../core/failure.ts';
 import { parkedFolder } from '../../core/operation/paths.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
@@ -25,7 +20,6 @@ import { NodeStores, type OpenedStore } from './node-stores.ts';
 import { askOthers, heldAnywhere } from './others.ts';
 import { ownOf } from './own.ts';
 import { RunRecords } from './records.ts';
-import { retain, sweepLeavings } from './retain.ts';
 import { takeBackup, type TakeOptions } from './take.ts';
 import { Told } from './told.ts';
 import { UnderWay } from './under-way.ts';
@@ -61,7 +55,7 @@ const answerWithinMs = 1_000;
  */
 const confirmWithinMs = 2_000;
 
-/** Takes, records and prunes this agent's backups. */
+/** Takes and records this agent's backups. */
 export class Backups {
   readonly node: string;
   readonly stores: NodeStores;
@@ -71,7 +65,7 @@ export class Backups {
   readonly checks: ChainChecks;
   readonly parts: BackupParts;
   /** Files that scheduled backups have begun writing to a store, and that have no manifest yet. */
-  readonly #unfinished: Remembered;
+  readonly unfinished: Remembered;
 
   constructor(parts: BackupParts) {
     this.parts = parts;
@@ -81,7 +75,7 @@ export class Backups {
     this.records = new RunRecords(parts.stateDirectory);
     this.told = new Told(parts.stateDirectory);
     this.checks = new ChainChecks(this);
-    this.#unfinished = new Remembered(join(parts.stateDirectory, backupFolder, 'unfinished.json'));
+    this.unfinished = new Remembered(join(parts.stateDirectory, backupFolder, 'unfinished.json'));
   }
 
   /** The cluster's identity, as used in file names and manifests. */
@@ -189,7 +183,7 @@ export class Backups {
         ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
         own: ownOf(this.parts.installation, wish.cluster),
         credentials: this.parts.installation.credentials(),
-        unfinished: schedule === undefined ? undefined : this.#unfinished,
+        unfinished: schedule === undefined ? undefined : this.unfinished,
         open: wish.open,
         onPlain: wish.onPlain,
         onEvent: (event) => {
@@ -220,62 +214,6 @@ export class Backups {
       await this.records.append(record);
       onEvent({ event: 'failed', tookMs: tookMs(), failure });
       return record;
-    }
-  }
-
-  /**
-   * Cleans up after a scheduled backup: deletes leftovers, then applies retention. Never throws: the outcome is
-   * recorded.
-   * @param how.isThin whether to apply retention; false after a failed backup.
-   * @param how.stopped aborted when the schedule changes or the agent stops, which isn't a failure.
-   */
-  async cleanUp(
-    schedule: ScheduleRecord,
-    how: { readonly isThin: boolean; readonly stopped: AbortSignal },
-    signal: AbortSignal,
-  ): Promise<void> {
-    const startedAt = new Date().toISOString();
-    const facts = {
-      kind: 'prune' as const,
-      node: this.node,
-      schedule: schedule.name,
-      store: schedule.store,
-      startedAt,
-    };
-    try {
-      await using opened = await this.stores.open({ name: schedule.store }, signal);
-      const { store } = opened;
-      const cluster = this.cluster();
-      const limitMs = (schedule.limitSeconds ?? defaultLimitSeconds) * 1000;
-      const unfinished = this.#unfinished;
-      await sweepLeavings({ store, clusterName: cluster.name, schedule: schedule.name, unfinished, limitMs, signal });
-      if (!how.isThin) return;
-      const held = await this.filesInUse(signal);
-      if (typeof held === 'string') {
-        this.parts.say(`nothing can be deleted from ${opened.label} now: ${held}`);
-        return;
-      }
-      const { remove, refused } = await retain({
-        store,
-        own: ownOf(this.parts.installation, cluster),
-        schedule: schedule.name,
-        rules: schedule.keep,
-        dryRun: false,
-        signal,
-        held,
-      });
-      if (remove.length === 0 && refused === undefined) return;
-      const removed = remove.map(({ snapshot }) => snapshot.name);
-      const outcome =
-        refused === undefined
-          ? ({ result: 'done' } as const)
-          : ({ result: 'failed', failure: failureToRecord(refused, this.node) } as const);
-      await this.records.append({ ...facts, endedAt: new Date().toISOString(), ...outcome, removed });
-    } catch (thrown) {
-      if (how.stopped.aborted) return;
-      const failure = failureToRecord(thrown, this.node);
-      this.parts.say(`cannot clean up ${schedule.store}: ${messageOf(thrown)}`);
-      await this.records.append({ ...facts, endedAt: new Date().toISOString(), result: 'failed', failure });
     }
   }
 }

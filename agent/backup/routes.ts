@@ -3,6 +3,7 @@ import { backupPath, checkQuery, runsQuery } from '../../core/backup/paths.ts';
 import { defaultLimitSeconds } from '../../core/backup/schedule.ts';
 import type { Routes } from '../serve/server.ts';
 import { scheduleNamed, type Backups } from './backups.ts';
+import { cleanUp } from './clean-up.ts';
 import { askerOf, definitionRoutes } from './definitions.ts';
 import { eventReply } from './event-stream.ts';
 import { sweepLeavings } from './retain.ts';
@@ -60,7 +61,7 @@ export function backupRoutes(backups: Backups): Routes {
         // Use a separate time limit, as scheduled backups do: the client may disconnect once it has its backup.
         const { limitSeconds = defaultLimitSeconds } = schedule;
         const tidying = timeLimit(name, 'backup', limitSeconds * 1000);
-        await backups.cleanUp(schedule, { isThin: record.result === 'done' && !extra, stopped: never }, tidying);
+        await cleanUp(backups, schedule, { isThin: record.result === 'done' && !extra, stopped: never }, tidying);
       });
     },
   };

@@ -5,6 +5,7 @@ import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { Backups } from '../backups.ts';
 import { ChainKeeper } from '../chain/chain-keeper.ts';
 import { takeIncrement } from '../chain/take-increment.ts';
+import { cleanUp } from '../clean-up.ts';
 import { decide, type Attempt, type Known, type Task } from './decide.ts';
 import { inspectTick, inspectWithinMs, type TickInspection } from './inspect-tick.ts';
 import { pauseUntil } from './pause-until.ts';
@@ -205,7 +206,7 @@ export class ScheduleRunner {
     // Clean up under a separate time limit. Do so even after a failed backup, since leftovers may have caused the
     // failure.
     const tidying = AbortSignal.any([signal, timeLimit(schedule.name, kind, task.limitMs)]);
-    await this.#backups.cleanUp(schedule, { isThin: record.result === 'done', stopped: signal }, tidying);
+    await cleanUp(this.#backups, schedule, { isThin: record.result === 'done', stopped: signal }, tidying);
     if (record.result === 'done' && schedule.defrag !== undefined) await this.#beside.defragment?.(schedule, signal);
   }
 
