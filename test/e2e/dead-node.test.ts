@@ -3,7 +3,7 @@
  */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { everything, testAll } from '../local/tier.ts';
-import { makeLabAnew } from './injuries.ts';
+import { expectStopped, makeLabAnew } from './injuries.ts';
 import { restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
@@ -47,7 +47,7 @@ describe('a node that dies during a restore', () => {
         dead,
         `for i in $(seq 600); do grep -q '"closed".*"abandoned"' /var/lib/kubectl-etcd/operations/${id}/journal.jsonl && exit 0; sleep 0.2; done; exit 1`,
       );
-      await stage.shell(dead, 'for i in $(seq 20); do ! pidof etcd kube-apiserver || exit 1; sleep 1; done');
+      await expectStopped(stage, dead, ['etcd', 'kube-apiserver'], 20);
       expect(await restoring.manifestsOn(dead)).toBe('');
       expect(await restoring.openOperation()).toBe('');
       await restoring.expectServed();

@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { testAll } from '../local/tier.ts';
-import { makeLabAnew } from './injuries.ts';
+import { expectStopped, makeLabAnew } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
 import type { Report } from './restoring.ts';
 import type { Stage } from './stage.ts';
@@ -126,7 +126,7 @@ describe('a node left out of a restore', () => {
       expect(await restoring.manifestsOn(dead)).toBe('');
       await stage.lab.happens('power-cut', dead);
       await stage.lab.happens('boot', dead);
-      await stage.shell(dead, 'for i in $(seq 30); do pidof etcd kube-apiserver && exit 1; sleep 1; done; exit 0');
+      await expectStopped(stage, dead, ['etcd', 'kube-apiserver'], 30);
       await restoring.expectServed();
     },
     caseMs,

@@ -90,6 +90,20 @@ export async function untilEtcd({ shell }: Stage, node: string, wanted: 'gone' |
   );
 }
 
+/**
+ * Watches a node, and throws with the command line if one of the servers runs. The agent's `etcd --version` is not a
+ * server, and neither is a process that is exiting, whose name pgrep shows in brackets.
+ */
+export async function expectStopped(
+  { shell }: Stage,
+  node: string,
+  servers: readonly string[],
+  seconds: number,
+): Promise<void> {
+  const running = `pgrep -ax '${servers.join('|')}' | grep -vE -e '--version$' -e '^[0-9]+ \\['`;
+  await shell(node, `for i in $(seq ${seconds}); do ! ${running} || exit 1; sleep 1; done`);
+}
+
 /** Recreates the lab after damage that can't be undone. This invalidates every open stage. */
 export async function makeLabAnew({ lab }: Pick<Stage, 'lab'>): Promise<void> {
   await down();

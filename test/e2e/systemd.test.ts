@@ -5,7 +5,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
 import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
-import { makeLabAnew } from './injuries.ts';
+import { expectStopped, makeLabAnew } from './injuries.ts';
 import { consent, kills, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
@@ -74,7 +74,7 @@ describe('etcd under systemd', () => {
       await restoring.whenBegun('exchange.cp2.exchange', kills);
       await stage.lab.happens('power-cut', 'cp2');
       await stage.lab.happens('boot', 'cp2');
-      await stage.shell('cp2', 'for i in $(seq 20); do ! pidof etcd || exit 1; sleep 1; done');
+      await expectStopped(stage, 'cp2', ['etcd'], 20);
       expect([await unitIs('cp2'), (await stage.shell('cp2', 'systemctl is-enabled etcd')).trim()]).toEqual([
         'inactive',
         'enabled',
