@@ -8,6 +8,7 @@ import { wellKnown } from './well-known.ts';
  * protobuf.
  */
 const deepest = 64;
+const unknownPrefix = 'unknownField';
 
 /**
  * Decodes a message into Kubernetes' JSON form. Unknown fields are kept as `unknownFieldN`, and their paths are added
@@ -90,7 +91,7 @@ function putField(found: JsonObject, field: Field, known: FieldShape, place: Pla
     if (known.repeated) return append(found, field, known, inner);
     const value = valueOf(field, inner);
     if (value === undefined) return false;
-    if (known.inline) return inlineInto(found, value);
+    if (known.inline) return inlineInto(found, value, place);
     if (known.omitEmpty && !known.pointer && isEmpty(value)) return true;
     found[known.name] = value;
     return true;
@@ -120,9 +121,14 @@ function isMessage(value: Json | undefined): boolean {
   return typeof value === 'object' && value !== null;
 }
 
-function inlineInto(found: JsonObject, value: Json): boolean {
+/** An inlined message has its own field numbers, so it and its parent may both have an unknown field of one number. */
+function inlineInto(found: JsonObject, value: Json, place: Place): boolean {
   if (!isObject(value)) return false;
-  Object.assign(found, value);
+  for (const [name, inlined] of Object.entries(value)) {
+    const existing = name.startsWith(unknownPrefix) ? found[name] : undefined;
+    found[name] = existing === undefined ? inlined : [existing, inlined].flat();
+    if (existing !== undefined) place.unknown.splice(place.unknown.lastIndexOf(pathOf(name, place)), 1);
+  }
   return true;
 }
 
@@ -163,16 +169,20 @@ function valueOf(field: Field, inner: Place): Json | undefined {
   return field.wire === wire.bytes ? decode(field.bytes, inner) : undefined;
 }
 
-function keepUnknown(found: JsonObject, field: Field, { path, unknown }: Place): void {
-  const name = `unknownField${field.number}`;
+function keepUnknown(found: JsonObject, field: Field, place: Place): void {
+  const name = `${unknownPrefix}${field.number}`;
   const value =
     field.wire === wire.bytes ? `base64:${Buffer.from(field.bytes).toString('base64')}` : exactInteger(field.value);
   const existing = found[name];
   if (existing === undefined) {
     found[name] = value;
-    unknown.push(`${path}.${name}`.replace(/^\./, ''));
+    place.unknown.push(pathOf(name, place));
   } else if (Array.isArray(existing)) existing.push(value);
   else found[name] = [existing, value];
+}
+
+function pathOf(name: string, { path }: Place): string {
+  return `${path}.${name}`.replace(/^\./, '');
 }
 
 function float(bits: bigint, sizeBytes: 4 | 8): Json {
