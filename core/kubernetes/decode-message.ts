@@ -121,7 +121,7 @@ function isMessage(value: Json | undefined): boolean {
   return typeof value === 'object' && value !== null;
 }
 
-/** An inlined message has its own field numbers, so it and its parent may both have an unknown field of one number. */
+/** An inlined message numbers its own fields, so it may have an unknown field with the same number as its parent. */
 function inlineInto(found: JsonObject, value: Json, place: Place): boolean {
   if (!isObject(value)) return false;
   for (const [name, inlined] of Object.entries(value)) {

@@ -104,7 +104,7 @@ describe('decoding a value with unknown content', () => {
   test.each([
     ['before', [0xf8, 0x07, 1, 0x12, 3, 0xf8, 0x07, 2], [1, 2]],
     ['after', [0x12, 3, 0xf8, 0x07, 2, 0xf8, 0x07, 1], [2, 1]],
-  ])('keeps an unknown field that comes %s an inlined one of the same number', (_where, spec, values) => {
+  ])('keeps an unknown field that comes %s an inlined one with the same number', (_where, spec, values) => {
     // Field 2 of a PersistentVolume's spec is its source, which is inlined.
     expect(decodeObject(envelope('PersistentVolume', Buffer.from([0x12, spec.length, ...spec])))).toMatchObject({
       object: { spec: { unknownField127: values } },
