@@ -75,10 +75,8 @@ export function wrongField(value: Json, type: string, form: Form, path = ''): st
   const [only] = shape.fields.values();
   if (shape.alias && only !== undefined) return wrongIn(value, only, form, path);
   if (!isObject(value)) return `${path} is not an object`;
-  for (const [number, field] of shape.fields) {
+  for (const field of shape.fields.values()) {
     const inner = path === '' ? field.name : `${path}.${field.name}`;
-    // Our decoder stores a field as `unknownFieldN` if its bytes don't match its type.
-    if (form === 'protobuf' && `unknownField${number}` in value) return `${inner} is damaged`;
     const wrong = field.inline
       ? wrongField(value, field.type, form, path)
       : wrongIn(value[field.name] ?? null, field, form, inner);

@@ -10,19 +10,26 @@ import { wellKnown } from './well-known.ts';
 const deepest = 64;
 const unknownPrefix = 'unknownField';
 
-/**
- * Decodes a message into Kubernetes' JSON form. Unknown fields are kept as `unknownFieldN`, and their paths are added
- * to `unknown`.
- * @throws {NotProtobuf}
- */
-export function decodeMessage(bytes: Uint8Array, type: string, unknown: string[]): Json {
-  return decode(bytes, { type, path: '', unknown, depth: 0 });
+export interface DecodedMessage {
+  readonly content: Json;
+  /** Paths of the fields that are kept as `unknownFieldN`. */
+  readonly unknown: readonly string[];
+  /** Paths of the known fields whose bytes don't match their type. They are kept as `unknownFieldN` too. */
+  readonly damaged: readonly string[];
+}
+
+/** Decodes a message into Kubernetes' JSON form. @throws {NotProtobuf} */
+export function decodeMessage(bytes: Uint8Array, type: string): DecodedMessage {
+  const unknown: string[] = [];
+  const damaged: string[] = [];
+  return { content: decode(bytes, { type, path: '', unknown, damaged, depth: 0 }), unknown, damaged };
 }
 
 interface Place {
   readonly type: string;
   readonly path: string;
   readonly unknown: string[];
+  readonly damaged: string[];
   readonly depth: number;
 }
 
@@ -45,6 +52,7 @@ function decode(bytes: Uint8Array, place: Place): Json {
     if (known !== undefined && putField(found, field, known, place)) continue;
     // The whole field is now unknown, so drop the unknown paths that were found inside it.
     place.unknown.length = listed;
+    if (known !== undefined) place.damaged.push(pathOf(known.name, place));
     keepUnknown(found, field, place);
   }
   if (shape?.alias !== true) return found;

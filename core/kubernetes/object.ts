@@ -1,6 +1,6 @@
 /** Decodes a value that the API server stored: a protobuf or JSON object, an encrypted value, or something else. */
 import { ifProtobuf, NotProtobuf, readFields, wire } from '../protobuf.ts';
-import { decodeMessage, isObject } from './decode-message.ts';
+import { decodeMessage, isObject, type DecodedMessage } from './decode-message.ts';
 import { encryptionOf, type Encryption } from './encryption.ts';
 import { parseExactly, type Json } from './exact-json.ts';
 import { messageOfKind } from './schema.ts';
@@ -13,6 +13,8 @@ export type StoredObject =
       readonly object: Readonly<Record<string, Json>>;
       /** Paths of fields that this program does not know; they are in the object as `unknownFieldN`. */
       readonly unknown: readonly string[];
+      /** The path of the first protobuf field whose bytes don't match its type. */
+      readonly damagedField?: string | undefined;
     }
   | { readonly form: 'encrypted'; readonly encryption: Encryption }
   | { readonly form: 'other'; readonly why: string };
@@ -34,7 +36,7 @@ export function metadataOf(value: Buffer): Readonly<Record<string, Json>> | unde
   const stored = isProtobuf(value) ? undefined : decodeObject(value);
   const metadata =
     stored === undefined
-      ? ifProtobuf(() => decodeMetadata(envelopeOf(value).raw, []))
+      ? ifProtobuf(() => decodeMetadata(envelopeOf(value).raw)?.content)
       : 'object' in stored
         ? stored.object['metadata']
         : undefined;
@@ -62,11 +64,10 @@ const nothing = new Uint8Array(0);
 function decodeProtobuf(value: Buffer): StoredObject {
   try {
     const { apiVersion, kind, raw } = envelopeOf(value);
-    const unknown: string[] = [];
     const message = messageOfKind(apiVersion, kind);
-    const content = message === undefined ? ofUnknownKind(raw, unknown) : decodeMessage(raw, message, unknown);
+    const { content, unknown, damaged } = message === undefined ? ofUnknownKind(raw) : decodeMessage(raw, message);
     const object = { apiVersion, kind, ...(isObject(content) ? content : {}) };
-    return { form: 'protobuf', apiVersion, kind, object, unknown };
+    return { form: 'protobuf', apiVersion, kind, object, unknown, damagedField: damaged[0] };
   } catch (thrown) {
     if (thrown instanceof NotProtobuf) return { form: 'other', why: `its protobuf is damaged: ${thrown.message}` };
     throw thrown;
@@ -77,31 +78,29 @@ function decodeProtobuf(value: Buffer): StoredObject {
  * Decodes an object of an unknown kind. Fields are shown by number, except field 1, which is the metadata in every
  * Kubernetes object.
  */
-function ofUnknownKind(raw: Uint8Array, unknown: string[]): Json {
-  const paths: string[] = [];
-  const content = decodeMessage(raw, 'unknown kind', paths);
-  const inMetadata: string[] = [];
-  const metadata = ifProtobuf(() => decodeMetadata(raw, inMetadata));
-  if (!isObject(content) || !isObject(metadata) || typeof metadata['name'] !== 'string') {
-    for (const path of paths) unknown.push(path);
-    return content;
-  }
-  // Don't use spread syntax: a call takes at most about 120,000 arguments, and a value may have more fields than that.
-  for (const path of inMetadata) unknown.push(`metadata.${path}`);
-  for (const path of paths) if (path !== 'unknownField1') unknown.push(path);
-  delete content['unknownField1'];
-  return { metadata, ...content };
+function ofUnknownKind(raw: Uint8Array): DecodedMessage {
+  const whole = decodeMessage(raw, 'unknown kind');
+  const metadata = ifProtobuf(() => decodeMetadata(raw));
+  if (!isObject(whole.content) || !isObject(metadata?.content) || typeof metadata.content['name'] !== 'string')
+    return whole;
+  const inMetadata = (paths: readonly string[]) => paths.map((path) => `metadata.${path}`);
+  delete whole.content['unknownField1'];
+  return {
+    content: { metadata: metadata.content, ...whole.content },
+    unknown: [...inMetadata(metadata.unknown), ...whole.unknown.filter((path) => path !== 'unknownField1')],
+    damaged: inMetadata(metadata.damaged),
+  };
 }
 
 /**
  * Undefined if field 1 is missing or isn't a message. Merges a split field as protobuf specifies; `--via-server`
  * renames objects that way.
  */
-function decodeMetadata(raw: Uint8Array, unknown: string[]): Json | undefined {
+function decodeMetadata(raw: Uint8Array): DecodedMessage | undefined {
   const pieces = [...readFields(raw)].filter((field) => field.number === 1);
   if (pieces.length === 0 || pieces.some((field) => field.wire !== wire.bytes)) return undefined;
   const bytes = Buffer.concat(pieces.map((field) => field.bytes));
-  return decodeMessage(bytes, '~apis.meta.v1.ObjectMeta', unknown);
+  return decodeMessage(bytes, '~apis.meta.v1.ObjectMeta');
 }
 
 function decodeJson(value: Buffer): StoredObject {

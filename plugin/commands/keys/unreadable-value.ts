@@ -88,7 +88,8 @@ function whyWrongKind({ form, apiVersion, kind }: Decoded, { name, definition }:
     : undefined;
 }
 
-function whyWrongFields({ form, apiVersion, kind, object }: Decoded, plain: Buffer): string | undefined {
+function whyWrongFields({ form, apiVersion, kind, object, damagedField }: Decoded, plain: Buffer): string | undefined {
+  if (damagedField !== undefined) return `in the new value, ${damagedField} is damaged`;
   const content = form === 'json' ? parseForCheck(plain.toString('utf8')) : object;
   const type = messageOfKind(apiVersion, kind);
   const wrong =

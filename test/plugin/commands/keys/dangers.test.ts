@@ -109,13 +109,16 @@ describe('the check that the API server can read a new value', () => {
   const [configMap, secret, widget] = [of('v1', 'ConfigMap'), of('v1', 'Secret'), of('example.com/v1', 'Widget')];
   const deployment = (spec: object) => of('apps/v1', 'Deployment')({ spec });
   const container = (fields: object) => deployment({ template: { spec: { containers: [fields] } } });
-  const protobuf = (content: (object: ProtobufWriter) => unknown) => {
-    const envelope = new ProtobufWriter().message(1, (type) => type.text(1, 'v1').text(2, 'ConfigMap'));
+  const protobuf = (content: (object: ProtobufWriter) => unknown, kind = 'ConfigMap') => {
+    const envelope = new ProtobufWriter().message(1, (type) => type.text(1, 'v1').text(2, kind));
     const whole = envelope.message(2, (object) =>
       content(object.message(1, (own) => own.text(1, 'a').text(3, 'shop'))),
     );
     return Buffer.concat([Buffer.from('k8s\0'), whole.take()]);
   };
+  /** A pod with a liveness probe. Field 1 of a probe is its handler, which is inlined; field 5 is `successThreshold`. */
+  const probe = (content: (probe: ProtobufWriter) => unknown) =>
+    protobuf((pod) => pod.message(2, (spec) => spec.message(2, (first) => first.message(10, content))), 'Pod');
   const definition = { spec: { names: { kind: 'Widget' }, versions: [{ name: 'v1' }] } };
 
   function why(path: string, stored: Buffer, more: Partial<NewValue & Surroundings> = {}): string {
@@ -172,6 +175,18 @@ describe('the check that the API server can read a new value', () => {
       'configmaps',
       protobuf((object) => object.number(2, 7)),
       /data is damaged/,
+    ],
+    [
+      'accepts an unknown field in an inlined message whose parent knows that number',
+      'pods',
+      probe((liveness) => liveness.message(1, (handler) => handler.text(5, 'newer'))),
+      /^$/,
+    ],
+    [
+      'flags a nested protobuf field of the wrong type',
+      'pods',
+      probe((liveness) => liveness.text(5, 'one')),
+      /spec\.containers\[0\]\.livenessProbe\.successThreshold is damaged/,
     ],
     ['flags truncated protobuf', 'configmaps', protobuf(() => undefined).subarray(0, -2), /damaged/],
     ['flags Secret data that is not base64', 'secrets', secret({ data: { a: 'hunter2' } }), /data.a is not base64/],
