@@ -2,11 +2,12 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs';
 import { createServer, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { ProcessDescription } from '../../agent/host/process.ts';
 import { withFlags } from '../../agent/host/process.ts';
+import { formatSize } from '../../core/files/format-size.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { phaseOf } from '../../plugin/operation/plan-parts.ts';
@@ -203,7 +204,10 @@ describe.each([
 
 test('restore adds up its space requirements when they fall on the same file system', async () => {
   using _ = filledUp(200 * mib);
-  await expectRefused(['restore', 'saved.db', '--dry-run'], /not enough space for the restore[^]*n2[^]*needs 26\d MiB/);
+  // The snapshot's size depends on how etcd batched the writes. The log and the database's growth need 128 MiB each.
+  const sum = formatSize(statSync(join(work, 'saved.db')).size + 256 * mib);
+  const message = new RegExp(`not enough space for the restore[^]*n2[^]*needs ${sum}`);
+  await expectRefused(['restore', 'saved.db', '--dry-run'], message);
 });
 
 // Runs last, because it destroys quorum.
