@@ -10,6 +10,7 @@ import { segmentsAmong } from '../wal/segments.ts';
 import { consequencesOf } from './consequences.ts';
 import { gatherEvidence } from './evidence.ts';
 import { judge, type Judged } from './judge.ts';
+import { hasOutdatedRoot } from './outdated-root.ts';
 import { Records } from './records.ts';
 import { Replay } from './replay.ts';
 import { Scratch } from './scratch.ts';
@@ -81,6 +82,13 @@ async function attempt(remains: Remains, options: SalvageOptions, ignoresRoot: b
     ignoresRoot,
     onBytes: phase('reading the database'),
   });
+  // If the write of the root was lost, an old page may pose as the whole tree. The real leaves are then found by a scan.
+  const againWithoutRoot = () => {
+    undo.dispose();
+    return attempt(remains, options, true);
+  };
+  if (!ignoresRoot && evidence.own && (await hasOutdatedRoot(evidence.own, folder, phase('checking the tree'))))
+    return await againWithoutRoot();
   const replay = new Replay(records, evidence, log);
   const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;
   const isAlone = log.isFromCreation ? log.membershipChanges === 1 : members === 1;
@@ -96,11 +104,8 @@ async function attempt(remains: Remains, options: SalvageOptions, ignoresRoot: b
     await replay.take(entry, locate, entry.isCommitted || isAlone || remains.hasNewestLog === true);
   }
   await replay.finish();
-  // If the write of the root was lost, an old leaf may pose as the whole tree. The real leaves are then found by a scan.
-  if (replay.isContradicted && !ignoresRoot && evidence.own?.trees[0]?.mayBeFragment === true) {
-    undo.dispose();
-    return await attempt(remains, options, true);
-  }
+  if (replay.isContradicted && !ignoresRoot && evidence.own?.trees[0]?.mayBeFragment === true)
+    return await againWithoutRoot();
   const { state } = replay;
   if (state.history.length === 0 && (replay.hasLostEntries || !state.isWhole))
     throw new Failure({

@@ -4,11 +4,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Database } from '../../../core/bbolt/database.ts';
+import { Page } from '../../../core/bbolt/page.ts';
 import { inMemory } from '../../../core/files/source.ts';
 import { salvage } from '../../../core/salvage/salvage.ts';
 import { readSummary } from '../../../core/snapshot/file/summary.ts';
 import { readIncrement } from '../../../core/snapshot/increment/increment.ts';
 import { joinFiles } from '../../../core/snapshot/increment/join.ts';
+import { parseRevision } from '../../../core/snapshot/revision.ts';
 import { describeEach, everything, testAll } from '../../local/tier.ts';
 import { logInjuries, purged } from './injuries.ts';
 import { Shares } from './shares.ts';
@@ -111,6 +113,37 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
     const { report } = await salvaged(worked, { database, log: purged(log, log.length / 2) });
     const { exact, possiblyStale, possiblyDeleted } = report.counts;
     expect(exact + possiblyStale + possiblyDeleted).toBeGreaterThanOrEqual(worked.truth.kvs.length);
+  });
+
+  test('recovers the keys if the leaf that spans the compacted revision poses as the whole tree', async () => {
+    const { database = Buffer.alloc(0), log } = filesOf(worked);
+    const source = inMemory('db', worked.database);
+    const root = (await (await Database.open(source)).bucket('key'))?.root ?? 0;
+    const { compactedRevision = 0 } = await readSummary(source);
+    const branch = new Page({ file: 'db', page: root, offset: 0 }, database.subarray(root * 4096, (root + 1) * 4096));
+    const children = Array.from({ length: branch.count }, (_, at) => at);
+    const leaf = children.findLast((at) => (parseRevision(branch.key(at))?.main ?? 0) <= compactedRevision + 1) ?? 0;
+    // Point the bucket at the leaf, which may be too large to copy over the root.
+    const head = Buffer.from('key'.padEnd(11, '\0'));
+    head.writeUInt32LE(root, 3);
+    for (let at = database.indexOf(head); at >= 0; at = database.indexOf(head, at + 1))
+      database.writeUInt32LE(branch.child(leaf), at + 3);
+    const { snapshot } = await salvaged(worked, { database, log: purged(log, log.length / 2) });
+    const lacking = worked.truth.kvs.filter(({ value = '' }) => !snapshot.includes(Buffer.from(value, 'base64')));
+    expect(lacking.map(({ key }) => atob(key))).toEqual([]);
+  });
+
+  test('trusts the root if newer pages come from a commit that never finished', async () => {
+    const { database: later = Buffer.alloc(0), log } = filesOf(worked);
+    const old = worked.older.at(-1)?.subarray(0, -32) ?? Buffer.alloc(0);
+    // Append the later database's pages, renumbered to match their new places.
+    for (let page = 2; page < later.length / 4096; page++)
+      if (later.readUInt32LE(page * 4096) === page) later.writeUInt32LE(page + old.length / 4096, page * 4096);
+    const files = { database: Buffer.concat([old, later]), log: purged(log, log.length / 2) };
+    expect((await salvaged(worked, files)).report).toMatchObject({
+      isExact: true,
+      counts: { exact: worked.truth.kvs.length },
+    });
   });
 
   // Without --all, test every third kind of damage.
