@@ -185,6 +185,8 @@ class Reader {
         if (main > tree.revision && isWanted(hash)) hashes.add(hash);
       if (hashes.size >= mostLaterPuts) break;
     }
+    // A put with `ignore_value` repeats a value that the tree already has, and would be mistaken for the earlier put.
+    for (let id = 0; id < records.count && hashes.size > 0; id++) hashes.delete(records.get(id).hash);
     return hashes;
   }
 
