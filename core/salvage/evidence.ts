@@ -42,9 +42,7 @@ export async function gatherEvidence(options: {
   readonly onBytes: (count: number) => void;
 }): Promise<Evidence> {
   const { records, database, log, ignoresRoot, onBytes } = options;
-  // Only a put that the log has exactly once can be matched to a log entry.
-  const isWanted = log.last === 0 ? undefined : (hash: number) => log.timesPut(hash) === 1;
-  const own = database && (await readDatabase(database, { records, bit: 1, ignoresRoot, isWanted, onBytes }));
+  const own = database && (await readDatabase(database, { records, bit: 1, ignoresRoot, onBytes }));
   const trees = [...(own?.trees ?? [])];
   let changes = merged(records, addedSince(0, records));
   const donors: DonorUse[] = [];

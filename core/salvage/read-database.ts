@@ -7,7 +7,7 @@ import type { RandomAccess } from '../files/source.ts';
 import { parseRevision, type Revision } from '../snapshot/revision.ts';
 import { elementsOf, PageFile } from './page-file.ts';
 import { readLeaf } from './read-leaf.ts';
-import type { Records } from './records.ts';
+import type { Change, Records } from './records.ts';
 
 /** A bucket's contents. Keys are latin1 strings, one character per byte. */
 export type Entries = Map<string, Buffer>;
@@ -44,8 +44,8 @@ export interface DatabaseRemains {
   /** Whether the first tree is certainly the last commit. */
   readonly isLastCommit: boolean;
   readonly badMetas: number;
-  /** The hashes of some puts that are newer than the last commit's tree, and lie on pages outside it. */
-  readonly laterPuts: ReadonlySet<number>;
+  /** Scans the pages outside the trees for changes after a revision. They are not added to the records. */
+  readonly straysAfter: (revision: number) => AsyncIterable<Change>;
 }
 
 export interface ReadOptions {
@@ -54,14 +54,11 @@ export interface ReadOptions {
   readonly bit: number;
   /** Set to treat the root of the `key` bucket as damaged. */
   readonly ignoresRoot?: boolean | undefined;
-  /** Chooses the hashes for `laterPuts`. Without it, none are collected. */
-  readonly isWanted?: ((hash: number) => boolean) | undefined;
   /** Called for each page. It may throw to stop the reading. */
   readonly onBytes: (count: number) => void;
 }
 
 const deepest = 32;
-const mostLaterPuts = 10_000;
 
 /** Adds every change in the file to `records`. */
 export async function readDatabase(source: RandomAccess, options: ReadOptions): Promise<DatabaseRemains> {
@@ -69,7 +66,6 @@ export async function readDatabase(source: RandomAccess, options: ReadOptions): 
   const reader = new Reader(await PageFile.open(source, current?.pageBytes), options);
   const newest = current && (await reader.tree(current.root, options.bit));
   const trees = newest === undefined ? [] : [newest];
-  const laterPuts = await reader.laterPuts(newest);
   if (newest === undefined || newest.gaps.length > 0) {
     const root = older?.root === current?.root ? undefined : older?.root;
     let other = root === undefined ? undefined : await reader.tree(root, options.bit * 2);
@@ -78,7 +74,8 @@ export async function readDatabase(source: RandomAccess, options: ReadOptions): 
     if (newest !== undefined || other?.gaps.length !== 0) await reader.strays(trees[0]);
   }
   const isLastCommit = newest !== undefined && bad.length === 0;
-  return { pageBytes: reader.file.pageBytes, trees, isLastCommit, badMetas: bad.length, laterPuts };
+  const straysAfter = (revision: number) => reader.straysAfter(revision);
+  return { pageBytes: reader.file.pageBytes, trees, isLastCommit, badMetas: bad.length, straysAfter };
 }
 
 interface Bounds {
@@ -174,20 +171,13 @@ class Reader {
     }
   }
 
-  async laterPuts(tree: Tree | undefined): Promise<Set<number>> {
-    const { records, isWanted } = this.#options;
-    const hashes = new Set<number>();
-    if (tree === undefined || hasLostEnd(tree) || isWanted === undefined) return hashes;
+  async *straysAfter(revision: number): AsyncGenerator<Change, void, undefined> {
     for await (const { id, bytes } of this.#unused()) {
       const last = elementsOf(bytes).at(-1);
-      if (((last && parseRevision(bytes.subarray(last.start, last.keyEnd)))?.main ?? 0) <= tree.revision) continue;
-      for (const { main, hash } of readLeaf(records, bytes, this.#place(id * this.file.pageBytes, 0, 0)).changes)
-        if (main > tree.revision && isWanted(hash)) hashes.add(hash);
-      if (hashes.size >= mostLaterPuts) break;
+      if (((last && parseRevision(bytes.subarray(last.start, last.keyEnd)))?.main ?? 0) <= revision) continue;
+      const { changes } = readLeaf(this.#options.records, bytes, this.#place(id * this.file.pageBytes, 0, 0));
+      yield* changes.filter(({ main }) => main > revision);
     }
-    // A put with `ignore_value` repeats a value that the tree already has, and would be mistaken for the earlier put.
-    for (let id = 0; id < records.count && hashes.size > 0; id++) hashes.delete(records.get(id).hash);
-    return hashes;
   }
 
   async *#unused(): AsyncGenerator<{ readonly id: number; readonly bytes: Buffer }, void, undefined> {

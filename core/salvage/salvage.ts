@@ -10,12 +10,12 @@ import { segmentsAmong } from '../wal/segments.ts';
 import { consequencesOf } from './consequences.ts';
 import { gatherEvidence } from './evidence.ts';
 import { judge, type Judged } from './judge.ts';
-import { hasOutdatedRoot } from './outdated-root.ts';
 import { Records } from './records.ts';
 import { Replay } from './replay.ts';
 import { Scratch } from './scratch.ts';
 import { inspectLog } from './inspect-log.ts';
 import { writeSnapshot } from './write-snapshot.ts';
+import { hasWrongRoot } from './wrong-root.ts';
 
 /** The files to salvage from. The caller must keep them open until the resulting snapshot has been read. */
 export interface Remains {
@@ -82,12 +82,12 @@ async function attempt(remains: Remains, options: SalvageOptions, ignoresRoot: b
     ignoresRoot,
     onBytes: phase('reading the database'),
   });
-  // If the write of the root was lost, an old page may pose as the whole tree. The real leaves are then found by a scan.
+  // A page from another commit may pose as the whole tree. Without the root, a scan finds the real leaves.
   const againWithoutRoot = () => {
     undo.dispose();
     return attempt(remains, options, true);
   };
-  if (!ignoresRoot && evidence.own && (await hasOutdatedRoot(evidence.own, folder, phase('checking the tree'))))
+  if (!ignoresRoot && (await hasWrongRoot({ evidence, records, log, folder }, phase('checking the tree'))))
     return await againWithoutRoot();
   const replay = new Replay(records, evidence, log);
   const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;

@@ -146,6 +146,18 @@ describeEach(['3.4', '3.5'], ['3.5'])('salvaging etcd %s', (version) => {
     });
   });
 
+  test("is exact if the meta pages are lost and an old commit's root was reused for a later tree", async () => {
+    const { database = Buffer.alloc(0), log } = filesOf(worked);
+    const { consistentIndex = 0 } = await readSummary(inMemory('older', worked.older.at(-1) ?? Buffer.alloc(0)));
+    const name = 'consistent_index';
+    for (let at = database.indexOf(name); at >= 0; at = database.indexOf(name, at + 1))
+      database.writeBigUInt64BE(BigInt(consistentIndex), at + name.length);
+    database.fill(0, 0, 2 * 4096);
+    const { report, snapshot } = await salvaged(worked, { database, log });
+    expect(report.isExact).toBe(true);
+    expect(await restoredContent(version, snapshot, scratch)).toEqual(worked.truth);
+  });
+
   // Without --all, test every third kind of damage.
   const chosen = kinds.filter((_, at) => everything || at % 3 === seed);
   test.each(chosen)(

@@ -1,0 +1,68 @@
+/**
+ * Detects a tree whose pages belong to another commit than its consistent index does. A lost write leaves an older page
+ * in a tree, and bbolt reuses the pages of an old commit for newer ones. The replay can't be relied on to notice: it
+ * takes its state from that tree, and then goes wrong itself.
+ */
+import { readEntries } from '../wal/entries.ts';
+import type { WalFolder } from '../wal/read-wal.ts';
+import { possibleWrites } from '../wal/request.ts';
+import type { Evidence } from './evidence.ts';
+import { requestOf, type InspectedLog } from './inspect-log.ts';
+import { hasLostEnd, type Tree } from './read-database.ts';
+import { hashOf, type Records } from './records.ts';
+
+/** One misplaced put is proof enough, so a sample will do. */
+const mostPuts = 1000;
+
+interface Sources {
+  readonly evidence: Evidence;
+  readonly records: Records;
+  readonly log: InspectedLog;
+  readonly folder: WalFolder;
+}
+
+/**
+ * Whether the log has a put on the wrong side of the tree's index: before it although the tree lacks the put, or after
+ * it although the tree has the put. Only puts that occur once in the log are considered.
+ */
+export async function hasWrongRoot(sources: Sources, onBytes: (count: number) => void): Promise<boolean> {
+  const { own } = sources.evidence;
+  const tree = own?.trees[0];
+  if (tree === undefined || tree.index === 0 || sources.log.last === 0) return false;
+  const lacked = await putsAfter(tree, sources);
+  const held = own?.isLastCommit === true ? new Set<number>() : newestPutsIn(tree, sources);
+  if (lacked.size + held.size === 0) return false;
+  for await (const entry of readEntries(sources.folder)) {
+    if (entry.kind !== 'entry') continue;
+    onBytes(entry.data.length);
+    const misplaced = entry.index <= tree.index ? lacked : held;
+    const writes = possibleWrites(requestOf(entry));
+    if (writes.some((write) => write.kind === 'put' && misplaced.has(hashOf(write.key, write.value)))) return true;
+  }
+  return false;
+}
+
+/** The hashes of puts that are newer than the tree. An interrupted commit leaves such puts in a sound file too. */
+async function putsAfter(tree: Tree, { evidence, records, log }: Sources): Promise<Set<number>> {
+  const hashes = new Set<number>();
+  if (hasLostEnd(tree)) return hashes;
+  for await (const { hash } of evidence.own?.straysAfter(tree.revision) ?? []) {
+    if (log.timesPut(hash) === 1) hashes.add(hash);
+    if (hashes.size === mostPuts) break;
+  }
+  // A put with `ignore_value` repeats a value that the tree already has, and would be mistaken for the earlier put.
+  for (const id of hashes.size === 0 ? [] : evidence.changes) {
+    const { trees, hash } = records.get(id);
+    if (trees & tree.bit) hashes.delete(hash);
+  }
+  return hashes;
+}
+
+function newestPutsIn(tree: Tree, { evidence: { changes }, records, log }: Sources): Set<number> {
+  const hashes = new Set<number>();
+  for (let at = changes.length - 1; at >= 0 && hashes.size < mostPuts; at--) {
+    const { trees, hash } = records.get(changes.get(at) ?? 0);
+    if (trees & tree.bit && log.timesPut(hash) === 1) hashes.add(hash);
+  }
+  return hashes;
+}
