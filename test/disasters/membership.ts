@@ -60,9 +60,9 @@ export const membership: readonly Disaster[] = [
     cure: 'Rejoins it, and never starts it under the ID of the other.',
     runs: /^Ran: kubectl etcd member rejoin n3\n$/,
     injure: async (scene) => {
-      await scene.cluster.loseData('n3');
       const filter = (path: string) => !path.endsWith('.tmp');
-      await cp(scene.path('n2', 'data'), scene.path('n3', 'data'), { recursive: true, filter });
+      await cp(scene.path('n2', 'data'), scene.path('n3', 'copy'), { recursive: true, filter });
+      await scene.cluster.loseData('n3', scene.path('n3', 'copy'));
       await scene.cluster.untilHealthy('n1', 'n2');
     },
   },

@@ -5,8 +5,8 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync } from 'node:fs';
-import { mkdir, open, readFile, rename, rm, writeFile } from 'node:fs/promises';
+import { existsSync, renameSync } from 'node:fs';
+import { mkdir, open, readFile, rm, writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProcessDescription } from '../../agent/host/process.ts';
@@ -144,13 +144,14 @@ export class LocalCluster implements AsyncDisposable {
     await killDescribed(join(directory, 'etcd.json'));
   }
 
-  /** Kills etcd and deletes its data directory. */
-  async loseData(name: string): Promise<void> {
+  /** Kills etcd and deletes its data directory. @param replacement a directory that takes its place at once. */
+  async loseData(name: string, replacement?: string): Promise<void> {
     await this.killEtcd(name);
     // Move it away in one step, because the agent writes into a data directory as soon as it finds it empty.
     const data = join(this.member(name).directory, 'data');
     if (!existsSync(data)) return;
-    await rename(data, `${data}.lost`);
+    renameSync(data, `${data}.lost`);
+    if (replacement !== undefined) renameSync(replacement, data);
     await rm(`${data}.lost`, { recursive: true });
   }
 
