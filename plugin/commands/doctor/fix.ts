@@ -50,7 +50,7 @@ export async function fix(fixing: Fixing): Promise<Fixed> {
   const { flags, terminal } = fixing;
   const ran: Ran[] = [];
   for (;;) {
-    const last = await onceSettled(fixing);
+    const last = await onceSettled(fixing, ran.length > 0);
     const remedy = await nextRemedy(last.findings, ran, fixing);
     if (remedy === undefined) return { last, ran };
     const cluster = last.inspection.cluster.name;
@@ -66,9 +66,10 @@ export async function fix(fixing: Fixing): Promise<Fixed> {
 }
 
 /** Waits for members that are starting, so that a slow start isn't taken for a failure. */
-async function onceSettled({ inspectAndDiagnose, context: { signal } }: Fixing): Promise<Diagnosed> {
+async function onceSettled(fixing: Fixing, isAfterRemedy: boolean): Promise<Diagnosed> {
+  const { signal } = fixing.context;
   for (const endMs = performance.now() + settlesWithinMs; ;) {
-    const diagnosed = await inspectAndDiagnose();
+    const diagnosed = await (isAfterRemedy ? oncePermitted(fixing) : fixing.inspectAndDiagnose());
     const isStarting = diagnosed.inspection.nodes.some(({ details }) => {
       if (details instanceof Failure || details.member !== undefined || details.process?.state !== 'running')
         return false;
@@ -77,6 +78,16 @@ async function onceSettled({ inspectAndDiagnose, context: { signal } }: Fixing):
     const hasStopped = diagnosed.findings.some(({ rule }) => rule === 'quorum-lost');
     const isMoving = (isStarting && !hasStopped) || diagnosed.findings.some(({ rule }) => passing.has(rule));
     if (!isMoving || performance.now() > endMs) return diagnosed;
+    await sleep(500, undefined, { signal });
+  }
+}
+
+/** A remedy may have restarted the API server, which forbids requests until it has loaded its roles. */
+async function oncePermitted({ inspectAndDiagnose, context: { signal } }: Fixing): Promise<Diagnosed> {
+  for (const endMs = performance.now() + settlesWithinMs; ;) {
+    const diagnosed = await orFailure(inspectAndDiagnose());
+    if (!(diagnosed instanceof Failure)) return diagnosed;
+    if (diagnosed.reason !== 'forbidden' || performance.now() > endMs) throw diagnosed;
     await sleep(500, undefined, { signal });
   }
 }

@@ -1,9 +1,7 @@
-/**
- * Tests the `doctor --fix` loop with remedies that, at random, are refused, fail or succeed, but never fix anything.
- */
+/** Tests the `doctor --fix` loop with simulated remedies and inspections. */
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { exitCode, Failure } from '../../../../core/failure.ts';
+import { exitCode, Failure, orFailure } from '../../../../core/failure.ts';
 import { terminalInto } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { fix } from '../../../../plugin/commands/doctor/fix.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
@@ -45,4 +43,37 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
       expect(stopped !== undefined).toBe(allowed.length < accepted.length);
     }),
   );
+});
+
+test.each([
+  ['waits out a refusal after a remedy', ['broken', 'forbidden', 'healthy'], 'fixed'],
+  ['reports a refusal at once if no remedy has run', ['forbidden', 'healthy'], 'forbidden'],
+  ['reports any other failure after a remedy', ['broken', 'unauthorized', 'healthy'], 'unauthorized'],
+])('doctor --fix %s', async (_what, states, expected) => {
+  const inspection = inspected();
+  const terminal = terminalInto(() => undefined);
+  const finding = { severity: 'critical', rule: 'r', what: '', where: [], evidence: [], commands: [] } as const;
+  const coming = states.values();
+  const outcome = await orFailure(
+    fix({
+      flags: { yes: true, clusterName: inspection.cluster.name },
+      context: {
+        terminal,
+        environment: {},
+        signal: new AbortController().signal,
+        run: () => Promise.resolve(),
+        runCommand: () => Promise.resolve(exitCode.done),
+      },
+      open: () => Promise.reject(new Error('nothing connects')),
+      terminal,
+      inspectAndDiagnose: () => {
+        const state = coming.next().value ?? 'healthy';
+        if (state !== 'broken' && state !== 'healthy')
+          return Promise.reject(new Failure({ reason: state, what: 'no' }));
+        const findings = state === 'broken' ? [{ ...finding, remedies: [{ args: ['member', 'start'] }] }] : [];
+        return Promise.resolve({ inspection, findings });
+      },
+    }),
+  );
+  expect(outcome instanceof Failure ? outcome.reason : 'fixed').toBe(expected);
 });
