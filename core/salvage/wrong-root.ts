@@ -1,7 +1,7 @@
 /**
- * Detects a tree whose pages belong to another commit than its consistent index does. A lost write leaves an older page
- * in a tree, and bbolt reuses the pages of an old commit for newer ones. The replay can't be relied on to notice: it
- * takes its state from that tree, and then goes wrong itself.
+ * Detects a tree that contains pages from a different commit. This happens when a lost write leaves an old page in
+ * place, or when bbolt has reused an old commit's pages. The replay may not notice, because it takes its starting state
+ * from the same tree.
  */
 import { readEntries } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
@@ -22,8 +22,8 @@ interface Sources {
 }
 
 /**
- * Whether the log has a put on the wrong side of the tree's index: before it although the tree lacks the put, or after
- * it although the tree has the put. Only puts that occur once in the log are considered.
+ * Whether the tree lacks a put from before its consistent index, or contains one from after it. Considers only puts
+ * that occur once in the log.
  */
 export async function hasWrongRoot(sources: Sources, onBytes: (count: number) => void): Promise<boolean> {
   const { own } = sources.evidence;

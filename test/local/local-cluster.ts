@@ -144,7 +144,7 @@ export class LocalCluster implements AsyncDisposable {
     await killDescribed(join(directory, 'etcd.json'));
   }
 
-  /** Kills etcd and deletes its data directory. @param replacement a directory that takes its place at once. */
+  /** Kills etcd and deletes its data directory. @param replacement a directory to move into its place. */
   async loseData(name: string, replacement?: string): Promise<void> {
     await this.killEtcd(name);
     // Move it away in one step, because the agent writes into a data directory as soon as it finds it empty.

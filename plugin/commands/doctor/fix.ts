@@ -82,7 +82,7 @@ async function onceSettled(fixing: Fixing, isAfterRemedy: boolean): Promise<Diag
   }
 }
 
-/** A remedy may have restarted the API server, which forbids requests until it has loaded its roles. */
+/** A remedy may have restarted the API server, which answers 403 until it has loaded its roles. */
 async function oncePermitted({ inspectAndDiagnose, context: { signal } }: Fixing): Promise<Diagnosed> {
   for (const endMs = performance.now() + settlesWithinMs; ;) {
     const diagnosed = await orFailure(inspectAndDiagnose());
