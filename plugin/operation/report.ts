@@ -15,14 +15,18 @@ export async function printReport(parts: {
   readonly plan: Plan;
   readonly terminal: Terminal;
   readonly format: OutputFormat;
+  /** How long this command has been running the plan. */
+  readonly ranMs: number;
   readonly signal: AbortSignal;
 }): Promise<void> {
-  const { reach, plan, terminal, format, signal } = parts;
+  const { reach, plan, terminal, format, ranMs, signal } = parts;
   const { kept } = await operationOnNodes(reach, plan.id, signal);
   const journals = new Map([...kept].map(([node, { journal }]) => [node, journal]));
   const times = phaseTimes(plan, journals);
+  const journalMs = spanMs(times, times[0]?.phase.name ?? '', times.at(-1)?.phase.name ?? '');
   const took = {
-    wholeMs: spanMs(times, times[0]?.phase.name ?? '', times.at(-1)?.phase.name ?? ''),
+    // The journals cover earlier runs of a resumed operation, but not an upload before the first step.
+    wholeMs: journalMs === undefined ? undefined : Math.max(journalMs, ranMs),
     apiServerDownMs: spanMs(times, 'stop-control-plane', 'start-api-server'),
     etcdDownMs: spanMs(times, 'stop-etcd', 'check'),
   };

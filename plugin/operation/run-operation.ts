@@ -26,6 +26,7 @@ export async function runOperation(all: OperationRun): Promise<ExitCode> {
   const { reach, plan, context, states = new Map<string, StepState>(), format } = parts;
   const { terminal, signal } = context;
   await takeUp(reach, plan, { nodes: parts.takenUpOn ?? plan.nodes, by: plan.by, signal });
+  const begunMs = performance.now();
   try {
     using view = new OperationView(terminal, plan, signal);
     const run = { ...parts, everywhere: all.reach, view, signal };
@@ -34,8 +35,9 @@ export async function runOperation(all: OperationRun): Promise<ExitCode> {
     if (!(thrown instanceof StoppedInPhase)) throw thrown;
     throw await withdrawOrExplain(parts, thrown);
   }
+  const ranMs = Math.round(performance.now() - begunMs);
   const open = await close(reach, plan, parts.closedOn ?? plan.nodes, 'done', plan.by);
-  await printReport({ reach, plan, terminal, format, signal });
+  await printReport({ reach, plan, terminal, format, ranMs, signal });
   for (const failure of open.values()) throw notClosed(plan, failure, 'resume');
   return exitCode.done;
 }

@@ -3,6 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { doPath, filePath, operationPath, undoPath } from '../../../core/operation/paths.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
@@ -74,6 +75,24 @@ test('stores the sent file, and deletes it when the operation closes', async () 
   expect(code).toBe(0);
   expect(held).toEqual(['journal.jsonl', 'plan.json', 'snapshot.db']);
   expect(folder()).toEqual(['journal.jsonl', 'plan.json']);
+});
+
+test('the reported total includes the upload, which happens before the first step begins', async () => {
+  let uploadMs = 0;
+  await runOperation({
+    reach: await agents.reach(),
+    plan,
+    context: agents.context(),
+    format: 'json',
+    before: async () => {
+      const begunMs = performance.now();
+      await sleep(500);
+      await send(blocksOf(snapshot));
+      uploadMs = Math.floor(performance.now() - begunMs);
+    },
+  });
+  const { wholeMs } = JSON.parse(agents.screen.written.stdout) as { wholeMs: number };
+  expect(wholeMs).toBeGreaterThanOrEqual(uploadMs);
 });
 
 describe("the agent doesn't store", () => {
