@@ -2,7 +2,6 @@ import { readdir, readFile, readlink, realpath, rm, stat } from 'node:fs/promise
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf } from '../../core/failure.ts';
-import { shell } from '../../core/shell.ts';
 import { programVersion } from '../../core/version.ts';
 import type { Configuration } from '../configuration.ts';
 import { isThere } from '../host/fs/durable.ts';
@@ -11,13 +10,13 @@ import { readEnvironmentFile } from '../host/systemd/environment-file.ts';
 import { doze } from './doze.ts';
 import { isLeaving, leavingMark } from './leaving.ts';
 import { nodeName } from './node-name.ts';
-import { environmentFile, installedFile, unitName } from './places.ts';
+import { environmentFile, installedFile } from './places.ts';
 import { copyIdentity, hasIdentityFiles, identityFolder, identityVariables } from './pod-identity.ts';
 import { isInPlace, leaveProgram, linkCommand, type ProgramSource } from './program.ts';
 import { chooseResidence, type Residence } from './residence.ts';
 import { takeOver, whyNotTakenOver } from './take-over.ts';
+import { waitForAgent } from './wait-for-agent.ts';
 
-const answersWithinMs = 30_000;
 const pollEveryMs = 5_000;
 /** Restart the agent after this many failed checks in a row. */
 const silentPolls = 3;
@@ -209,19 +208,6 @@ async function countBridges(): Promise<number> {
     });
   // Processes may exit during the scan.
   return (await Promise.allSettled(checks)).filter((check) => check.status === 'fulfilled' && check.value).length;
-}
-
-async function waitForAgent(socketPath: string): Promise<void> {
-  const endMs = performance.now() + answersWithinMs;
-  while (!(await listens(socketPath))) {
-    if (performance.now() > endMs)
-      throw new Failure({
-        reason: 'resident-silent',
-        what: `it did not answer within ${answersWithinMs / 1000} s after it started`,
-        next: `on the node: ${shell`journalctl -u ${unitName}`}`,
-      });
-    await sleep(200);
-  }
 }
 
 function say(line: string): void {

@@ -1,5 +1,8 @@
 import { currentLink, environmentFile, programFolder, removedExit } from './places.ts';
 
+/** How long systemd waits for the agent to stop. */
+export const stopWithinSeconds = 30;
+
 /** The agent's unit. It depends only on the disk, and restarts after any exit except an uninstall. */
 export function unitText(stateDirectory: string): string {
   return `# Written by kubectl etcd install; kubectl etcd uninstall takes it away.
@@ -19,7 +22,7 @@ SuccessExitStatus=${removedExit}
 RestartPreventExitStatus=${removedExit}
 # Streams that are under way get time to end.
 KillMode=mixed
-TimeoutStopSec=30
+TimeoutStopSec=${stopWithinSeconds}
 # The last to be killed where memory runs out: it is there for bad days.
 OOMScoreAdjust=-950
 UMask=0077

@@ -1,0 +1,43 @@
+import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { unitText } from '../../../agent/install/unit.ts';
+import { waitForAgent } from '../../../agent/install/wait-for-agent.ts';
+
+let work: string;
+let socket: string;
+beforeEach(() => {
+  work = mkdtempSync(join(tmpdir(), 'wait-'));
+  socket = join(work, 'agent.sock');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+/** Makes 5 s pass whenever the clock is read, and reports each time. */
+function fastClock(onRead: (seconds: number) => void) {
+  let seconds = -5;
+  return jest.spyOn(performance, 'now').mockImplementation(() => {
+    onRead((seconds += 5));
+    return seconds * 1000;
+  });
+}
+
+test('waits for an agent that starts only after systemd has used up its time for stopping the previous one', async () => {
+  const stopSeconds = Number(/^TimeoutStopSec=(\d+)$/m.exec(unitText(work))?.[1]);
+  await using agent = createServer((connection) => connection.destroy());
+  using _clock = fastClock((seconds) => {
+    if (seconds === stopSeconds + 10) agent.listen(socket);
+  });
+  await waitForAgent(socket);
+  expect(agent.listening).toBe(true);
+});
+
+test("gives up on an agent that never answers, and points to the unit's log", async () => {
+  using _clock = fastClock(() => undefined);
+  await expect(waitForAgent(socket)).rejects.toMatchObject({
+    reason: 'resident-silent',
+    what: 'the agent did not answer within 60 s after it started',
+    next: 'on the node: journalctl -u kubectl-etcd-agent.service',
+  });
+});
