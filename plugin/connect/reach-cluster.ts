@@ -13,7 +13,7 @@ import { abortable } from './agent/dial-place.ts';
 import { reachFromNode, type OwnNode } from './agent/from-node.ts';
 import { reachDirectly } from './agent/reach-directly.ts';
 import { isBrokenExec, type Reach } from './agent/reach.ts';
-import { withFallback } from './agent/with-fallback.ts';
+import { openWithFallback } from './agent/with-fallback.ts';
 import type { ConnectionFlags, CommandContext } from './context.ts';
 import { isExpired, isSilence } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
@@ -165,7 +165,7 @@ function openOrBypassKubelet(
 ): Reach['open'] {
   return async (node, signal) => {
     if (!access.nodes.some(({ name }) => name === node.name)) return await through.open(node, signal);
-    const instead = async (thrown: unknown, wanted = signal) => {
+    const instead = async (thrown: unknown, wanted: AbortSignal) => {
       if (wanted.aborted || !(thrown instanceof Failure) || !isBrokenExec(thrown)) throw thrown;
       try {
         const stream = await openDirect(node, wanted);
@@ -176,7 +176,7 @@ function openOrBypassKubelet(
         throw thrown;
       }
     };
-    return await through.open(node, signal).then((exec) => withFallback(exec, instead), instead);
+    return await openWithFallback((wanted) => through.open(node, wanted), instead, signal);
   };
 }
 

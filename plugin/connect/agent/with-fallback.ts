@@ -5,6 +5,39 @@ import { Failure } from '../../../core/failure.ts';
 /** Long enough for a busy node to start `bridge`, and short enough to come before the session gives up. */
 const silentAfterMs = 6_000;
 
+type Instead = (thrown: unknown, signal: AbortSignal) => Promise<Duplex>;
+
+/**
+ * Opens an exec, and switches to `instead` if that fails or hangs. Before Kubernetes 1.30 the API server asks the
+ * kubelet before it answers, so a hung kubelet holds up the opening itself.
+ */
+export async function openWithFallback(
+  openExec: (signal: AbortSignal) => Promise<Duplex>,
+  instead: Instead,
+  signal: AbortSignal,
+): Promise<Duplex> {
+  const decided = new AbortController();
+  const wanted = AbortSignal.any([signal, decided.signal]);
+  const first = Promise.withResolvers<Duplex>();
+  const offer = (stream: Duplex) => {
+    if (decided.signal.aborted) stream.destroy();
+    decided.abort();
+    first.resolve(stream);
+  };
+  const silence = afterSilence(instead, wanted, offer);
+  openExec(wanted)
+    .finally(() => clearTimeout(silence))
+    .then(
+      (exec) => withFallback(exec, instead),
+      (thrown: unknown) => instead(thrown, wanted),
+    )
+    .then(offer, (thrown: unknown) => {
+      decided.abort();
+      first.reject(thrown);
+    });
+  return await first.promise;
+}
+
 /**
  * Returns a stream to the agent that switches to `instead` if `exec` fails or hangs before its first byte. Since
  * Kubernetes 1.30 the API server accepts an exec before it asks the kubelet, so a dead kubelet shows only on the open
@@ -12,7 +45,7 @@ const silentAfterMs = 6_000;
  *
  * An agent always speaks first. Writes wait until then, so no request can reach it twice.
  */
-export function withFallback(exec: Duplex, instead: (thrown: unknown, signal: AbortSignal) => Promise<Duplex>): Duplex {
+export function withFallback(exec: Duplex, instead: Instead): Duplex {
   const [near, far] = duplexPair({ allowHalfOpen: false });
   const decided = new AbortController();
   const { signal } = decided;
@@ -27,10 +60,7 @@ export function withFallback(exec: Duplex, instead: (thrown: unknown, signal: Ab
     near.once('close', () => chosen.destroy());
     far.pipe(chosen).pipe(far);
   };
-  const silence = setTimeout(() => {
-    // If this fails, the exec may still answer.
-    instead(new Failure({ reason: 'link-lost', what: 'the exec is silent' }), signal).then(join, () => undefined);
-  }, silentAfterMs);
+  const silence = afterSilence(instead, signal, join);
   signal.addEventListener('abort', () => clearTimeout(silence));
   near.once('close', () => {
     decided.abort();
@@ -43,4 +73,11 @@ export function withFallback(exec: Duplex, instead: (thrown: unknown, signal: Ab
     )
     .then(join, (thrown: unknown) => signal.aborted || near.destroy(thrown as Error));
   return near;
+}
+
+function afterSilence(instead: Instead, signal: AbortSignal, use: (stream: Duplex) => void): NodeJS.Timeout {
+  return setTimeout(() => {
+    // If this fails, the exec may still answer.
+    instead(new Failure({ reason: 'link-lost', what: 'the exec is silent' }), signal).then(use, () => undefined);
+  }, silentAfterMs);
 }

@@ -1,8 +1,8 @@
-import { afterEach, expect, jest, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
 import { duplexPair, type Duplex } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { withFallback } from '../../../../plugin/connect/agent/with-fallback.ts';
+import { openWithFallback, withFallback } from '../../../../plugin/connect/agent/with-fallback.ts';
 
 function open() {
   const [exec, behindExec] = duplexPair();
@@ -85,4 +85,55 @@ test('closes a connection that opens after the caller has given up', async () =>
   exec.destroy(broken);
   await once(direct, 'close');
   expect(direct.destroyed).toBe(true);
+});
+
+describe('while the exec is still opening', () => {
+  function opening() {
+    jest.useFakeTimers({ doNotFake: ['nextTick', 'queueMicrotask'] });
+    const accepted = Promise.withResolvers<Duplex>();
+    const openExec = jest.fn((_signal: AbortSignal) => accepted.promise);
+    const [direct] = duplexPair();
+    const instead = jest.fn<(thrown: unknown, signal: AbortSignal) => Promise<Duplex>>(() => Promise.resolve(direct));
+    const opened = openWithFallback(openExec, instead, new AbortController().signal);
+    return { opened, accepted, openExec, direct, instead };
+  }
+
+  test('switches after 6 s of silence, and cancels the exec', async () => {
+    const { opened, openExec, direct, instead } = opening();
+    await jest.advanceTimersByTimeAsync(5_999);
+    expect(instead).not.toHaveBeenCalled();
+    await jest.advanceTimersByTimeAsync(1);
+    expect(await opened).toBe(direct);
+    expect(openExec.mock.lastCall?.[0].aborted).toBe(true);
+  });
+
+  test('closes an exec that is accepted after the switch', async () => {
+    const { opened, accepted, direct } = opening();
+    await jest.advanceTimersByTimeAsync(6_000);
+    await opened;
+    const [exec] = duplexPair();
+    accepted.resolve(exec);
+    await once(exec, 'close');
+    expect(direct.destroyed).toBe(false);
+  });
+
+  test('keeps waiting for the exec if the direct connection fails', async () => {
+    const { opened, accepted, instead } = opening();
+    instead.mockRejectedValue(broken);
+    await jest.advanceTimersByTimeAsync(6_000);
+    const [exec, behindExec] = duplexPair();
+    accepted.resolve(exec);
+    behindExec.write('settings');
+    expect(await nextText(await opened)).toBe('settings');
+  });
+
+  test('reports a refusal, and makes no later attempt to get around it', async () => {
+    const { opened, accepted, instead } = opening();
+    const forbidden = new Error('forbidden');
+    instead.mockRejectedValueOnce(forbidden);
+    accepted.reject(forbidden);
+    await expect(opened).rejects.toBe(forbidden);
+    await jest.advanceTimersByTimeAsync(6_000);
+    expect(instead).toHaveBeenCalledTimes(1);
+  });
 });
