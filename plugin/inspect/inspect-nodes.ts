@@ -41,7 +41,8 @@ export async function inspectNodes(
   signal: AbortSignal,
   {
     hashes: hashed,
-    reachWithinMs = usuallyReachedMs,
+    // An exec that hangs needs time to switch to the direct connection.
+    reachWithinMs = reach.openDirect === undefined ? usuallyReachedMs : patientMs,
   }: { readonly hashes?: 'all'; readonly reachWithinMs?: number } = {},
 ): Promise<Inspection> {
   const sessions = new Map<string, AgentSession>();
