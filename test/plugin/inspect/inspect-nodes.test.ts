@@ -30,3 +30,21 @@ test('applies the connect timeout only to connecting, not to the response', asyn
   expect(nodes.map((node) => node.details)).toEqual([answer, expect.any(Failure)]);
   expect(nodes[1]?.details).toMatchObject({ reason: 'agent-silent' });
 });
+
+test('waits longer than the usual 3 s if a hanging exec can switch to a direct connection', async () => {
+  const open: Reach['open'] = async ({ name }, signal) => {
+    await sleep(3_200, undefined, { signal });
+    const [near, far] = duplexPair();
+    agentServer({ [detailsPath]: () => Promise.resolve({ json: answer }) }, name).emit('connection', far);
+    return near;
+  };
+  const reach: Reach = {
+    cluster: { name: 'prod-eu1', uid: undefined },
+    nodes: [{ name: 'cp1', addresses: [], agent: { pod: 'cp1', ready: true } }],
+    open,
+  };
+  const inspected = await Promise.all(
+    [reach, { ...reach, openDirect: open }].map((each) => inspectNodes(each, new AbortController().signal)),
+  );
+  expect(inspected.map(({ nodes }) => nodes[0]?.details)).toEqual([expect.any(Failure), answer]);
+});
