@@ -63,6 +63,7 @@ export function shopObjects({ image, path, node, job }: Shop): object[] {
     }),
     object('apps/v1', 'StatefulSet', 'db', {
       spec: {
+        serviceName: 'db',
         selector: { matchLabels: labels },
         template: { metadata: { labels }, spec: { ...pod, containers: [{ ...container, volumeMounts }] } },
         volumeClaimTemplates: [{ metadata: { name: 'data' }, spec: { ...volume, resources: { requests: storage } } }],
