@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { done } from '../local/expect-code.ts';
+import { done, expectCode } from '../local/expect-code.ts';
 import { eventually } from '../local/local-kubernetes.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../local/shop.ts';
 import { testAll } from '../local/tier.ts';
@@ -18,8 +18,9 @@ let original: unknown;
 const kubectl = (line: string) => stage.kubectl(...line.split(' '));
 const plugin = async (line: string) => done(await stage.plugin(line.split(' ')));
 const stored = async (key: string) => (await stage.lab.etcdctl('cp1', ['get', `/registry/${key}`])).stdout;
+const isOldLab = () => stage.lab.kubernetesVersion.includes('1.20.');
 const contents = async () => [
-  comparable(await kubectl(`get ${shopKinds} -n shop -o json`)),
+  comparable(whatComesBack(await kubectl(`get ${shopKinds} -n shop -o json`))),
   comparable(await kubectl('get namespace/shop pv/disk crd/widgets.example.com -o json')),
 ];
 
@@ -61,7 +62,10 @@ testAll(
     const { stdout } = await plugin('history secret/password -n shop');
     expect(stdout).toMatch(/ kubectl-create +log on cp\d +created\n.* deleted\n$/);
 
-    const { stderr } = await plugin('undelete namespace/shop');
+    const ran = await stage.plugin(['undelete', 'namespace/shop']);
+    const { stderr } = expectCode(ran, isOldLab() ? 1 : 0);
+    if (isOldLab())
+      expect(ran.stdout).toMatch(/Job migrate was not put back: it would run again[^]*statefulsets\/db created/);
     expect(stderr).toMatch(/^Using .* from: (etcd, )?log on cp\d(, etcd|, log on cp\d)*$/m);
     await expectAsBefore();
   },
@@ -93,6 +97,14 @@ testAll(
   caseMs,
 );
 
+/** Kubernetes 1.20 gives each service account a new token Secret, and can't take a Job back without running it. */
+function whatComesBack(json: string): string {
+  if (!isOldLab()) return json;
+  const { items } = JSON.parse(json) as { items: { kind: string; type?: string }[] };
+  const kept = items.filter(({ kind, type }) => kind !== 'Job' && type !== 'kubernetes.io/service-account-token');
+  return JSON.stringify(kept.map((item) => ({ ...item, secrets: undefined })));
+}
+
 async function create(...items: object[]): Promise<void> {
   const file = join(stage.work, 'list.json');
   writeFileSync(file, JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
@@ -121,7 +133,8 @@ async function expectAsBefore(): Promise<void> {
   expect(await inVolume('cat orders')).toBe('42\n');
   expect(await contents()).toEqual(original);
   expect(await stored('secrets/shop/password')).toContain('k8s:enc:');
-  // The Job is complete without having run again.
-  expect(await kubectl('get job migrate -n shop -o jsonpath={.status.succeeded}')).toBe('1');
+  // The Job has not run again.
+  if (isOldLab()) expect(await kubectl('get jobs -n shop -o name')).toBe('');
+  else expect(await kubectl('get job migrate -n shop -o jsonpath={.status.succeeded}')).toBe('1');
   expect(await kubectl('get pods -n shop -o name')).toBe('pod/db-0\n');
 }
