@@ -78,6 +78,9 @@ testAll(
     await plugin('store add undelete node:///var/backups/undelete');
     await plugin('schedule set undelete --store undelete --every 1d --increments 1m');
     await plugin('schedule run undelete');
+    // Each node starts a chain of its own. A full backup taken after the deletion would make the increments unnecessary.
+    for (const { name } of stage.lab.nodes)
+      await eventually(() => stage.shell(name, 'ls /var/backups/undelete/*.db.zst.json'), 150_000);
     await kubectl('create secret generic late -n shop --from-literal=added=after-the-full-backup');
     original = await contents();
     await deleteShop();
