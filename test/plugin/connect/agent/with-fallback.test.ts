@@ -91,7 +91,7 @@ describe('while the exec is still opening', () => {
   function opening() {
     jest.useFakeTimers({ doNotFake: ['nextTick', 'queueMicrotask'] });
     const accepted = Promise.withResolvers<Duplex>();
-    const openExec = jest.fn((_signal: AbortSignal) => accepted.promise);
+    const openExec = jest.fn<(signal: AbortSignal) => Promise<Duplex>>(() => accepted.promise);
     const [direct] = duplexPair();
     const instead = jest.fn<(thrown: unknown, signal: AbortSignal) => Promise<Duplex>>(() => Promise.resolve(direct));
     const opened = openWithFallback(openExec, instead, new AbortController().signal);
