@@ -7,7 +7,7 @@ import { stopWithinSeconds } from './unit.ts';
 
 const startWithinSeconds = 30;
 
-/** The keeper and `reside` may both restart the agent, so allow for a whole stop before the start. */
+/** The keeper and `reside` may restart the agent at the same time, so allow time for it to stop first. */
 const answerWithinSeconds = stopWithinSeconds + startWithinSeconds;
 
 /**

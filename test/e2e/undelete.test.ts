@@ -100,7 +100,7 @@ testAll(
   caseMs,
 );
 
-/** Kubernetes 1.20 gives each service account a new token Secret, and can't take a Job back without running it. */
+/** On Kubernetes 1.20, ignores service account tokens, which are regenerated, and Jobs, which `undelete` refuses. */
 function whatComesBack(json: string): string {
   if (!isOldLab()) return json;
   const { items } = JSON.parse(json) as { items: { kind: string; type?: string }[] };

@@ -14,7 +14,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(work, { recursive: true, force: true }));
 
-/** Makes 5 s pass whenever the clock is read, and reports each time. */
+/** Advances the clock by 5 s on every read, and passes the new time to `onRead`. */
 function fastClock(onRead: (seconds: number) => void) {
   let seconds = -5;
   return jest.spyOn(performance, 'now').mockImplementation(() => {
@@ -23,7 +23,7 @@ function fastClock(onRead: (seconds: number) => void) {
   });
 }
 
-test('waits for an agent that starts only after systemd has used up its time for stopping the previous one', async () => {
+test("keeps waiting when the previous agent takes systemd's full timeout to stop", async () => {
   const stopSeconds = Number(/^TimeoutStopSec=(\d+)$/m.exec(unitText(work))?.[1]);
   await using agent = createServer((connection) => connection.destroy());
   using _clock = fastClock((seconds) => {

@@ -127,7 +127,7 @@ describe('while the exec is still opening', () => {
     expect(await nextText(await opened)).toBe('settings');
   });
 
-  test('reports a refusal, and makes no later attempt to get around it', async () => {
+  test('reports a refusal, and does not try the direct connection later', async () => {
     const { opened, accepted, instead } = opening();
     const forbidden = new Error('forbidden');
     instead.mockRejectedValueOnce(forbidden);
