@@ -1,5 +1,6 @@
+import { wrongUsage } from '../../../core/failure.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { encryptToFlag, noEncryptionFlag, sshFlag, yesFlags } from '../flags.ts';
+import { encryptToFlag, noEncryptionFlag, outputFlag, sshFlag, yesFlags } from '../flags.ts';
 import type { InstallFlags } from './run-install.ts';
 
 export const install = defineCommand({
@@ -26,6 +27,8 @@ export const install = defineCommand({
     '--metrics <address>': 'Where each agent serves metrics: :2382 for everyone, or none; default: 127.0.0.1:2382',
     '--life <time>': { text: 'Validity period of the access file: 90d, 1y', default: '365d' },
     '--timeout <time>': { text: 'How long to wait for the next agent: 5m, or a number of seconds', default: '120' },
+    '--dry-run': 'Show the Kubernetes objects that would be applied, and change nothing',
+    ...outputFlag('yaml or json; needs --dry-run'),
     ...yesFlags('Enroll nodes that are new to the installation without asking'),
   },
   examples: {
@@ -34,6 +37,7 @@ export const install = defineCommand({
       'kubectl etcd install --backup-to s3://backups/prod-eu1 --every 2h',
     'Install them while the API server is down': 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
     'Add the machines of an external etcd': 'kubectl etcd install --ssh root@etcd1,root@etcd2,root@etcd3',
+    'Print the objects for review or for a policy engine': 'kubectl etcd install --dry-run -o yaml',
     'Use an image from your own registry':
       'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.1.0',
   },
@@ -43,6 +47,12 @@ export const install = defineCommand({
   },
   run: async ({ flags, context }: Given<InstallFlags>) => {
     const { ssh: destinations } = flags;
+    if (destinations !== undefined && (flags.dryRun === true || flags.output !== undefined))
+      throw wrongUsage({
+        reason: 'wrong-usage',
+        what: '--dry-run and --output show Kubernetes objects, and --ssh creates none',
+        next: 'kubectl etcd install --dry-run -o yaml',
+      });
     if (destinations !== undefined)
       return (await import('./run-install-by-ssh.ts')).runInstallBySsh({ destinations, flags, context });
     const { runInstall } = await import('./run-install.ts');

@@ -18,6 +18,7 @@ import { closedPorts } from './closed-ports.ts';
 import { defaultName } from './cluster-name.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
 import { Courier } from './courier.ts';
+import { dryRunFormat, showDryRun, type DryRunFlags } from './dry-run.ts';
 import { laterThan, dateOf } from './installed-at.ts';
 import { metricsFlag } from './metrics-flag.ts';
 import { checkedClusterName, installationObjects, templateIn } from './objects.ts';
@@ -29,7 +30,7 @@ import { sharedImage } from './shared-image.ts';
 import { timeoutFlag } from './timeout-flag.ts';
 import { isAgent, waitForAgents, type Agents } from './wait-for-agents.ts';
 
-export interface InstallFlags extends ConnectionFlags, BackupFlags, ConsentFlags {
+export interface InstallFlags extends ConnectionFlags, BackupFlags, ConsentFlags, DryRunFlags {
   readonly name?: string;
   readonly image?: string;
   /** The machines to log in to, for a cluster without an API server. */
@@ -57,6 +58,7 @@ export async function runInstall(options: {
   if (flags.name !== undefined) checkedClusterName(flags.name);
   checkBackupFlags(flags);
   checkConsentFlags(flags);
+  const format = dryRunFormat(flags);
   const config = loadKubeConfig(flags, context);
   const cluster = new Cluster(config, signal);
   using progress = new Progress(terminal, 'connecting to the API server');
@@ -73,25 +75,38 @@ export async function runInstall(options: {
     flags.name ?? present?.name ?? (await nameBySsh(apiServer)) ?? defaultName(config.getCurrentCluster()?.name, uid),
   );
 
-  progress.state(`installing the agents of ${clusterName} ${programVersion} on ${nodes.length} control-plane nodes`);
   await using stock = flags.image === undefined ? await ProgramStock.open() : undefined;
-  await using courier = stock && new Courier(cluster, stock, signal);
-  // Deliver through the old pods first, so that every node has the program before any agent is replaced.
-  courier?.setOut(nodes);
-  await courier?.allBack(progress);
   const onNodes = stock && {
     image: sharedImage(kinds, present?.program === undefined ? undefined : present.image),
     program: stock.program.name,
     machines: kinds,
   };
   const choices = { clusterName, image: flags.image, port, metrics, onNodes, isOpenShift };
-  const install = async (installedAt: string) => {
-    const objects = installationObjects({ ...choices, installedAt });
+  const installedAt = dateOf(choices, present);
+  if (format !== undefined) {
+    progress.end();
+    showDryRun(terminal, {
+      format,
+      clusterName,
+      nodes: nodes.map(({ name }) => name),
+      objects: installationObjects({ ...choices, installedAt }),
+      sendsProgram: stock !== undefined,
+      setsUpBackups: flags.backupTo !== undefined,
+    });
+    return exitCode.done;
+  }
+
+  progress.state(`installing the agents of ${clusterName} ${programVersion} on ${nodes.length} control-plane nodes`);
+  await using courier = stock && new Courier(cluster, stock, signal);
+  // Deliver through the old pods first, so that every node has the program before any agent is replaced.
+  courier?.setOut(nodes);
+  await courier?.allBack(progress);
+  const install = async (at: string) => {
+    const objects = installationObjects({ ...choices, installedAt: at });
     for (const object of objects) await cluster.apply(object);
     const template = templateIn(objects);
-    return waitForAgents({ cluster, template, installedAt, courier, progress, timeoutMs, signal });
+    return waitForAgents({ cluster, template, installedAt: at, courier, progress, timeoutMs, signal });
   };
-  const installedAt = dateOf(choices, present);
   let agents = await install(installedAt);
   // After a restore, the running agents may be newer than the DaemonSet and would refuse to be replaced.
   const newest = newestOf(agents.reports);

@@ -1,0 +1,61 @@
+/** `install --dry-run`: shows the objects that `install` would apply. */
+import { wrongUsage } from '../../../core/failure.ts';
+import type { KubernetesObject } from '../../connect/kubeconfig/client-node.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { renderTable } from '../../report/table.ts';
+import type { Terminal } from '../../report/terminal.ts';
+
+export interface DryRunFlags {
+  readonly dryRun?: boolean;
+  readonly output?: string;
+}
+
+type Format = 'table' | 'json' | 'yaml';
+
+/** @returns the format of the dry run, or undefined for a real install. @throws {Failure} exit code 2 */
+export function dryRunFormat({ dryRun, output }: DryRunFlags): Format | undefined {
+  const format = parseOutputFormat(output, ['json', 'yaml']);
+  if (dryRun === true) return format;
+  if (output === undefined) return undefined;
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: '--output needs --dry-run',
+    next: `kubectl etcd install --dry-run -o ${format}`,
+  });
+}
+
+export interface DryRun {
+  readonly format: Format;
+  readonly clusterName: string;
+  readonly nodes: readonly string[];
+  readonly objects: readonly KubernetesObject[];
+  /** Whether the plugin would send the program, because no image contains it. */
+  readonly sendsProgram: boolean;
+  readonly setsUpBackups: boolean;
+}
+
+export function showDryRun(terminal: Terminal, dryRun: DryRun): void {
+  terminal.print(objectsText(dryRun));
+  const besides = [
+    ...(dryRun.sendsProgram ? ["send the agent's program to the nodes"] : []),
+    'run the agent on each node as kubectl-etcd-agent.service',
+    'enroll the nodes and write an access file',
+    ...(dryRun.setsUpBackups ? ['set up backups and take the first one'] : []),
+  ];
+  terminal.note('Nothing was changed. Besides applying these objects, install would:');
+  for (const line of besides) terminal.note(`  ${line}`);
+}
+
+function objectsText({ format, objects, clusterName, nodes }: DryRun): string {
+  if (format === 'yaml') return objects.map((object) => formatValue(object, 'yaml')).join('---\n');
+  if (format === 'json') return formatValue({ apiVersion: 'v1', kind: 'List', items: objects }, 'json');
+  const table = renderTable<KubernetesObject>(
+    [
+      { header: 'kind', cell: ({ kind }) => kind ?? '' },
+      { header: 'namespace', cell: ({ metadata }) => metadata?.namespace ?? '' },
+      { header: 'name', cell: ({ metadata }) => metadata?.name ?? '' },
+    ],
+    objects,
+  );
+  return [`Would install the agents of ${clusterName} on ${nodes.join(', ')}`, '', ...table, ''].join('\n');
+}
