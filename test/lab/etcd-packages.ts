@@ -1,6 +1,6 @@
 /** Unpacks etcd and its tools from Debian's packages, for the static pod's image and for tests on the nodes. */
 import { copyFile, mkdir, readdir } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { basename, join, resolve } from 'node:path';
 import { cached } from './cache.ts';
 import { unpackPackages } from './packages.ts';
 import { etcdSuites } from './where.ts';
@@ -31,6 +31,18 @@ export async function etcdBinaries(version: EtcdVersion): Promise<EtcdBinaries> 
   const directory = programsIn(path);
   const names = (await readdir(directory)).sort();
   return { path, binaries: names.map((name) => join(directory, name)), nodeLayer: join(path, 'node') };
+}
+
+/** The same etcd without etcdctl and etcdutl. Tests still find those in /opt/lab, where the product doesn't look. */
+export async function withoutTools({ path, binaries, nodeLayer }: EtcdBinaries): Promise<EtcdBinaries> {
+  const alone = await cached({
+    name: `only-${basename(path)}`,
+    what: 'etcd without its tools',
+    async make({ directory }) {
+      for (const from of binaries) if (basename(from) === 'etcd') await copyFile(from, join(directory, 'etcd'));
+    },
+  });
+  return { path: alone, binaries: [join(alone, 'etcd')], nodeLayer };
 }
 
 /**

@@ -20,6 +20,8 @@ export interface LabShape {
   readonly kubernetes?: KubernetesRelease | undefined;
   /** A directory with binaries of other versions; see given-binaries.ts. */
   readonly binaries?: string | undefined;
+  /** Leaves etcdctl and etcdutl out of etcd's image, like RKE2's. */
+  readonly onlyEtcd?: boolean | undefined;
   /** Set if etcd runs on three machines of its own. */
   readonly externalEtcd?: ExternalSetup | undefined;
   /** Adds a worker node, a pod network, kube-proxy and CoreDNS. */
@@ -44,16 +46,16 @@ export function labShapeOf(argv: readonly string[]): LabShape {
   if (kubernetes !== undefined && values.binaries !== undefined) throw usage('use either --kubernetes or --binaries');
   if (externalEtcd !== undefined && (count !== '1' || probes !== 'health' || kubernetes === '1.20'))
     throw usage('--external-etcd takes one control-plane node, the default probes and Kubernetes 1.31 or later');
-  const { worker, 'virtual-ip': virtualIp } = values;
+  const { worker, 'virtual-ip': virtualIp, 'only-etcd': onlyEtcd } = values;
   if (virtualIp && !worker) throw usage('--virtual-ip needs --worker');
   if (worker && (externalEtcd !== undefined || kubernetes === '1.20'))
     throw usage('--worker needs stacked etcd and Kubernetes 1.31 or later');
   const binaries = values.binaries && resolve(values.binaries);
-  return { count: Number(count), etcd, probes, kubernetes, binaries, externalEtcd, worker, virtualIp };
+  return { count: Number(count), etcd, probes, kubernetes, binaries, onlyEtcd, externalEtcd, worker, virtualIp };
 }
 
 export function describeShape(shape: LabShape): string {
-  const { count, etcd, probes, kubernetes, binaries, externalEtcd, worker, virtualIp } = shape;
+  const { count, etcd, probes, kubernetes, binaries, onlyEtcd, externalEtcd, worker, virtualIp } = shape;
   const nodes = `${count} node${count === 1 ? '' : 's'}`;
   const bringsEtcd = binaries !== undefined && existsSync(resolve(binaries, 'etcd'));
   return [
@@ -62,6 +64,7 @@ export function describeShape(shape: LabShape): string {
     virtualIp && 'a virtual IP',
     kubernetes && `Kubernetes ${kubernetes}`,
     !bringsEtcd && `etcd ${etcd}`,
+    onlyEtcd && 'no etcd tools',
     externalEtcd && `external etcd (${externalEtcd})`,
     probes !== 'health' && `probes ${probes}`,
     binaries && `programs of ${binaries}`,
@@ -78,7 +81,8 @@ function parsed(argv: readonly string[]) {
   try {
     const text = { type: 'string' } as const;
     const options = { kubernetes: text, etcd: text, probes: text, binaries: text, 'external-etcd': text };
-    const switches = { worker: { type: 'boolean' }, 'virtual-ip': { type: 'boolean' } } as const;
+    const flag = { type: 'boolean' } as const;
+    const switches = { worker: flag, 'virtual-ip': flag, 'only-etcd': flag };
     return parseArgs({ args: [...argv], options: { ...options, ...switches }, allowPositionals: true });
   } catch (thrown) {
     throw usage(`up: ${messageOf(thrown)}`);

@@ -1,7 +1,7 @@
 /** Gets the lab's building blocks from the cache, building any that are missing. */
 import { baseSystem } from './base-system.ts';
 import { containerdSeed } from './containerd-seed.ts';
-import { etcdBinaries } from './etcd-packages.ts';
+import { etcdBinaries, withoutTools } from './etcd-packages.ts';
 import type { EtcdBinaries } from './etcd-packages.ts';
 import { givenEtcd, givenKubernetes } from './given-binaries.ts';
 import { kubernetesBinaries } from './kubernetes-build.ts';
@@ -20,10 +20,13 @@ export interface Parts {
 }
 
 /** Returns all parts for a lab of this shape. Takes minutes on a new machine, and no time once cached. */
-export async function parts(shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries' | 'worker'>): Promise<Parts> {
+export async function parts(
+  shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries' | 'onlyEtcd' | 'worker'>,
+): Promise<Parts> {
   await installPackages(labPackages);
   // Get etcd first: it takes seconds, so a machine that can't download packages fails early.
-  const etcd = await etcdOf(shape);
+  const complete = await etcdOf(shape);
+  const etcd = shape.onlyEtcd === true ? await withoutTools(complete) : complete;
   const base = await baseSystem();
   const kubernetes = await kubernetesOf(shape);
   const plain = { base, kubernetes, etcd, containerdSeed: await containerdSeed({ base, kubernetes, etcd }) };
