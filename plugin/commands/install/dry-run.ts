@@ -20,7 +20,7 @@ export function dryRunFormat({ dryRun, output }: DryRunFlags): Format | undefine
   throw wrongUsage({
     reason: 'wrong-usage',
     what: '--output needs --dry-run',
-    next: `kubectl etcd install --dry-run -o ${format}`,
+    next: 'kubectl etcd install --dry-run -o yaml',
   });
 }
 
