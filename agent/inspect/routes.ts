@@ -1,4 +1,5 @@
 import { Failure } from '../../core/failure.ts';
+import { clusterMarksPath } from '../../core/protocol/cluster-marks.ts';
 import { detailsPath, hashPath, type KeySpaceHash } from '../../core/protocol/inspection.ts';
 import { etcdQuery } from '../../core/protocol/paths.ts';
 import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
@@ -7,6 +8,7 @@ import { MemberClient } from '../etcd/member-client.ts';
 import { silentMember } from '../etcd/silent-member.ts';
 import { etcdMeant } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import { readClusterMarks } from './cluster-marks.ts';
 import { inspectNode, inspectOtherEtcd, type InspectionParts } from './inspect-node.ts';
 import { remainsRoutes } from './remains.ts';
 
@@ -18,6 +20,8 @@ export function inspectionRoutes(parts: InspectionParts): Routes {
   const { node } = parts.operations;
   return {
     ...remainsRoutes(parts.etcd, parts.operations),
+
+    [clusterMarksPath]: async () => ({ json: await readClusterMarks(parts.etcd, parts.operations) }),
 
     [detailsPath]: async ({ query }) => {
       const wanted = query.get(etcdQuery);

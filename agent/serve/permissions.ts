@@ -1,6 +1,7 @@
 import { accessPath, allPrefix, nodesPrefix } from '../../core/access/paths.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { refusal } from '../../core/failure.ts';
+import { clusterMarksPath } from '../../core/protocol/cluster-marks.ts';
 import { detailsPath, hashPath } from '../../core/protocol/inspection.ts';
 import { writesPath } from '../../core/protocol/key-changes.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
@@ -17,6 +18,7 @@ const readOnly: ReadonlySet<string> = new Set(
     path.logs,
     path.setBack,
     accessPath.state,
+    clusterMarksPath,
     detailsPath,
     hashPath,
     maintenancePath.history,

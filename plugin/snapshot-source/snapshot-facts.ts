@@ -1,13 +1,14 @@
 import { stat } from 'node:fs/promises';
 import type { Database } from '../../core/bbolt/database.ts';
+import { authoritiesInKey } from '../../core/certificates/cluster-authorities.ts';
 import { refusal, wrongUsage } from '../../core/failure.ts';
 import { openFile, type RandomAccess } from '../../core/files/source.ts';
-import { decodeObject } from '../../core/kubernetes/object.ts';
 import { shell } from '../../core/shell.ts';
 import type { FileHashes } from '../../core/snapshot/file/checksum.ts';
 import { readLiveBytes } from '../../core/snapshot/file/live-bytes.ts';
 import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
 import { verifySnapshot } from '../../core/snapshot/file/verify.ts';
+import { kubeSystemKey, uidOf } from '../../core/snapshot/keys/cluster-uid.ts';
 import { readKey, readValue } from '../../core/snapshot/keys/keyspace.ts';
 import { readStoredEncryption, type StoredEncryption } from '../../core/snapshot/keys/stored-encryption.ts';
 import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -41,6 +42,8 @@ export interface SnapshotFacts {
   readonly tokenHashes: readonly string[];
   /** The UID of the kube-system namespace, which identifies the cluster. */
   readonly clusterUid: string | undefined;
+  /** The Kubernetes CAs that the snapshot's ConfigMaps publish, each as its `identityOf`. */
+  readonly authorities?: readonly string[];
 }
 
 interface Reading {
@@ -101,7 +104,6 @@ export async function readSnapshotFacts(file: string, reading: Reading): Promise
 }
 
 // These assume the API server's default key prefix.
-const kubeSystemKey = '/registry/namespaces/kube-system';
 export const agentsKey = '/registry/daemonsets/kubectl-etcd/';
 const bootstrapKey = '/bootstrap/';
 const webhookKey = /^\/registry\/(?:validating|mutating)webhookconfigurations\/(.+)$/;
@@ -111,6 +113,7 @@ const mostNames = 100;
 async function readObjectFacts(source: RandomAccess, { progress, signal }: Reading) {
   const webhooks: string[] = [];
   const tokenHashes: string[] = [];
+  const authorities: string[] = [];
   let hasAgents = false;
   let liveKeys = 0;
   let clusterUid: string | undefined;
@@ -120,6 +123,7 @@ async function readObjectFacts(source: RandomAccess, { progress, signal }: Readi
     onLive: (key, value) => {
       liveKeys += 1;
       if (key === kubeSystemKey) clusterUid = uidOf(value);
+      authorities.push(...authoritiesInKey(key, value));
       hasAgents ||= key.startsWith(agentsKey);
       if (key.startsWith(bootstrapKey) && tokenHashes.length < mostNames)
         tokenHashes.push(key.slice(bootstrapKey.length));
@@ -127,19 +131,20 @@ async function readObjectFacts(source: RandomAccess, { progress, signal }: Readi
       if (name !== undefined && webhooks.length < mostNames) webhooks.push(name);
     },
   });
-  return { liveKeys, encryption, clusterUid, hasAgents, webhooks: webhooks.sort(), tokenHashes: tokenHashes.sort() };
+  return {
+    liveKeys,
+    encryption,
+    clusterUid,
+    authorities,
+    hasAgents,
+    webhooks: webhooks.sort(),
+    tokenHashes: tokenHashes.sort(),
+  };
 }
 
 export async function kubeSystemUid(database: Database): Promise<string | undefined> {
   const record = await readKey({ database, keys: [kubeSystemKey] });
   return record && uidOf(await readValue(database, record));
-}
-
-function uidOf(value: Buffer): string | undefined {
-  const stored = decodeObject(value);
-  if (stored.form === 'encrypted' || stored.form === 'other') return undefined;
-  const { metadata } = stored.object as { metadata?: { uid?: unknown } };
-  return typeof metadata?.uid === 'string' ? metadata.uid : undefined;
 }
 
 async function refuseFolder(file: string): Promise<void> {

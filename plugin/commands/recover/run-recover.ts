@@ -147,6 +147,7 @@ export async function byRestore(parts: {
   const { yes, clusterName, output } = flags;
   return await runRestore({
     given: file,
+    isJustSaved: true,
     flags: { bumpRevision: 'auto', nodes: onto, dead: flags.dead, ...defined({ yes, clusterName, output }) },
     context,
     open: () => Promise.resolve(reach),

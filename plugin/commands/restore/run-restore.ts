@@ -6,6 +6,7 @@ import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
 import { handOver } from '../../distributions/hand-over.ts';
+import { askClusterMarks } from '../../inspect/cluster-marks.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
@@ -18,6 +19,7 @@ import { planRestore } from '../../plans/restore/plan-restore.ts';
 import type { ReadyNode } from '../../plans/restore/ready-node.ts';
 import { assertSameCluster, goneMachines, nodesByRole, readyNodes } from '../../plans/restore/refusals.ts';
 import { risksOf } from '../../plans/restore/risks.ts';
+import { identityDoubt, needsMarks } from '../../plans/restore/whose-snapshot.ts';
 import { checkCanConsent } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -51,9 +53,11 @@ export async function runRestore(
     readonly inspectAgain?: (() => Promise<unknown>) | undefined;
     /** Set if the snapshot was salvaged from this node a moment ago. */
     readonly salvagedNode?: string | undefined;
+    /** Set if the snapshot was saved from one of the members a moment ago. */
+    readonly isJustSaved?: boolean | undefined;
   },
 ): Promise<ExitCode> {
-  const { given, flags, context, inspectAgain, salvagedNode } = options;
+  const { given, flags, context, inspectAgain } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const asked = parsePart(flags);
@@ -66,11 +70,11 @@ export async function runRestore(
   using progress = new Progress(terminal, `reading ${given}`);
   // A signature from outside this cluster proves nothing, since a forger could use their own key. Accept it only with
   // --different-cluster.
-  const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
+  const refused = flags.differentCluster === undefined ? doubts : doubts.filter((each) => each !== 'foreign');
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
-  const makePlan = () => inspectAndPlan({ asked, local, flags, context, open, progress, salvagedNode });
+  const makePlan = () => inspectAndPlan({ ...options, asked, local, open, progress });
   const planned = await makePlan();
-  const { plan, reach, snapshot, warnings, lost } = planned;
+  const { plan, reach, snapshot, warnings, lost, doubt } = planned;
   progress.end();
   const lines = planLines(planned);
   const before = async ({ node, does }: PlacedStep, onBytes: (done: number) => void) => {
@@ -85,6 +89,7 @@ export async function runRestore(
     format,
     flags,
     lines,
+    mind: doubt && `warning: ${doubt}`,
     inspectAgain,
     planAgain: async () => planLines(await makePlan()),
     document: { ...plan, compared: lost, warnings },
@@ -99,6 +104,7 @@ async function inspectAndPlan({
   open,
   progress,
   salvagedNode,
+  isJustSaved = false,
 }: Omit<Parameters<typeof runRestore>[0], 'given'> & {
   readonly asked: ReturnType<typeof parsePart>;
   readonly local: LocalSnapshot;
@@ -111,7 +117,15 @@ async function inspectAndPlan({
   progress.wait(`checking ${counted(reach.nodes.length, 'node')}`);
   const { nodeStates, unreached } = await inspectForOperation(reach, signal);
   const { cluster } = reach;
-  const assertOurs = () => assertSameCluster({ cluster, snapshot, differentCluster: flags.differentCluster });
+  const answering = nodeStates.map(({ node }) => node);
+  const identities = {
+    cluster,
+    snapshot,
+    marks: needsMarks({ cluster, snapshot }) ? await askClusterMarks(reach, answering, signal) : [],
+    isFromNodes: isJustSaved || salvagedNode !== undefined,
+    differentCluster: flags.differentCluster,
+  };
+  const assertOurs = () => assertSameCluster(identities);
   const handed = { ...snapshot, path: local.file, takenAt: snapshot.manifest?.time, assertOurs, progress };
   const handedOver = await handOver({ does: 'restore', snapshot: handed }, { reach, nodeStates, flags, context });
   if (handedOver !== undefined) throw handedOver;
@@ -122,19 +136,20 @@ async function inspectAndPlan({
   const part = choosePart(roles.asked, { ...roles, live });
   const { leftOut } = part;
   const nodes = readyNodes({
-    cluster,
-    snapshot,
+    ...identities,
+    canAsk: flags.yes !== true,
     nodeStates: roles.nodeStates,
     unreached: roles.unreached,
     roles,
     part,
-    differentCluster: flags.differentCluster,
   });
   const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes, Date.now());
   const missing = apiServerNodes.length > 0 ? [] : withoutApiServer(nodes, snapshot);
   const memberCount = nodes.length + leftOut.length;
   const losesNothing = hasEveryWrite(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
+  const doubt = identityDoubt(identities);
   const warnings = [
+    ...(doubt === undefined ? [] : [doubt]),
     ...(losesNothing ? [] : ofBump),
     ...missing.map(({ what, next }) => `${what}; ${next}`),
     ...risksOf(nodes, snapshot),
@@ -167,7 +182,7 @@ async function inspectAndPlan({
       }),
     ],
   });
-  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing };
+  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing, doubt };
 }
 
 /** Compares the snapshot with a responding member. If none responds, the restore still proceeds. */

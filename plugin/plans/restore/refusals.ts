@@ -2,7 +2,6 @@
 import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { shell } from '../../../core/shell.ts';
 import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
 import { hostAndPort } from '../../../core/url.ts';
 import {
@@ -16,11 +15,11 @@ import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import type { NodesByRole } from './api-server-nodes.ts';
 import type { Part } from './left-out.ts';
 import { readyNode, type ReadyNode } from './ready-node.ts';
+import { identityRefusals, type Identities } from './whose-snapshot.ts';
 
 export { goneMachines, nodesByRole } from './api-server-nodes.ts';
 
-export interface RestoreInspection {
-  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+export interface RestoreInspection extends Identities {
   readonly snapshot: SnapshotFacts;
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
@@ -28,8 +27,6 @@ export interface RestoreInspection {
   readonly roles?: Pick<NodesByRole, 'apiServerNodes' | 'refusals'>;
   /** Which nodes to restore. */
   readonly part: Part;
-  /** The value of `--different-cluster`: the cluster that the user says the snapshot is from. */
-  readonly differentCluster: string | undefined;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
@@ -101,54 +98,13 @@ function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[
   ];
 }
 
-type Identities = Pick<RestoreInspection, 'cluster' | 'snapshot' | 'differentCluster'>;
-
 /**
- * @throws {Failure} `different-cluster`, exit code 5, if the snapshot is from another cluster and the user hasn't
- * allowed that.
+ * @throws {Failure} `different-cluster` or `snapshot-cluster-unknown`, exit code 5, unless the snapshot is from this
+ * cluster or the user has allowed it.
  */
 export function assertSameCluster(identities: Identities): void {
   const reasons = identityRefusals(identities);
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
-}
-
-/**
- * Refuses a snapshot of another cluster. The UID of the kube-system namespace inside the snapshot identifies its
- * cluster.
- */
-function identityRefusals({ cluster, snapshot, differentCluster }: Identities): Failure[] {
-  const { clusterUid, manifest, file } = snapshot;
-  const of = manifest?.cluster.name ?? clusterUid;
-  const uid = clusterUid ?? manifest?.cluster.uid;
-  const taken = manifest === undefined ? '' : `, taken ${manifest.time.slice(0, 10)}`;
-  // If either UID is unknown, compare names. A snapshot with no identity at all is accepted.
-  const isAnonymous = uid === undefined && manifest === undefined;
-  const same =
-    uid === undefined || cluster.uid === undefined
-      ? isAnonymous || manifest?.cluster.name === cluster.name
-      : uid === cluster.uid;
-  if (same) {
-    if (differentCluster === undefined) return [];
-    return [
-      refusal({
-        reason: 'not-a-different-cluster',
-        what: `${file} is from this cluster, not from "${differentCluster}"`,
-        next: 'remove --different-cluster',
-      }),
-    ];
-  }
-  if (differentCluster !== undefined && (differentCluster === of || differentCluster === uid)) return [];
-  return [
-    refusal({
-      reason: 'different-cluster',
-      what: 'this snapshot is from another cluster',
-      why: [
-        `snapshot  ${of ?? 'unknown'} (kube-system ${uid?.slice(0, 8) ?? 'unknown'}${taken})`,
-        `cluster   ${cluster.name} (kube-system ${cluster.uid?.slice(0, 8) ?? 'unknown'})`,
-      ].join('\n'),
-      next: `nothing was touched; if you mean it: ${shell`--different-cluster ${of ?? uid ?? 'NAME'}`}`,
-    }),
-  ];
 }
 
 /**

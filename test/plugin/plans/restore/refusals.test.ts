@@ -307,22 +307,6 @@ describe('the check that a snapshot belongs to this cluster', () => {
       undefined,
     ],
     [
-      "refuses a different name if this cluster's UID is unknown",
-      anonymous,
-      test7.uid,
-      named('test7', test7.uid),
-      undefined,
-      'different-cluster',
-    ],
-    [
-      "refuses a snapshot without a manifest if this cluster's UID is unknown",
-      anonymous,
-      test7.uid,
-      undefined,
-      undefined,
-      'different-cluster',
-    ],
-    [
       "accepts another cluster's snapshot if --different-cluster gives its name",
       prod,
       test7.uid,

@@ -1,0 +1,56 @@
+/** Tells which cluster this node belongs to from its files alone, for an agent that never saw the cluster run. */
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { authoritiesInBundle } from '../../core/certificates/cluster-authorities.ts';
+import { defined } from '../../core/defined.ts';
+import { Failure, orFailure } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
+import type { ClusterMarks } from '../../core/protocol/cluster-marks.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { searchClusterUid } from '../../core/snapshot/keys/cluster-uid.ts';
+import { segmentsAmong } from '../../core/wal/segments.ts';
+import { filesOfMember } from '../etcd/tools/copy-member.ts';
+import { findApiServer } from '../host/api-server/api-server.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { readManifests } from '../host/static-pod/manifest-directory.ts';
+
+interface MemberOnNode {
+  readonly find: () => Promise<{ readonly etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'> }>;
+}
+
+/** The namespace is among a cluster's first writes, so it is usually found at once. */
+const searchedWithinMs = 5_000;
+/** Used if the API server's manifest is gone: most runbooks begin by moving it away. */
+const kubeadmAuthority = '/etc/kubernetes/pki/ca.crt';
+
+/** Leaves out whatever can't be read in time. */
+export async function readClusterMarks(etcd: MemberOnNode, host: HostNode): Promise<ClusterMarks> {
+  const [uid, authorities] = await Promise.all([orFailure(uidOnDisk(etcd, host)), orFailure(authoritiesOf(host))]);
+  return {
+    ...defined({ uid: uid instanceof Failure ? undefined : uid }),
+    authorities: authorities instanceof Failure ? [] : authorities,
+  };
+}
+
+async function uidOnDisk(etcd: MemberOnNode, { root }: HostNode): Promise<string | undefined> {
+  const { member, wal } = await filesOfMember((await etcd.find()).etcd, root);
+  const segments = segmentsAmong(await readdir(wal).catch(() => [])).map(({ file }) => join(wal, file));
+  const signal = AbortSignal.timeout(searchedWithinMs);
+  for (const path of [join(member, 'snap/db'), ...segments]) {
+    try {
+      await using source = await openFile(path);
+      const uid = await searchClusterUid(source, signal);
+      if (uid !== undefined) return uid;
+    } catch (thrown) {
+      if (signal.aborted) break;
+      // The next file may still be readable.
+      if (!(thrown instanceof Failure)) throw thrown;
+    }
+  }
+  return undefined;
+}
+
+async function authoritiesOf(host: HostNode): Promise<string[]> {
+  const server = await findApiServer(await readManifests(host.root), host);
+  return authoritiesInBundle(await host.root.readText(server?.pki.clientCa ?? kubeadmAuthority));
+}

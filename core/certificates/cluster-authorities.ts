@@ -1,0 +1,34 @@
+/** Identifies a cluster's Kubernetes CA, both in its ca.crt and among its objects, so that the two can be compared. */
+import { textAt } from '../kubernetes/fields.ts';
+import { decodeObject } from '../kubernetes/object.ts';
+import { parseCertificates } from './authority.ts';
+import { identityOf } from './identity.ts';
+
+/** The ConfigMaps in which the control plane publishes its CA, each with the entry that holds it. */
+const entryOfKey: ReadonlyMap<string, string> = new Map([
+  ['/registry/configmaps/kube-system/kube-root-ca.crt', 'ca.crt'],
+  ['/registry/configmaps/kube-system/extension-apiserver-authentication', 'client-ca-file'],
+]);
+
+/**
+ * The identities of the CAs in a PEM bundle; empty if it is unreadable. Skips a CA that signed another one in the
+ * bundle, because a company's root is shared by all of its clusters.
+ */
+export function authoritiesInBundle(pem: string): string[] {
+  try {
+    const all = parseCertificates(pem);
+    return all
+      .filter((each) => !all.some((other) => identityOf(other) !== identityOf(each) && other.verify(each.publicKey)))
+      .map(identityOf);
+  } catch {
+    return [];
+  }
+}
+
+/** The CAs that a key in etcd publishes. Empty for nearly every key. */
+export function authoritiesInKey(key: string, value: Buffer): string[] {
+  const entry = entryOfKey.get(key);
+  if (entry === undefined) return [];
+  const stored = decodeObject(value);
+  return 'object' in stored ? authoritiesInBundle(textAt(stored.object, 'data', entry) ?? '') : [];
+}

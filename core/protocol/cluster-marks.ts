@@ -1,0 +1,14 @@
+/** What a node's files say about the cluster that it belongs to. Needs neither etcd nor an API server. */
+import * as v from 'valibot';
+import { clusterUid } from './names.ts';
+import { shortText } from './values.ts';
+
+export const clusterMarksPath = '/v1/cluster-marks';
+
+export const clusterMarks = v.object({
+  /** The UID of the kube-system namespace, if it is readable in the member's files. */
+  uid: v.optional(clusterUid),
+  /** The Kubernetes CAs, each as its `identityOf`. */
+  authorities: v.array(shortText),
+});
+export type ClusterMarks = v.InferOutput<typeof clusterMarks>;

@@ -1,0 +1,69 @@
+import { describe, expect, test } from '@jest/globals';
+import type { ClusterMarks } from '../../../../core/protocol/cluster-marks.ts';
+import {
+  identityDoubt,
+  identityRefusals,
+  whoseSnapshot,
+  type Identities,
+} from '../../../../plugin/plans/restore/whose-snapshot.ts';
+import { manifestOf, prod, snapshotWith, test7 } from './facts.ts';
+
+const snapshot = snapshotWith({ clusterUid: prod.uid, authorities: ['prod-ca'], manifest: undefined });
+const late: Identities = { cluster: { name: 'kubernetes', uid: undefined }, snapshot, differentCluster: undefined };
+const files = (uid: string | undefined, ...authorities: string[]): ClusterMarks => ({ uid, authorities });
+const reasons = (more: Partial<Identities>) => identityRefusals({ ...late, ...more }).map(({ reason }) => reason);
+
+describe("when the cluster's UID is unknown", () => {
+  test.each<[whose: string, when: string, marks: ClusterMarks[]]>([
+    ['ours', "a node's files have its UID", [files(undefined), files(prod.uid)]],
+    ['ours', 'the UID matches and the CA was replaced', [files(prod.uid, 'new-ca')]],
+    ['ours', 'one node was wiped and started its own cluster', [files(test7.uid), files(prod.uid)]],
+    ['ours', 'the UID is lost and the CA matches', [files(undefined, 'prod-ca')]],
+    ['another', 'the files have another UID', [files(test7.uid)]],
+    ['another', 'the UID is lost and the CA differs', [files(undefined, 'test-ca')]],
+    ['unknown', 'the CA matches and the UID differs', [files(test7.uid, 'prod-ca')]],
+    ['unknown', 'the nodes have neither', [files(undefined)]],
+    ['unknown', 'the agents are too old to tell', []],
+  ])('the snapshot is %s if %s', (whose, _when, marks) => {
+    expect(whoseSnapshot({ ...late, marks })).toBe(whose);
+  });
+
+  test("a name counts only if it isn't the default, and the files don't contradict it", () => {
+    const named = (name: string, marks: ClusterMarks[] = []) =>
+      whoseSnapshot({
+        cluster: { name, uid: undefined },
+        snapshot: { ...snapshot, manifest: manifestOf({ name, uid: prod.uid }) },
+        marks,
+      });
+    expect([named('prod'), named('kubernetes'), named('prod', [files(test7.uid)])]).toEqual([
+      'ours',
+      'unknown',
+      'another',
+    ]);
+  });
+
+  test('a snapshot of unknown origin is left to a person, and refused in a script', () => {
+    expect(reasons({ canAsk: true })).toEqual([]);
+    expect(identityDoubt(late)).toMatch(/^it is unknown whether/);
+    const [refused] = identityRefusals(late);
+    expect(refused).toMatchObject({ reason: 'snapshot-cluster-unknown', exit: 5 });
+    expect(refused?.message).not.toContain('another cluster');
+    expect(refused?.next).toContain(`--different-cluster ${prod.uid}`);
+    expect(reasons({ differentCluster: prod.uid })).toEqual([]);
+    expect(reasons({ differentCluster: 'typo', canAsk: true })).toEqual(['snapshot-cluster-unknown']);
+  });
+
+  test("a snapshot that was just made from the nodes' data needs no proof", () => {
+    expect(reasons({ isFromNodes: true })).toEqual([]);
+  });
+
+  test('--different-cluster, which earlier versions required here, is still accepted', () => {
+    expect(reasons({ marks: [files(prod.uid)], differentCluster: prod.uid })).toEqual([]);
+  });
+});
+
+test("the same CA doesn't override a known UID, but the refusal mentions it", () => {
+  const [refused] = identityRefusals({ ...late, cluster: test7, marks: [files(test7.uid, 'prod-ca')], canAsk: true });
+  expect(refused?.reason).toBe('different-cluster');
+  expect(refused?.why).toContain('started empty');
+});
