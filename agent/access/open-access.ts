@@ -1,6 +1,8 @@
 import { join } from 'node:path';
 import type { Configuration } from '../configuration.ts';
 import { ownAddresses } from '../host/own-addresses.ts';
+import { nodeEtcd } from '../serve/node-etcd.ts';
+import { ReservedPorts } from '../serve/reserved-ports.ts';
 import { agentServer, type Routes } from '../serve/server.ts';
 import { TlsListener } from '../serve/tls-listener.ts';
 import { AgentAccess } from './access.ts';
@@ -64,6 +66,7 @@ export async function openAccess(
     ),
   );
   const http2 = agentServer(routes, node);
+  const reserved = new ReservedPorts(nodeEtcd(configuration));
   const listener = new TlsListener({
     node,
     host,
@@ -72,7 +75,10 @@ export async function openAccess(
     credentials: () => access.credentials(),
     isRevoked: (serial) => access.isRevoked(serial),
     readyForPeople: missed.asked,
+    portOwner: () => reserved.ownerOf(port),
   });
+  const ended = new AbortController();
+  await reserved.watch(() => listener.releaseIfReserved(), ended.signal);
   access.onChange(() => {
     if (access.isEnrolled) listener.refresh();
   });
@@ -81,7 +87,6 @@ export async function openAccess(
   void missed.asked.then(() => {
     if (missed.problem !== undefined) say(`${missed.problem.what}: ${missed.problem.why ?? ''}`);
   });
-  const ended = new AbortController();
   const keeping = keepAccess({
     access,
     peers,

@@ -1,10 +1,13 @@
 import { Failure, orFailure } from '../../core/failure.ts';
+import type { Installer } from '../../core/protocol/messages.ts';
 import { shell } from '../../core/shell.ts';
 import { isLoopback } from '../../core/url.ts';
 import { findApiServer } from './api-server/api-server.ts';
 import { chooseEtcd, type Candidate, type Choice } from './choose-etcd.ts';
+import { installerOfPod } from './distributions/installer-of.ts';
 import { k0sEtcd } from './distributions/k0s.ts';
 import { k3sEtcd } from './distributions/k3s.ts';
+import { rancherServersOn } from './distributions/rancher-folder.ts';
 import type { HostNode } from './fs/root.ts';
 import type { EtcdHost, EtcdOnHost, EtcdSetUp } from './host.ts';
 import type { OtherEtcds } from './other-etcds.ts';
@@ -41,6 +44,27 @@ export async function detectEtcd(options: DetectOptions): Promise<EtcdHost> {
   };
 }
 
+export interface NodeSurvey {
+  readonly installers: readonly Installer[];
+  readonly etcds: readonly Pick<Candidate, 'source' | 'found'>[];
+}
+
+/** Lists every etcd that is configured on this node, running or not, and the installers that may start one. */
+export async function surveyNode({ root, node, processDirectory }: DetectOptions): Promise<NodeSurvey> {
+  if (processDirectory !== undefined) {
+    const found = await orFailure(processEtcd({ root, folder: processDirectory }).find());
+    return { installers: [], etcds: [{ source: processDirectory, found }] };
+  }
+  const on = { root, node };
+  const [manifests, units, servers] = await Promise.all([readManifests(root), systemdEtcds(on), rancherServersOn(on)]);
+  const candidates = await candidatesOn(manifests, units, on);
+  const stopped = units.filter(({ source }) => !candidates.some((candidate) => candidate.source === source));
+  return {
+    installers: [...servers, ...(manifests?.pods ?? []).flatMap(({ pod }) => installerOfPod(pod, node) ?? [])],
+    etcds: [...candidates, ...(await readAll(stopped))],
+  };
+}
+
 async function candidatesOn(
   manifests: Manifests | undefined,
   units: Awaited<ReturnType<typeof systemdEtcds>>,
@@ -50,11 +74,11 @@ async function candidatesOn(
   // If there is a static pod, consider only running units: many systems ship an unused one.
   let found: readonly EtcdSetUp[] = [...pods, ...units.filter(({ isRunning }) => pods.length === 0 || isRunning)];
   for (const find of [dockerEtcds, k3sEtcd, k0sEtcd]) if (found.length === 0) found = await find(on);
-  return Promise.all(
-    found.map(async (each) => {
-      return { ...each, found: await orFailure(each.host.find()) };
-    }),
-  );
+  return await readAll(found);
+}
+
+function readAll(setUps: readonly EtcdSetUp[]): Promise<Candidate[]> {
+  return Promise.all(setUps.map(async (each) => ({ ...each, found: await orFailure(each.host.find()) })));
 }
 
 /** The chosen etcd, with warnings about the node's other etcds. */

@@ -2,11 +2,14 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { messageOf } from '../../core/failure.ts';
 import type { MetricsPlace } from '../../core/protocol/metrics-place.ts';
+import { scaled } from '../../core/time-scale.ts';
 
 /** Cache metrics for this long, so that frequent scrapes put no extra load on etcd. */
 const freshForMs = 5_000;
 /** Retry interval for a busy port. The agent in the pod and the one on the host may overlap. */
-const listenAgainMs = 10_000;
+const listenAgainMs = scaled(10_000);
+/** A port that stays busy belongs to another program, and we must not take it while that program restarts. */
+const attempts = 6;
 
 /** Serves metrics over plain HTTP on a port of its own, on loopback by default. They contain sizes, ages and names of schedules, but no secrets. */
 export class MetricsListener {
@@ -32,10 +35,10 @@ export class MetricsListener {
     return this.#problem;
   }
 
-  /** Listens, retrying while the port is taken. Resolves once it is listening or `signal` aborts. */
+  /** Listens, retrying for a minute if the port is taken. Resolves once it listens, gives up, or `signal` aborts. */
   async listen({ host, port }: MetricsPlace, signal: AbortSignal): Promise<void> {
     signal.addEventListener('abort', () => this.#server.close(() => undefined), { once: true });
-    while (!signal.aborted) {
+    for (let attempt = 1; attempt <= attempts && !signal.aborted; attempt += 1) {
       try {
         await new Promise<void>((resolve, reject) => {
           this.#server.once('error', reject);
@@ -51,6 +54,7 @@ export class MetricsListener {
         await sleep(listenAgainMs, undefined, { signal, ref: false }).catch(() => undefined);
       }
     }
+    if (this.#problem !== undefined) this.#problem += '; choose another port with kubectl etcd install --metrics';
   }
 
   /** The actual port, which the kernel chooses in tests. */

@@ -1,9 +1,16 @@
-import { metricsPlace } from '../../core/protocol/metrics-place.ts';
+import { metricsPlace, type MetricsPlace } from '../../core/protocol/metrics-place.ts';
+import { shell } from '../../core/shell.ts';
+import { ReservedPorts } from '../serve/reserved-ports.ts';
 import { MetricsListener } from './metrics-listener.ts';
 import type { SignalParts } from './read-signals.ts';
 
+const usualPort = 2382;
+/** Replaces the usual port where etcd needs that, as on k3s and RKE2. */
+const sparePort = 2388;
+
 /**
- * Serves metrics if an address is configured. The collecting code is loaded on the first scrape.
+ * Serves metrics if an address is configured, but never on a port that etcd or its installer needs. The collecting code
+ * is loaded on the first scrape.
  * @returns a function that gives the current warnings.
  */
 export function openMetrics(
@@ -14,10 +21,43 @@ export function openMetrics(
   if (address === undefined) return () => [];
   const place = metricsPlace(address);
   if (place === undefined) return () => [`no metrics: "${address}" is not an address with a port`];
-  const listener = new MetricsListener(async () => {
+  const collect = async () => {
     const [{ readSignals }, { registryOf }] = await Promise.all([import('./read-signals.ts'), import('./gauges.ts')]);
     return await registryOf(parts.operations.node, await readSignals(parts)).metrics();
-  });
-  void listener.listen(place, signal);
-  return () => (listener.problem === undefined ? [] : [listener.problem]);
+  };
+  const reserved = new ReservedPorts(parts.etcd);
+  let chosen: ChosenPort = {};
+  let listener: MetricsListener | undefined;
+  let moved = new AbortController();
+  void reserved.watch(() => {
+    const before = chosen.port;
+    chosen = choosePort(place, reserved);
+    if (chosen.port === before) return;
+    moved.abort();
+    moved = new AbortController();
+    listener = undefined;
+    if (chosen.port === undefined) return;
+    listener = new MetricsListener(collect);
+    void listener.listen({ host: place.host, port: chosen.port }, AbortSignal.any([signal, moved.signal]));
+  }, signal);
+  return () => [listener?.problem ?? chosen.warning].filter((warning) => warning !== undefined);
+}
+
+interface ChosenPort {
+  readonly port?: number;
+  readonly warning?: string;
+}
+
+export function choosePort({ host, port }: MetricsPlace, reserved: Pick<ReservedPorts, 'ownerOf'>): ChosenPort {
+  const owner = reserved.ownerOf(port);
+  if (owner === undefined) return { port };
+  if (port !== usualPort || reserved.ownerOf(sparePort) !== undefined)
+    return { warning: `no metrics: ${owner} needs port ${port}; choose another with kubectl etcd install --metrics` };
+  // Nobody has asked for the default address, so moving it needs no warning.
+  if (host === '127.0.0.1') return { port: sparePort };
+  const address = `${host === '::' ? '' : host.includes(':') ? `[${host}]` : host}:${sparePort}`;
+  return {
+    port: sparePort,
+    warning: `metrics are on port ${sparePort}, because ${owner} needs ${port}. Point Prometheus there, and run: ${shell`kubectl etcd install --metrics ${address}`}`,
+  };
 }

@@ -4,7 +4,7 @@ import type { Configuration } from '../configuration.ts';
 import type { TlsCredentials } from '../grpc/session.ts';
 import { chooseCredentials } from '../host/credentials.ts';
 import { DamageMark } from '../host/damage-mark.ts';
-import { detectEtcd } from '../host/detect.ts';
+import { detectEtcd, surveyNode } from '../host/detect.ts';
 import { HostRoot } from '../host/fs/root.ts';
 import { openScratchFile } from '../host/fs/scratch-file.ts';
 import type { EtcdHost } from '../host/host.ts';
@@ -32,6 +32,7 @@ export function nodeEtcd(told: Told): NodeEtcd {
     damage,
     remote: async () => ({ ...(await remoteMember({ root, node })), openScratch }),
     find: async () => (await host()).find(),
+    survey: () => surveyNode({ root, node, processDirectory }),
     process: async () => (await host()).state(),
     endpoint: async () => {
       const { etcd, tls } = await (await host()).find();

@@ -31,6 +31,7 @@ import { openLiveKeys, type OpenKeys } from '../etcd/live-keys.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
 import type { DamageMark } from '../host/damage-mark.ts';
+import type { NodeSurvey } from '../host/detect.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import type { Reply, Routes } from './server.ts';
 
@@ -49,6 +50,8 @@ export interface NodeEtcd {
   logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
   /** Whether its database failed the page check. Only kept for the cluster's own etcd. */
   readonly damage?: DamageMark | undefined;
+  /** Lists all etcds and installers on this node. */
+  readonly survey?: () => Promise<NodeSurvey>;
   /** Selects another etcd on this node by address, unit or manifest. Absent in local mode. */
   readonly named?: (wanted: string) => NodeEtcd;
 }

@@ -5,7 +5,7 @@ import { createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from 'node:tls';
 import type { DialCredentials } from '../../core/access/dial.ts';
 import { readCertificate } from '../../core/access/read-certificate.ts';
-import { Failure, messageOf, systemCode } from '../../core/failure.ts';
+import { Failure, messageOf, systemCode, type FailureDetails } from '../../core/failure.ts';
 import { HalfOpen } from './half-open.ts';
 
 export interface TlsListenerOptions {
@@ -19,6 +19,8 @@ export interface TlsListenerOptions {
   readonly isRevoked: (serial: string) => boolean;
   /** Until this resolves, only agents are served and users wait. */
   readonly readyForPeople?: Promise<unknown>;
+  /** Who else needs the port, if anybody does. The listener stays closed meanwhile. */
+  readonly portOwner?: () => string | undefined;
   readonly idleMs?: number;
 }
 
@@ -94,6 +96,13 @@ export class TlsListener {
     if (!this.#open.listening && this.#again === undefined) this.#listen(this.#options.host);
   }
 
+  /** Stops listening if `portOwner` now names somebody. Open connections stay, since they don't block the port. */
+  releaseIfReserved(): void {
+    if (!this.#open.listening || this.#options.portOwner?.() === undefined) return;
+    this.#open.close();
+    this.#listen(this.#options.host);
+  }
+
   /** Closes connections whose certificate is revoked or expired. */
   dropUntrusted(nowMs: number): void {
     for (const [socket, { serial, expiresAtMs }] of this.#trusted)
@@ -129,7 +138,9 @@ export class TlsListener {
 
   #listen(host: string): void {
     this.#again = undefined;
-    this.#open.listen({ host, port: this.#options.port });
+    const owner = this.#options.portOwner?.();
+    if (owner === undefined) this.#open.listen({ host, port: this.#options.port });
+    else this.#retry({ why: `${owner} needs it`, next: 'choose another port with kubectl etcd install --port' });
   }
 
   /**
@@ -139,13 +150,19 @@ export class TlsListener {
   #later(error: Error): void {
     const noIPv6 = ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL'].includes(systemCode(error) ?? '');
     if (noIPv6 && this.#options.host === '::') return this.#listen('0.0.0.0');
+    this.#retry({
+      why: messageOf(error),
+      next: `ss -ltnp on that node shows what listens there; kubectl etcd install --port chooses another`,
+      cause: error,
+    });
+  }
+
+  #retry(details: Pick<FailureDetails, 'why' | 'next' | 'cause'>): void {
     this.#problem = new Failure({
       reason: 'port-unavailable',
       what: `the agent cannot listen on port ${this.#options.port}`,
       node: this.#options.node,
-      why: messageOf(error),
-      next: `ss -ltnp on that node shows what listens there; kubectl etcd install --port chooses another`,
-      cause: error,
+      ...details,
     });
     this.#again = setTimeout(() => this.#listen(this.#options.host), listenAgainAfterMs);
     this.#again.unref();

@@ -23,6 +23,18 @@ export async function rancherFolder(product: Product, { root, node }: HostNode):
   );
 }
 
+/** The products whose server is set up here, even if it has never started etcd or its data was moved away. */
+export async function rancherServersOn(on: HostNode): Promise<Product[]> {
+  const found: Product[] = [];
+  for (const product of ['k3s', 'rke2'] as const) {
+    const sign =
+      (await findUnit(on.root, serverUnit[product])) ??
+      (await on.root.namesIn(posix.join(await rancherFolder(product, on), 'server')).catch(() => undefined));
+    if (sign !== undefined) found.push(product);
+  }
+  return found;
+}
+
 async function serverCommand(product: Product, { root, node }: HostNode) {
   const file = await findUnit(root, serverUnit[product]);
   const service = file === undefined ? undefined : await readService(file, { root, node }).catch(() => undefined);

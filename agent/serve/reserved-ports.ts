@@ -1,0 +1,79 @@
+/**
+ * The ports that the agent must leave alone. That a port is free says nothing: etcd may be restarting, and would then
+ * exit with "address already in use".
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../core/failure.ts';
+import type { Installer } from '../../core/protocol/messages.ts';
+import { scaled } from '../../core/time-scale.ts';
+import type { EtcdOptions } from '../host/options/flags.ts';
+import type { NodeEtcd } from './routes.ts';
+
+const checkEveryMs = scaled(10_000);
+/** A hung container runtime or disk must not keep the agent from opening its ports. */
+const firstCheckWithinMs = 3_000;
+
+const etcdDefaults = [2379, 2380];
+/** 2399, 2400 and 2402 belong to a temporary etcd that runs while the server starts (k3s, pkg/etcd/etcd.go). */
+const rancherPorts = [2381, 2382, 2399, 2400, 2402, 6443, 6444];
+/** Ports that an installer may open, although no file on the node names them yet. */
+const installerPorts: Partial<Record<Installer, { readonly name: string; readonly ports: readonly number[] }>> = {
+  k3s: { name: 'k3s', ports: rancherPorts },
+  rke2: { name: 'RKE2', ports: [...rancherPorts, 9345] },
+  // Three etcds (main, events, Cilium) and their managers (kops, pkg/wellknownports).
+  kops: { name: 'kOps', ports: [2381, 2382, 3991, 3992, 3994, 3995, 3996, 3997, 4001, 4002, 4003] },
+  openshift: { name: 'OpenShift', ports: [9978, 9979, 9980] },
+};
+
+export class ReservedPorts {
+  readonly #etcd: Pick<NodeEtcd, 'survey'>;
+  /** An owner is never forgotten, because a static pod is stopped by moving its manifest away. */
+  readonly #byOwner = new Map<string, readonly number[]>();
+
+  constructor(etcd: Pick<NodeEtcd, 'survey'>) {
+    this.#etcd = etcd;
+  }
+
+  /** Who needs this port, such as `k3s`; undefined if the agent may use it. */
+  ownerOf(port: number): string | undefined {
+    const [owner] = [...this.#byOwner].find(([, ports]) => ports.includes(port)) ?? [];
+    return owner ?? (etcdDefaults.includes(port) ? 'etcd' : undefined);
+  }
+
+  /**
+   * Reads the node's configuration now, and again every 10 s until `signal` aborts. Resolves after the first reading,
+   * or after 3 s. Never rejects.
+   * @param onRead called after each reading.
+   */
+  async watch(onRead: () => void, signal: AbortSignal): Promise<void> {
+    const first = Promise.withResolvers<undefined>();
+    const late = setTimeout(() => first.resolve(undefined), firstCheckWithinMs);
+    void (async () => {
+      while (!signal.aborted) {
+        await this.#read();
+        first.resolve(undefined);
+        onRead();
+        await sleep(checkEveryMs, undefined, { signal, ref: false }).catch(() => undefined);
+      }
+    })();
+    await first.promise;
+    clearTimeout(late);
+  }
+
+  /** Whatever can't be read keeps the ports that it had. */
+  async #read(): Promise<void> {
+    const { installers = [], etcds = [] } = (await this.#etcd.survey?.().catch(() => undefined)) ?? {};
+    for (const { name, ports } of installers.flatMap((installer) => installerPorts[installer] ?? []))
+      this.#byOwner.set(name, ports);
+    for (const { source, found } of etcds)
+      if (!(found instanceof Failure) && found.inEffect !== undefined)
+        this.#byOwner.set(`the etcd of ${source}`, portsIn(found.inEffect));
+  }
+}
+
+/** Ignores addresses: the agent often listens on all of them. */
+function portsIn(options: EtcdOptions): number[] {
+  return [...options]
+    .filter(([name]) => name.endsWith('-urls'))
+    .flatMap(([, urls]) => [...urls.matchAll(/:(\d+)\/?\s*(?:,|$)/g)].map(([, port]) => Number(port)));
+}
