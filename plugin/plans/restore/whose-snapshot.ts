@@ -27,7 +27,7 @@ function uidOf({ clusterUid, manifest }: Origins['snapshot']): string | undefine
   return clusterUid ?? manifest?.cluster.uid;
 }
 
-/** Whether the nodes' files could add anything to what the connection says about the cluster. */
+/** Whether to read the nodes' files: the snapshot has a UID, and the cluster's is unknown or different. */
 export function needsMarks({ cluster, snapshot }: Origins): boolean {
   const uid = uidOf(snapshot);
   return uid !== undefined && uid !== cluster.uid;
