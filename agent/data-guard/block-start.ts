@@ -1,7 +1,7 @@
 import { lstat, mkdir, open, readdir, readFile, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemCode } from '../../core/failure.ts';
-import { isThere, syncPath } from '../host/fs/durable.ts';
+import { isThere, removeDurably, syncPath } from '../host/fs/durable.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import { dropKnown, serially, parseKnown, type KnownMember } from './known-member.ts';
 
@@ -68,7 +68,7 @@ export async function isOverridden(dataDir: string): Promise<boolean> {
 
 /** Removes the blocking file, if there is one. */
 export async function unblockStart(dataDir: string): Promise<void> {
-  if (await isStartBlocked(dataDir)) await rm(join(dataDir, 'member'));
+  if (await isStartBlocked(dataDir)) await removeDurably(join(dataDir, 'member'));
   if (await isThere(emptyMemberIn(dataDir))) await rm(emptyMemberIn(dataDir), { recursive: true });
 }
 

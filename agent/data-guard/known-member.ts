@@ -1,10 +1,10 @@
-import { open, readFile, rename, rm } from 'node:fs/promises';
+import { open, readFile, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { setBack } from '../../core/protocol/messages.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
-import { isThere } from '../host/fs/durable.ts';
+import { isThere, removeDurably } from '../host/fs/durable.ts';
 
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 /** Relative to the state directory. */
@@ -72,5 +72,5 @@ export async function writeKnown(stateDirectory: string, known: KnownMember): Pr
 
 export async function dropKnown(stateDirectory: string): Promise<void> {
   const path = join(stateDirectory, memoryFile);
-  if (await isThere(path)) await rm(path);
+  if (await isThere(path)) await removeDurably(path);
 }

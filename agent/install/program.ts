@@ -99,6 +99,7 @@ export async function linkCommand(hostRoot: string, stateDirectory: string): Pro
     await mkdir(join(link, '..'), { recursive: true });
     await rm(link, { force: true });
     await symlink(target, link);
+    await syncPath(dirname(link));
     return undefined;
   } catch (thrown) {
     return `cannot create ${commandLink}: ${messageOf(thrown)}; the command is ${target}`;

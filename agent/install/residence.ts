@@ -1,13 +1,13 @@
 import { readFile, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
-import { isFolder, isThere, writeDurably } from '../host/fs/durable.ts';
+import { isFolder, isThere, syncIfThere, writeDurably } from '../host/fs/durable.ts';
 import { HostRoot } from '../host/fs/root.ts';
 import { hostCommand, type HostCommand } from '../host/host-commands.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
 import { environmentFile, programFolder, staticPodFile, unitName, unitPath } from './places.ts';
 import { staticPodText } from './static-pod.ts';
-import { environmentText, unitText } from './unit.ts';
+import { environmentText, unitText, wantedBy } from './unit.ts';
 
 /** Exists while SELinux is enforcing or permissive. */
 const selinuxMark = '/sys/fs/selinux/enforce';
@@ -69,6 +69,8 @@ function unitResidence(parts: ResidenceParts): Residence {
       if (await isThere(join(hostRoot, selinuxMark))) await allowExecution(join(stateDirectory, programFolder), run);
       if (unitChanged) await run(['systemctl', 'daemon-reload']);
       await run(['systemctl', 'enable', '--quiet', unitName]);
+      // systemctl doesn't sync the link that starts the agent at boot, nor the directory if it had to create it.
+      for (const folder of [join(dirname(unit), `${wantedBy}.wants`), dirname(unit)]) await syncIfThere(folder);
       await run(['systemctl', anew || environmentChanged || unitChanged ? 'restart' : 'start', unitName]);
     },
     restart: async () => {

@@ -1,7 +1,8 @@
-import { readFile, writeFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { messageOf } from '../../core/failure.ts';
 import type { Configuration } from '../configuration.ts';
+import { writeDurably } from '../host/fs/durable.ts';
 import { OperationStore } from '../operation/store.ts';
 import { installedFile } from './places.ts';
 
@@ -28,5 +29,5 @@ export async function whyNotTakenOver({ node, stateDirectory, installedAt }: Kee
 
 /** Records that this node's agent belongs to this keeper's installation. */
 export async function takeOver({ stateDirectory, installedAt = '' }: Keeper): Promise<void> {
-  await writeFile(join(stateDirectory, installedFile), installedAt);
+  await writeDurably(join(stateDirectory, installedFile), installedAt);
 }

@@ -3,6 +3,8 @@ import { currentLink, environmentFile, programFolder, removedExit } from './plac
 /** How long systemd waits for the agent to stop. */
 export const stopWithinSeconds = 30;
 
+export const wantedBy = 'multi-user.target';
+
 /** The agent's unit. It depends only on the disk, and restarts after any exit except an uninstall. */
 export function unitText(stateDirectory: string): string {
   return `# Written by kubectl etcd install; kubectl etcd uninstall takes it away.
@@ -30,7 +32,7 @@ UMask=0077
 LimitCORE=0
 
 [Install]
-WantedBy=multi-user.target
+WantedBy=${wantedBy}
 `;
 }
 

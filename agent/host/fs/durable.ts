@@ -39,6 +39,13 @@ export async function writeDurably(
   for (let at = dirname(path), steps = 0; steps < 3; at = dirname(at), steps += 1) await syncPath(dirname(at));
 }
 
+/** Removes a file, if it exists, so that a power loss can't bring it back. */
+export async function removeDurably(path: string): Promise<void> {
+  await rm(path, { force: true });
+  // Sync even if the file was already gone: an earlier attempt may have been killed before it synced.
+  await syncIfThere(dirname(path));
+}
+
 /** Creates missing directories with mode 0700. Existing ones are unchanged. */
 export async function makeFolders(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 });
@@ -95,6 +102,10 @@ export async function syncTree(folder: string): Promise<void> {
     else if (entry.isFile()) await syncPath(path);
   }
   await syncPath(folder);
+}
+
+export async function syncIfThere(path: string): Promise<void> {
+  if (await isThere(path)) await syncPath(path);
 }
 
 /** Syncs one file, or just a directory's entries, as needed after a rename. */

@@ -1,10 +1,10 @@
-import { mkdir, rm, rmdir, writeFile } from 'node:fs/promises';
+import { mkdir, rmdir } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { asFailure, Failure } from '../../../core/failure.ts';
 import { holdOf } from '../../../core/operation/hold.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { shell } from '../../../core/shell.ts';
-import { syncPath } from '../fs/durable.ts';
+import { removeDurably, writeDurably } from '../fs/durable.ts';
 import { restoreOriginal, editKeepingOriginal } from '../options/edit-file.ts';
 import type { ControlOptions, ControlParts, WorkloadControl } from '../workload-control.ts';
 
@@ -54,7 +54,7 @@ export class SystemdControl implements WorkloadControl {
 
   async undoStart(graceSeconds: number, options: ControlOptions): Promise<void> {
     await this.stop(graceSeconds, options);
-    if (this.#mark !== undefined) await writeFile(await this.#parts.root.here(this.#mark), '');
+    if (this.#mark !== undefined) await writeDurably(await this.#parts.root.here(this.#mark), '');
     if (this.#configuration !== undefined) await restoreOriginal(this.#configuration, this.#parts.root);
   }
 
@@ -62,7 +62,7 @@ export class SystemdControl implements WorkloadControl {
     progress(`starting ${this.#unit}`);
     if (edit !== undefined && this.#configuration !== undefined)
       await editKeepingOriginal(this.#configuration, edit, this.#parts.root);
-    if (this.#mark !== undefined) await rm(await this.#parts.root.here(this.#mark), { force: true });
+    if (this.#mark !== undefined) await removeDurably(await this.#parts.root.here(this.#mark));
     await this.#release();
     // systemd won't start a unit that hit its start limit until the failure is reset.
     await this.#parts.run(['systemctl', 'reset-failed', this.#unit]).catch(() => undefined);
@@ -73,15 +73,13 @@ export class SystemdControl implements WorkloadControl {
   async #hold(): Promise<void> {
     const path = await this.#parts.root.here(this.#dropIn);
     await mkdir(dirname(path), { recursive: true, mode: 0o755 });
-    await writeFile(path, holdOf(this.#unit).text);
-    await syncPath(path);
-    await syncPath(dirname(path));
+    await writeDurably(path, holdOf(this.#unit).text, { mode: 0o644 });
     await this.#parts.run(['systemctl', 'daemon-reload']);
   }
 
   async #release(): Promise<void> {
     const path = await this.#parts.root.here(this.#dropIn);
-    await rm(path, { force: true });
+    await removeDurably(path);
     // Remove the directory only if it is empty.
     await rmdir(dirname(path)).catch(() => undefined);
     await this.#parts.run(['systemctl', 'daemon-reload']);
