@@ -23,10 +23,7 @@ export interface InspectedNode {
   readonly details: NodeDetails | Failure;
   /** The member list from this node's etcd, with each member's status as seen from this node. */
   readonly seen?: MembersReply | Failure | undefined;
-  /**
-   * The node state that the planners use. `doctor` collects it for members that are down, and for all members if there
-   * is no quorum.
-   */
+  /** The node state that the planners use. Only `doctor` collects it. */
   readonly state?: NodeState | undefined;
   readonly access?: AccessState | undefined;
   /** Absent if the agent is too old to report backups. */

@@ -35,13 +35,23 @@ import {
 } from './rules/membership.ts';
 import { objectsUnreadable } from './rules/objects.ts';
 import { pkiNotSaved } from './rules/pki.ts';
-import { noLeader, quorumLost, quorumUnknown, quorumUnseen } from './rules/quorum.ts';
+import { noLeader, quorumUnknown, quorumUnseen } from './rules/quorum-in-doubt.ts';
+import { quorumLost } from './rules/quorum-lost.ts';
+import { restoreRefused } from './rules/restore-refused.ts';
 import { salvageable } from './rules/salvage.ts';
 import { hashesDiffer, revisionsDiffer } from './rules/same-data.ts';
 import { openToNetwork, readableByOthers } from './rules/security.ts';
 import { memberSetBack } from './rules/set-back.ts';
 import { clocksDiffer, slowDisk } from './rules/speed.ts';
-import { access, agentSilent, agentWarnings, fenced, operationOpen, otherVersions } from './rules/upkeep.ts';
+import {
+  access,
+  agentSilent,
+  agentWarnings,
+  allAgentsGone,
+  fenced,
+  operationOpen,
+  otherVersions,
+} from './rules/upkeep.ts';
 import { beforeEtcd37, restartTrap, upgradeTrap } from './rules/versions.ts';
 import { workersCutOff } from './rules/workers.ts';
 
@@ -62,6 +72,7 @@ export interface Diagnosis {
 
 /** Findings of equal severity are shown in this order, most important first. */
 const rules: readonly Rule[] = [
+  allAgentsGone,
   addressLost,
   memberListOutdated,
   quorumLost,
@@ -106,6 +117,7 @@ const rules: readonly Rule[] = [
   serversGone,
   copyLeft,
   unreadableManifest,
+  restoreRefused,
   clocksDiffer,
   slowDisk,
   evenNumber,

@@ -1,8 +1,9 @@
 import { Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { isForbidden } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { expiredLogin } from '../../inspect/expired-login.ts';
-import { factsOf } from '../../inspect/facts.ts';
+import { factsOf, reachedNodes } from '../../inspect/facts.ts';
 import { inspectNodes } from '../../inspect/inspect-nodes.ts';
 import { inspectWorkers } from '../../inspect/inspect-workers.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
@@ -92,11 +93,8 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
   const ofNodes = await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
   checkDead(flags.dead ?? [], ofNodes, reach);
   const inspection = await withWorkers(ofNodes, reach, signal);
-  // Add what the planners see, which includes the files of members that are down. Without quorum, compare all members.
-  const isKept = factsOf(inspection).quorum === 'kept';
-  const wanted = inspection.nodes.filter(
-    ({ details }) => !(details instanceof Failure) && (!isKept || details.member === undefined),
-  );
+  // Add what the planners see, which includes the files of members that are down.
+  const wanted = reachedNodes(inspection);
   if (wanted.length === 0 || reach.etcd !== undefined) return inspection;
   const asked = { ...reach, nodes: reach.nodes.filter((node) => wanted.some(({ name }) => name === node.name)) };
   const waiting = (nodes: readonly string[]) => progress.wait(`reading the data on ${nodes.join(', ')}`);
@@ -104,6 +102,10 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
     withinMs: readWithinMs,
     signal,
     waiting,
+  }).catch((thrown: unknown) => {
+    // Only administrators may ask for this, but doctor works with every role.
+    if (isForbidden(thrown)) return { nodeStates: [] };
+    throw thrown;
   });
   const stateOf = (name: string) => nodeStates.find(({ node }) => node === name);
   return { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };

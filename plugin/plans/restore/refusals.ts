@@ -34,26 +34,39 @@ export interface RestoreInspection extends Identities {
 export function readyNodes(inspection: RestoreInspection): ReadyNode[] {
   const { snapshot, part } = inspection;
   const nodeStates = inspection.nodeStates.filter(({ node }) => part.nodes.has(node));
-  const unreached = [...inspection.unreached].filter(([node]) => part.nodes.has(node));
   const nodes = nodeStates.flatMap((nodeState) => readyNode(nodeState) ?? []);
   const reasons = [
-    ...(inspection.roles?.refusals ?? []),
-    ...part.refusals,
-    ...unreached.map(([node, failure]) => notReached(node, failure)),
-    ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(inspection))),
-    ...(part.leftOut.length === 0 ? [] : nodeStates.flatMap(unableToFence)),
+    ...refusalsOfAnySnapshot(inspection),
     ...identityRefusals(inspection),
     ...authenticationRefusals(snapshot),
-    ...versionRefusals(nodes, snapshot),
-    ...addressRefusals(nodes),
-    // Silent nodes are already reported above.
-    ...(unreached.length === 0 ? memberRefusals(part) : []),
+    ...newerSnapshotRefusals(nodes, snapshot),
     ...[...nodeStates, ...(inspection.roles?.apiServerNodes ?? [])].flatMap((nodeState) =>
       encryptionRefusals(nodeState, snapshot),
     ),
   ];
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
   return nodes;
+}
+
+type InspectedNodes = Pick<RestoreInspection, 'nodeStates' | 'unreached' | 'roles' | 'part'>;
+
+/** The reasons that lie in the nodes, whichever snapshot is restored. */
+export function refusalsOfAnySnapshot(inspection: InspectedNodes): Failure[] {
+  const { part } = inspection;
+  const nodeStates = inspection.nodeStates.filter(({ node }) => part.nodes.has(node));
+  const unreached = [...inspection.unreached].filter(([node]) => part.nodes.has(node));
+  const nodes = nodeStates.flatMap((nodeState) => readyNode(nodeState) ?? []);
+  return [
+    ...(inspection.roles?.refusals ?? []),
+    ...part.refusals,
+    ...unreached.map(([node, failure]) => notReached(node, failure)),
+    ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(inspection))),
+    ...(part.leftOut.length === 0 ? [] : nodeStates.flatMap(unableToFence)),
+    ...versionRefusals(nodes),
+    ...addressRefusals(nodes),
+    // Silent nodes are already reported above.
+    ...(unreached.length === 0 ? memberRefusals(part) : []),
+  ];
 }
 
 function notReached(node: string, failure: Failure): Failure {
@@ -69,7 +82,7 @@ function notReached(node: string, failure: Failure): Failure {
 }
 
 /** Whether only fenced nodes remain, because every node of the cluster that fenced them is declared dead. */
-function onlyFencedLeft({ nodeStates, part }: RestoreInspection): boolean {
+function onlyFencedLeft({ nodeStates, part }: InspectedNodes): boolean {
   const fenced = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
   return (
     nodeStates.every(({ node }) => fenced.has(node)) &&
@@ -124,32 +137,32 @@ function authenticationRefusals({ file, authEnabled }: SnapshotFacts): Failure[]
   ];
 }
 
-function versionRefusals(nodes: readonly ReadyNode[], { etcdVersion: written }: SnapshotFacts): Failure[] {
-  const minors = new Map(nodes.map(({ etcdVersion, name }) => [minorOf(etcdVersion), name]));
-  const [first, ...others] = minors.keys();
-  const found: Failure[] = [];
-  if (others.length > 0)
-    found.push(
-      refusal({
-        reason: 'versions-differ',
-        what: 'the members run different etcd versions, which cannot all use the same data',
-        why: nodes.map(({ name, etcdVersion }) => `${name}: ${etcdVersion}`).join(', '),
-        next: 'finish the etcd upgrade first',
-      }),
-    );
-  if (written !== undefined && first !== undefined && isNewerMinor(written, first))
-    found.push(
-      refusal({
-        reason: 'snapshot-of-newer-etcd',
-        what: `the snapshot was written by etcd ${minorOf(written)}, but ${first} runs here`,
-        why: "an older etcd cannot read a newer one's data",
-        next: [
-          `upgrade etcd to ${minorOf(written)}, then restore`,
-          `or let etcd ${minorOf(written)} rewrite the snapshot for ${first}: docs/restore.md, "A snapshot of a newer etcd"`,
-        ].join('\n'),
-      }),
-    );
-  return found;
+function versionRefusals(nodes: readonly ReadyNode[]): Failure[] {
+  if (new Set(nodes.map(({ etcdVersion }) => minorOf(etcdVersion))).size < 2) return [];
+  return [
+    refusal({
+      reason: 'versions-differ',
+      what: 'the members run different etcd versions, which cannot all use the same data',
+      why: nodes.map(({ name, etcdVersion }) => `${name}: ${etcdVersion}`).join(', '),
+      next: 'finish the etcd upgrade first',
+    }),
+  ];
+}
+
+function newerSnapshotRefusals([node]: readonly ReadyNode[], { etcdVersion: written }: SnapshotFacts): Failure[] {
+  const running = node && minorOf(node.etcdVersion);
+  if (written === undefined || running === undefined || !isNewerMinor(written, running)) return [];
+  return [
+    refusal({
+      reason: 'snapshot-of-newer-etcd',
+      what: `the snapshot was written by etcd ${minorOf(written)}, but ${running} runs here`,
+      why: "an older etcd cannot read a newer one's data",
+      next: [
+        `upgrade etcd to ${minorOf(written)}, then restore`,
+        `or let etcd ${minorOf(written)} rewrite the snapshot for ${running}: docs/restore.md, "A snapshot of a newer etcd"`,
+      ].join('\n'),
+    }),
+  ];
 }
 
 /**

@@ -7,7 +7,7 @@ import { reachedNodes, factsOf, nameOf, saveable, type ReachedNode, type Facts }
 import { formatShare, formatSize } from '../../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { commandLine } from '../remedy.ts';
-import { backBefore, safety } from './quorum.ts';
+import { backBefore, safety } from '../first-steps.ts';
 import { raiseQuota } from './raise-quota.ts';
 
 /** Warn once the database reaches this fraction of the quota. At the quota, etcd refuses all writes. */

@@ -7,7 +7,7 @@ import { shell } from '../../../../core/shell.ts';
 import { factsOf, reachedNodes, type ReachedNode } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Finding } from '../finding.ts';
-import { safety } from './quorum.ts';
+import { safety } from '../first-steps.ts';
 
 /**
  * Describes such a member, if the peers that it has shut out could form a quorum. There is no remedy: it may have been

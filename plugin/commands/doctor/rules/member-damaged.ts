@@ -2,7 +2,7 @@
 import { shell } from '../../../../core/shell.ts';
 import { factsOf, saveable } from '../../../inspect/facts.ts';
 import type { Findings, Rule } from '../finding.ts';
-import { safety } from './quorum.ts';
+import { safety } from '../first-steps.ts';
 
 export const memberDamaged: Rule = (inspection) =>
   inspection.nodes.flatMap(({ name, backups }): Findings => {

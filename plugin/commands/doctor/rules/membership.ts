@@ -8,7 +8,7 @@ import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { readdress } from './addresses.ts';
 import { forcedApart } from './forced-apart.ts';
-import { safety } from './quorum.ts';
+import { safety } from '../first-steps.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
 export const clusterOfItsOwn: Rule = (inspection) => {

@@ -5,7 +5,7 @@ import { shell } from '../../../../core/shell.ts';
 import { factsOf, nameOf, saveable, type Facts } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
-import { safety } from './quorum.ts';
+import { safety } from '../first-steps.ts';
 
 /** Hashes are comparable only at the same revision and compaction point. */
 export const hashesDiffer = (inspection: Inspection): readonly Finding[] => {

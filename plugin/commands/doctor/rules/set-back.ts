@@ -3,7 +3,7 @@ import type { SetBack } from '../../../../core/protocol/messages.ts';
 import { shell } from '../../../../core/shell.ts';
 import { reachedNodes, factsOf, saveable } from '../../../inspect/facts.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
-import { safety } from './quorum.ts';
+import { safety } from '../first-steps.ts';
 
 const severities: Readonly<Record<SetBack['missing'], Severity>> = {
   nothing: 'info',

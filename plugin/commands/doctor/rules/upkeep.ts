@@ -2,10 +2,22 @@
 import { presentNodes } from '../../../../core/access/register.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
+import { isAwaitingProgram } from '../../../connect/agent/link-failure.ts';
 import { reachedNodes, factsOf } from '../../../inspect/facts.ts';
-import { accessProblems, accessView } from '../../status/access.ts';
+import { accessProblems, accessView, noAgentLeft } from '../../status/access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { operationCommands } from '../why-stopped.ts';
+
+/** Every control-plane machine was replaced, and none of the new ones has an agent. */
+export const allAgentsGone: Rule = ({ nodes }) =>
+  noAgentLeft(nodes.map(({ details }) => details)).map(({ what, next }) => ({
+    severity: 'critical',
+    rule: 'no-agent-left',
+    what,
+    where: nodes.map(({ name }) => name),
+    evidence: ["the agents' pods run, but wait for the program; without an agent, etcd's state is unknown"],
+    commands: next === null ? [] : [next],
+  }));
 
 /** Nodes whose agent is missing, unresponsive or too old. */
 export const agentSilent: Rule = (inspection) => {
@@ -16,22 +28,22 @@ export const agentSilent: Rule = (inspection) => {
     // If etcd is down too, the member or quorum finding covers the node.
     if (!(details instanceof Failure) || isDown(name) || facts.main === undefined) return [];
     const old = details.reason === 'unknown-request';
+    const isMissing = details.reason === 'no-agent' || isAwaitingProgram(details);
     // An unreachable node without a member, such as one left out of a recovery. We can't tell whether anything runs
     // there.
-    if (!old && details.reason !== 'no-agent' && !facts.members.some(({ node }) => node === name))
-      return [withoutMember(name, details)];
+    if (!old && !isMissing && !facts.members.some(({ node }) => node === name)) return [withoutMember(name, details)];
     return {
       severity: 'warning',
       rule: 'agent-silent',
       what: old
         ? `the agent on ${name} is too old to answer this`
-        : details.reason === 'no-agent'
+        : isMissing
           ? `there is no agent on ${name}`
           : `the agent on ${name} does not answer, but its etcd does`,
       where: [name],
       evidence: [details.message],
       commands:
-        old || details.reason === 'no-agent'
+        old || isMissing
           ? [(old ? undefined : details.next) ?? 'kubectl etcd install']
           : [`on ${name}: systemctl status kubectl-etcd-agent`],
     };
@@ -55,7 +67,10 @@ function withoutMember(name: string, { message }: Failure): Finding {
 /** Checks the direct route to the agents, which is needed when the API server is down. Same checks as `status`. */
 export const access: Rule = (inspection) => {
   const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = inspection;
-  const [first, ...others] = nodes.flatMap(({ access: state }) => (state === undefined ? [] : [state]));
+  // Only an enrolled agent knows which nodes are enrolled.
+  const [first, ...others] = nodes
+    .flatMap(({ access: state }) => state ?? [])
+    .toSorted((one, other) => Number(one.authority === undefined) - Number(other.authority === undefined));
   const known = { state: first, file, expected, peers: new Map(others.map((state) => [state.node, state])) };
   const names = nodes.map(({ name }) => name);
   return accessProblems(accessView(known, names), known, { nowMs }).map(({ node, what, next }) => ({
