@@ -152,7 +152,7 @@ function describe(
   assertConfirmed(source, summary);
   return {
     ...manifestOf({ source, hashes, summary, cluster, time: begun, outside, unleased: sound?.unleased }),
-    ...defined({ lastRecord: snapshot.lastRecord?.() }),
+    ...snapshot.fingerprint?.(),
     ...(increment && { format: incrementFormat, ...increment.facts }),
   };
 }

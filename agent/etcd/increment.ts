@@ -2,7 +2,13 @@ import type { Database } from '../../core/bbolt/database.ts';
 import { Failure } from '../../core/failure.ts';
 import { openDatabase } from '../../core/snapshot/file/open-database.ts';
 import { summarize, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
-import { lastRecordAt, readIncrement } from '../../core/snapshot/increment/increment.ts';
+import {
+  compactedUpTo,
+  compareFingerprints,
+  fingerprintOf,
+  wasLogRestarted,
+} from '../../core/snapshot/increment/fingerprint.ts';
+import { readIncrement } from '../../core/snapshot/increment/increment.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { CountedBytes } from './counted-bytes.ts';
 import { describeSource } from './describe-source.ts';
@@ -52,7 +58,7 @@ export async function openIncrement(
     after = merge.since;
   const from = after?.manifest.revision ?? summary.revision;
   const { sizeBytes, bytes, keyIndex } = await readIncrement(database, from);
-  const lastRecord = await lastRecordAt(database, summary.revision);
+  const fingerprint = await fingerprintOf(database, { revision: summary.revision, compacted: compactedUpTo(summary) });
   const counted = new CountedBytes(heldToTheEnd(live, bytes));
   undo.move();
   return {
@@ -66,7 +72,7 @@ export async function openIncrement(
           ...(after === undefined ? { anew } : { after: linkTo(after) }),
           ...(merge && { merged: true }),
         },
-        ...(lastRecord === undefined ? {} : { lastRecord }),
+        ...fingerprint,
       },
       summary,
       sizeBytes,
@@ -85,15 +91,24 @@ function linkTo({ name, manifest: { sha256, time } }: Before) {
  */
 async function whyNotAfter(
   database: Database,
-  { revision, compactedRevision = 0, scheduledCompactRevision = 0 }: SnapshotSummary,
+  summary: SnapshotSummary,
   before: SnapshotManifest,
 ): Promise<string | undefined> {
-  if (Math.max(compactedRevision, scheduledCompactRevision) > before.revision)
-    return `etcd had already compacted part of what was written since ${before.time}`;
+  const { revision, consistentIndex: raftIndex = Infinity } = summary;
+  const compacted = compactedUpTo(summary);
+  if (compacted > before.revision) return `etcd had already compacted part of what was written since ${before.time}`;
   if (revision < before.revision) return 'etcd is behind the last backup: it was restored since';
-  if ((await lastRecordAt(database, before.revision)) !== before.lastRecord)
-    return 'etcd was restored since the last backup, and has a different history';
-  return undefined;
+  // Every history continues an empty database.
+  if (before.revision === 0) return undefined;
+  const found = await fingerprintOf(database, { revision: before.revision, compacted });
+  const history = compareFingerprints(found, before);
+  if (history === 'different') return 'etcd was restored since the last backup, and has a different history';
+  if (wasLogRestarted(before, { revision, raftIndex })) return 'etcd was restored since the last backup';
+  // Don't take one full backup after another of an idle etcd.
+  const isIdle =
+    revision === before.revision &&
+    (before.recentWrites === undefined ? raftIndex === before.raftIndex : raftIndex >= before.raftIndex);
+  return history === 'same' || isIdle ? undefined : 'cannot tell whether etcd was restored since the last backup';
 }
 
 async function* heldToTheEnd(

@@ -5,8 +5,8 @@ import type { PagesVerdict } from '../../core/snapshot/file/check-pages.ts';
 import type { SnapshotHash } from '../../core/snapshot/file/checksum.ts';
 import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { openDatabase } from '../../core/snapshot/file/open-database.ts';
-import { lastRevisionOf } from '../../core/snapshot/file/summary.ts';
-import { lastRecordAt } from '../../core/snapshot/increment/increment.ts';
+import { summarize } from '../../core/snapshot/file/summary.ts';
+import { compactedUpTo, fingerprintOf, type Fingerprint } from '../../core/snapshot/increment/fingerprint.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { TakenSummary } from '../../core/snapshot/taken.ts';
 import { checkDatabaseOf, streamThenCheck } from './check-member.ts';
@@ -32,15 +32,12 @@ export interface OpenSnapshot {
    * pages: the reader must then check the copy it received.
    */
   readonly verdict?: () => PagesVerdict | undefined;
-  /**
-   * The `lastRecord` field for a full snapshot's manifest; undefined if it could not be read. Call only after `bytes`
-   * is fully consumed.
-   */
-  readonly lastRecord?: () => string | undefined;
+  /** For a full snapshot's manifest; empty if it could not be read. Call only after `bytes` is fully consumed. */
+  readonly fingerprint?: () => Fingerprint;
   /** Set for an increment. */
   readonly increment?: {
     /** Additional fields of its manifest. */
-    readonly facts: Required<Pick<SnapshotManifest, 'increment'>> & Pick<SnapshotManifest, 'lastRecord'>;
+    readonly facts: Required<Pick<SnapshotManifest, 'increment'>> & Fingerprint;
     /** Summary of the source database. */
     readonly summary: TakenSummary;
     readonly sizeBytes: number;
@@ -71,7 +68,7 @@ export async function openSnapshot(
   { hashed, allowDamaged = false }: SnapshotOptions = {},
 ): Promise<OpenSnapshot> {
   const source = await describeSource(own, node);
-  let lastRecord: string | undefined;
+  let fingerprint: Fingerprint = {};
   let verdict: PagesVerdict | undefined;
 
   function accept(found: PagesVerdict | undefined): void {
@@ -80,7 +77,7 @@ export async function openSnapshot(
   }
 
   async function check(database: RandomAccess, stop: AbortSignal): Promise<void> {
-    lastRecord = await lastRecordOf(database).catch(() => undefined);
+    fingerprint = await readFingerprint(database).catch(() => ({}));
     accept(await checkDatabaseOf(own, database, stop));
   }
 
@@ -97,7 +94,7 @@ export async function openSnapshot(
     bytes: counted,
     end: () => ({ ...counted.end(), ...defined({ pages: verdict && pagesOf(verdict) }) }),
     verdict: () => verdict,
-    lastRecord: () => lastRecord,
+    fingerprint: () => fingerprint,
   };
 }
 
@@ -138,7 +135,8 @@ function pagesOf(verdict: PagesVerdict): StreamEnd['pages'] {
   return 'damage' in verdict ? verdict : { unleased: verdict.unleased };
 }
 
-async function lastRecordOf(source: RandomAccess): Promise<string | undefined> {
+async function readFingerprint(source: RandomAccess): Promise<Fingerprint> {
   const database = await openDatabase(source);
-  return await lastRecordAt(database, await lastRevisionOf(await database.bucket('key')));
+  const summary = await summarize(database);
+  return await fingerprintOf(database, { revision: summary.revision, compacted: compactedUpTo(summary) });
 }

@@ -130,6 +130,8 @@ const knownFields = v.object({
    * cluster has been restored since.
    */
   lastRecord: v.optional(v.pipe(v.string(), v.regex(/^[0-9a-f]{4}$/))),
+  /** Like `lastRecord`, for the last 256 revisions and their deletions: increment/fingerprint.ts. Older versions lack it. */
+  recentWrites: v.optional(v.object({ puts: v.string(), deletions: v.string() })),
   /** Reveals tampering by anyone with access to the store: core/seal/sign.ts. */
   signature: v.optional(
     v.object({

@@ -107,7 +107,7 @@ export async function writeIncrements(
       const plain = manifestOf({ source, hashes, summary: verdict.summary, cluster: { name: 'local' }, time });
       return increment
         ? { ...plain, format: incrementFormat, ...increment.facts }
-        : { ...plain, lastRecord: opened.lastRecord?.() };
+        : { ...plain, ...opened.fingerprint?.() };
     };
     return await publishSnapshot({
       store,

@@ -1,28 +1,23 @@
 /** Joins a snapshot with its increments and compares the result with the real etcd they came from. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
-import { readFile, writeFile } from 'node:fs/promises';
+import { cpSync, mkdtempSync, rmSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { openIncrement, type Before as Taken } from '../../agent/etcd/increment.ts';
+import type { Before as Taken } from '../../agent/etcd/increment.ts';
 import { MemberClient } from '../../agent/etcd/member-client.ts';
-import { openSnapshot } from '../../agent/etcd/snapshot.ts';
 import { buildData } from '../../agent/etcd/tools/build-data.ts';
 import { findTool } from '../../agent/etcd/tools/find-tool.ts';
 import { HostRoot } from '../../agent/host/fs/root.ts';
-import { defined } from '../../core/defined.ts';
 import { openFile } from '../../core/files/source.ts';
-import { SnapshotHash } from '../../core/snapshot/file/checksum.ts';
-import { readSummary } from '../../core/snapshot/file/summary.ts';
 import { verifySnapshot } from '../../core/snapshot/file/verify.ts';
 import { joinFiles } from '../../core/snapshot/increment/join.ts';
-import { manifestOf } from '../../core/snapshot/taken.ts';
 import { realEtcd, startEtcd, type RunningEtcd } from '../agent/etcd/tools/real-etcd.ts';
 import { fillEtcd } from '../bench/fill.ts';
 import { SeededRandom } from '../bench/seeded-random.ts';
 import { describeEach } from '../local/tier.ts';
 import { freePort } from '../local/free-ports.ts';
+import { backupTaker } from '../suites/backup-taker.ts';
 
-const { signal } = new AbortController();
 const base64 = (text: string) => Buffer.from(text).toString('base64');
 
 async function call(etcd: RunningEtcd, path: string, body: object): Promise<{ header: { revision: string } }> {
@@ -78,6 +73,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     const tool = await findTool({ version, stateDirectory: work, root: new HostRoot('/'), etcdFolder: folder });
     await using live = await start(join(work, 'live'), `http://127.0.0.1:${await freePort()}`);
     await fillEtcd({ etcd: { url: live.clientUrl, credentials: {} }, filling: 'realistic', databaseBytes: 6e6 });
+    const take = backupTaker(work);
     const links: Taken[] = [];
     for (let count = 0; count < 3; count += 1) {
       await write(live, `${count}`);
@@ -137,40 +133,65 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       const other = await take(restored, `kubectl-etcd-${count}`, { name, manifest: sameId });
       expect(other.manifest.increment?.anew).toMatch(/has a different history/);
     }
+  }, 120_000);
 
-    /** Takes a backup as an agent does, into a file, and returns its manifest. */
-    async function take(
-      etcd: RunningEtcd,
-      data: string,
-      before: Taken | undefined,
-      merge?: { since: Taken | undefined },
-    ): Promise<Taken> {
-      const findDatabase = () => Promise.resolve(join(work, data, 'member/snap/db'));
-      const endpoint = { url: etcd.clientUrl, credentials: {}, findDatabase };
-      const time = new Date();
-      const opened =
-        before === undefined
-          ? await openSnapshot(endpoint, 'n1', signal)
-          : await openIncrement(endpoint, 'n1', before, signal, merge);
-      const name = join(work, `link-${time.getTime()}`);
-      await writeFile(name, opened.bytes);
-      const hash = new SnapshotHash();
-      hash.update(await readFile(name));
-      const { source, increment } = opened;
-      const summary = increment?.summary ?? (await summaryOf(name));
-      const manifest = manifestOf({ source, hashes: hash.finish(), summary, cluster: { name: 'prod' }, time });
-      return {
-        name,
-        manifest: { ...manifest, ...defined({ lastRecord: opened.lastRecord?.() }), ...increment?.facts },
-      };
+  test('starts a new chain after a restore by hand, however alike the two histories end', async () => {
+    const { folder, version } = await realEtcd(suite);
+    const peerUrl = `http://127.0.0.1:${await freePort()}`;
+    const start = (data: string) =>
+      startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, data), name: 'a', peerUrl });
+    const take = backupTaker(work);
+    /** `+key` puts a key, and `-key` deletes it. */
+    const play = async (etcd: RunningEtcd, writes: string) => {
+      for (const write of writes.split(' '))
+        await call(etcd, write.startsWith('+') ? 'kv/put' : 'kv/deleterange', { key: base64(write.slice(1)) });
+    };
+    const ofOlderVersion = ({ name, manifest: { recentWrites: _, ...manifest } }: Taken) => ({ name, manifest });
+    {
+      await using etcd = await start('undone');
+      await play(etcd, '+a +b +c +d');
     }
+    // A copy of the data directory keeps the cluster ID and the raft log, like a snapshot of the machine.
+    cpSync(join(work, 'undone'), join(work, 'copy'), { recursive: true });
+    await using undone = await start('undone');
+    const early = await take(undone, 'undone', undefined);
+    const backups: Taken[] = [];
+    for (const writes of ['-a', '+same', '-c']) {
+      await play(undone, writes);
+      backups.push(await take(undone, 'undone', undefined));
+    }
+    const [endsInDeletion = early, endsInPut = early, last = early] = backups;
+    const whyAnew = async (etcd: RunningEtcd, data: string, before: Taken) =>
+      (await take(etcd, data, before)).manifest.increment?.anew;
+    expect(await whyAnew(undone, 'undone', ofOlderVersion(last))).toBeUndefined();
+    await play(undone, '+z');
+    for (const before of [...backups, ofOlderVersion(endsInPut)])
+      expect(await whyAnew(undone, 'undone', before)).toBeUndefined();
+    await undone[Symbol.asyncDispose]();
+
+    {
+      await using copy = await start('copy');
+      await play(copy, '-b +same -c +z');
+      for (const before of backups) expect(await whyAnew(copy, 'copy', before)).toMatch(/different history/);
+      expect(await whyAnew(copy, 'copy', ofOlderVersion(last))).toMatch(/cannot tell/);
+      const overlapping = await take(copy, 'copy', early);
+      await expect(joinFiles([endsInPut.name, overlapping.name])).rejects.toMatchObject({
+        reason: 'increment-of-another-history',
+      });
+      await compact(copy, endsInDeletion.manifest.revision);
+      for (const before of backups) expect(await whyAnew(copy, 'copy', before)).toMatch(/different history/);
+    }
+
+    const tool = await findTool({ version, stateDirectory: work, root: new HostRoot('/'), etcdFolder: folder });
+    const how = { name: 'a', initialCluster: `a=${peerUrl}`, token: 'etcd-cluster', peerUrls: [peerUrl] };
+    await buildData({ tool, snapshot: early.name, into: join(work, 'kubectl-etcd-by-hand'), ...how });
+    await using restored = await start('kubectl-etcd-by-hand');
+    await play(restored, '-b +same +z');
+    expect(await whyAnew(restored, 'kubectl-etcd-by-hand', ofOlderVersion(endsInPut))).toBe(
+      'etcd was restored since the last backup',
+    );
   }, 120_000);
 });
-
-async function summaryOf(file: string) {
-  await using source = await openFile(file);
-  return await readSummary(source);
-}
 
 async function compact(etcd: RunningEtcd, revision: number): Promise<void> {
   await call(etcd, 'kv/compaction', { revision, physical: true });

@@ -1,6 +1,6 @@
 /** Builds catalog entries for backups of the schedule `main`. */
 import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
-import { incrementFormat } from '../../core/snapshot/manifest.ts';
+import { incrementFormat, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { storedName } from '../../core/snapshot/store-names.ts';
 import { manifestOf } from '../agent/backup/stored-backups.ts';
 
@@ -12,6 +12,8 @@ interface BackupOptions {
   readonly anew?: string;
   readonly revision?: number;
   readonly lastRecord?: string;
+  /** Other fields of the manifest. */
+  readonly more?: Partial<SnapshotManifest>;
   readonly encryptTo?: string[];
   readonly extra?: true;
   readonly merged?: true;
@@ -33,6 +35,7 @@ export function backupAt(minute: number, options: BackupOptions = {}): Backup {
     verified: { at: time, how: 'read-back' },
     stored: { name, sizeBytes: 100, sha256: 'b'.repeat(64), compress: 'none', encryptTo },
     ...(increment ? { format: incrementFormat, increment } : {}),
+    ...options.more,
   });
   return { kind: 'snapshot', name, sizeBytes: 100, modifiedAt, manifest };
 }

@@ -2,6 +2,7 @@
 import { isConfirmed } from '../confirmed.ts';
 import type { FileHashes } from '../file/checksum.ts';
 import { manifestFormat, type SnapshotManifest } from '../manifest.ts';
+import { compareFingerprints, wasLogRestarted } from './fingerprint.ts';
 
 interface Link {
   readonly name: string;
@@ -72,6 +73,7 @@ export class Chains<Entry extends Link> {
         const unusable = this.#unusable.get(after.name);
         if (before === undefined) return broken(unusable === undefined ? 'is missing' : `is unusable: ${unusable}`);
         if (before.manifest.sha256 !== after.sha256) return broken('is another file');
+        if (isAcrossRestore(before.manifest, first.manifest)) return broken('was taken before etcd was restored');
         if (links.has(before)) return broken('is part of a loop');
       }
       links.add(before);
@@ -86,8 +88,18 @@ export class Chains<Entry extends Link> {
    */
   #baseOf(increment: SnapshotManifest): Entry | undefined {
     if (this.#bases.has(increment)) return this.#bases.get(increment);
+    const after = increment.increment?.after;
+    const named = this.#named.get(after?.name ?? '')?.manifest;
+    const previous = named?.sha256 === after?.sha256 ? named : undefined;
+    const sharesHistory = (whole: SnapshotManifest) =>
+      whole === previous
+        ? !isAcrossRestore(whole, increment)
+        : !hasDiverged(whole, increment) && (previous === undefined || !hasDiverged(whole, previous));
     const fitting = this.#whole.filter(
-      (whole) => isBeginningOf(increment, whole.manifest) && msOf(increment) < this.#givenUpAt(whole),
+      (whole) =>
+        isBeginningOf(increment, whole.manifest) &&
+        sharesHistory(whole.manifest) &&
+        msOf(increment) < this.#givenUpAt(whole),
     );
     const base = fitting.find(({ manifest }) => isEncryptedTo(manifest, increment.stored?.encryptTo)) ?? fitting[0];
     this.#bases.set(increment, base);
@@ -124,7 +136,25 @@ function leavesHistoryOf(later: SnapshotManifest, whole: SnapshotManifest): bool
   if (later.revision > whole.revision || later.cluster.etcdClusterId !== whole.cluster.etcdClusterId) return false;
   if (whole.verified === undefined || msOf(later) <= Date.parse(whole.verified.at) || !isConfirmed(later)) return false;
   if (later.revision < whole.revision) return true;
-  return later.lastRecord !== undefined && whole.lastRecord !== undefined && later.lastRecord !== whole.lastRecord;
+  const history = compareFingerprints(later, whole);
+  return history === 'different' || (history === 'unknown' && later.raftIndex < whole.raftIndex);
+}
+
+/** Whether the manifests show that a full snapshot and another backup belong to different histories. */
+function hasDiverged(whole: SnapshotManifest, other: SnapshotManifest): boolean {
+  if (whole.revision === other.revision && compareFingerprints(whole, other) === 'different') return true;
+  if (wasLogRestarted(whole, other) || wasLogRestarted(other, whole)) return true;
+  // A full snapshot from after a restore can have a revision that fits an older increment.
+  const skewMs = whole.node === other.node ? 0 : clocksDifferMs;
+  return leavesHistoryOf(whole, other) && msOf(whole) > Date.parse(other.verified?.at ?? other.time) + skewMs;
+}
+
+/**
+ * Whether an older agent continued a backup across a restore without having compared anything. It did so if the backup
+ * ended with a deletion.
+ */
+function isAcrossRestore(before: SnapshotManifest, increment: SnapshotManifest): boolean {
+  return before.revision > 0 && before.lastRecord === undefined && wasLogRestarted(before, increment);
 }
 
 function msOf({ time }: SnapshotManifest): number {

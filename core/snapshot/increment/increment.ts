@@ -1,7 +1,6 @@
 /**
  * An increment holds the changes to an etcd database since an earlier backup. DESIGN.md explains why none are missed.
  */
-import { createHash } from 'node:crypto';
 import type { Bucket } from '../../bbolt/bucket.ts';
 import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';
@@ -9,7 +8,7 @@ import { scanLeaves } from '../../bbolt/scan.ts';
 import { writeDatabase, type NewBucket } from '../../bbolt/write-database.ts';
 import { SnapshotHash, trailerBytes } from '../file/checksum.ts';
 import { RecordCheck } from '../file/record-check.ts';
-import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
+import { mainRevision, revisionKey } from '../revision.ts';
 import { KeyIndex } from './key-index.ts';
 
 /**
@@ -95,19 +94,4 @@ export async function writeTwice(
     yield trailer;
   }
   return { sizeBytes: sizeBytes + step.value.length, bytes: bytes() };
-}
-
-/**
- * A short hash of the last value written at `revision`, used to check that a database still has the same history as a
- * backup. Ignores deletions, which compaction may remove. Undefined if the revision has only deletions.
- */
-export async function lastRecordAt(database: Database, revision: number): Promise<string | undefined> {
-  let last: Buffer | undefined;
-  const bucket = await database.bucket('key');
-  search: for await (const { page, first } of bucket?.leaves(revisionKey(revision)) ?? [])
-    for (let index = first; index < page.count; index += 1) {
-      if (mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index)) !== revision) break search;
-      if (page.keyEnd(index) - page.keyStart(index) === plainBytes) last = page.value(index);
-    }
-  return last && createHash('sha256').update(last).digest('hex').slice(0, 4);
 }

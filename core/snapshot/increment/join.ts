@@ -10,6 +10,7 @@ import { openDatabase } from '../file/open-database.ts';
 import { summarize } from '../file/summary.ts';
 import { KeyValueParser } from '../keys/key-value.ts';
 import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
+import { compactedUpTo, compareFingerprints, fingerprintOf } from './fingerprint.ts';
 import { incrementHeadBytes, writeTwice, type WrittenDatabase } from './increment.ts';
 
 /**
@@ -54,6 +55,7 @@ async function joinLinks(
   const last = links.at(-1) ?? links[0];
   const { compactedRevision: to = 0 } = await summarize(last);
   const { compactedRevision: from = 0 } = await summarize(links[0]);
+  if (links[1] !== undefined) await assertSameOverlap(links[0], links[1]);
   const revisions = new Revisions(links);
   const newest = await newestOfEach(revisions, { from, to });
   const isWanted = (page: Page, index: number) => {
@@ -143,11 +145,27 @@ async function assertContinues(
 ): Promise<void> {
   for await (const { page, first } of bucket.leaves()) {
     if (Buffer.compare(page.key(first), before.key) > 0 || (await bucket.get(before.key))?.equals(before.value)) return;
-    throw new Failure({
-      reason: 'increment-of-another-history',
-      what: 'an increment does not continue the snapshot before it',
-      why: 'they have different writes at the same revision: etcd was restored between them',
-      next: 'use an earlier snapshot, or a later full one: kubectl etcd snapshot list STORE',
-    });
+    throw ofAnotherHistory();
   }
+}
+
+/** Two histories can end in the same record, so also compare the earlier revisions that both links have. */
+async function assertSameOverlap(whole: Database, increment: Database): Promise<void> {
+  const summary = await summarize(whole);
+  for await (const { page, first } of (await increment.bucket('key'))?.leaves() ?? []) {
+    const from = mainRevision(page.bytes, page.keyStart(first), page.keyEnd(first));
+    const overlap = { from, revision: summary.revision, compacted: compactedUpTo(summary) };
+    const [own, theirs] = [await fingerprintOf(whole, overlap), await fingerprintOf(increment, overlap)];
+    if (compareFingerprints(own, theirs) === 'different') throw ofAnotherHistory();
+    return;
+  }
+}
+
+function ofAnotherHistory(): Failure {
+  return new Failure({
+    reason: 'increment-of-another-history',
+    what: 'an increment does not continue the snapshot before it',
+    why: 'they have different writes at the same revision: etcd was restored between them',
+    next: 'use an earlier snapshot, or a later full one: kubectl etcd snapshot list STORE',
+  });
 }

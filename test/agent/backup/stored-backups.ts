@@ -44,7 +44,7 @@ export function manifestOf(name: string, more: Partial<SnapshotManifest> = {}): 
     sha256: 'a'.repeat(64),
     sizeBytes: 20_512,
     revision: 7,
-    raftIndex: 12,
+    raftIndex: (more.revision ?? 7) + 5,
     raftTerm: 2,
     etcdVersion: '3.5.16',
     cluster: { name: 'prod', uid: 'uid-1', etcdClusterId: 'cdf8' },

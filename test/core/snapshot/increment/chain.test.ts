@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { Chains } from '../../../../core/snapshot/increment/chain.ts';
 import { incrementFormat, manifestFormat, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
-import { backupAt } from '../../../suites/backup-chains.ts';
+import { backupAt, type Backup } from '../../../suites/backup-chains.ts';
 
 const at = (minute: number) => new Date(Date.UTC(2026, 10, 21, 10, minute)).toISOString();
 
@@ -109,6 +109,38 @@ test("doesn't use a base snapshot that has a different write at the same revisio
   const before = backupAt(0, { revision: 7, lastRecord: 'aaaa' });
   const first = backupAt(0.5, { anew: 'another history', revision: 7, lastRecord: 'bbbb' });
   expect(new Chains([before, first]).of(first)).toMatch(/no full snapshot/);
+});
+
+const deleting = (deletions: string) => ({ recentWrites: { puts: 'aaaa', deletions } });
+
+test.each<[what: string, revision: number, more: Partial<SnapshotManifest>]>([
+  ['a lower revision than the increment', 15, {}],
+  ['a lower revision, from a node whose clock is behind', 15, { node: 'cp2', time: at(-599), raftIndex: 6 }],
+  ["other deletions at the increment's revision", 20, deleting('ffff')],
+  ["other deletions at the increment's start", 10, { node: 'cp2', time: at(-599), ...deleting('ffff') }],
+  ["the increment's revision, and an older version's manifest", 20, { raftIndex: 6 }],
+])("doesn't base an increment on a snapshot from after a restore that has %s", (_, revision, more) => {
+  const full = backupAt(0, { revision: 5 });
+  const first = backupAt(1, { after: full, more: deleting('bbbb') });
+  const second = backupAt(2, { after: first, more: deleting('cccc') });
+  const restored = backupAt(3, { revision, more });
+  expect(new Chains([full, first, second, restored]).of(second)).toEqual([full, first, second]);
+});
+
+test('bases an increment on a later snapshot of an idle etcd that was compacted meanwhile', () => {
+  const first = backupAt(1, { anew: 'it is the first', more: deleting('bbbbcccc') });
+  const full = backupAt(3, { revision: 10, more: deleting('bbbb') });
+  expect(new Chains([first, full]).of(first)).toEqual([full, first]);
+});
+
+test('rejects increments that an older agent took across a restore, unless it had compared the last record', () => {
+  const chainAfter = (full: Backup) => {
+    const first = backupAt(2, { after: full, more: { raftIndex: 8 } });
+    const second = backupAt(3, { after: first, more: { raftIndex: 18 } });
+    return new Chains([full, first, second]).of(second);
+  };
+  expect(chainAfter(backupAt(1))).toMatch(/was taken before etcd was restored/);
+  expect(chainAfter(backupAt(1, { lastRecord: 'aaaa' }))).toHaveLength(3);
 });
 
 test("prefers a base snapshot with the increment's encryption key, but accepts one with another key", () => {

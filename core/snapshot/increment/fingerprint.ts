@@ -1,0 +1,99 @@
+/**
+ * Tells whether two backups, or a backup and etcd, share one history. Revisions and the cluster ID can't: a restore
+ * without a revision bump reuses both.
+ */
+import { createHash } from 'node:crypto';
+import type { Database } from '../../bbolt/database.ts';
+import type { SnapshotSummary } from '../file/summary.ts';
+import { KeyValueParser } from '../keys/key-value.ts';
+import type { SnapshotManifest } from '../manifest.ts';
+import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
+
+/** Short hashes of the writes up to one revision. */
+export type Fingerprint = Pick<SnapshotManifest, 'lastRecord' | 'recentWrites'>;
+
+/** Deletions are hashed in groups: the last revision, the one before it, the two before that, then 4, 8 and so on. */
+const groupCount = 9;
+const recentRevisions = 2 ** (groupCount - 1);
+/** Too few to reveal what was hashed. */
+const hashDigits = 4;
+
+/** Revisions up to this one may have been compacted away. */
+export function compactedUpTo({ compactedRevision = 0, scheduledCompactRevision = 0 }: SnapshotSummary): number {
+  return Math.max(compactedRevision, scheduledCompactRevision);
+}
+
+/**
+ * Hashes the last 256 revisions up to `revision`, in a way that compaction up to that revision can't change. Of the
+ * puts, it hashes only those still current at `revision`. Of the deletions, it leaves out the groups that compaction
+ * has reached. Empty if compaction has passed `revision`.
+ * @param range.from ignores earlier revisions.
+ * @throws {Damage}
+ */
+export async function fingerprintOf(
+  database: Database,
+  range: { readonly revision: number; readonly compacted: number; readonly from?: number },
+): Promise<Fingerprint> {
+  const { revision, compacted, from = 0 } = range;
+  if (compacted > revision) return {};
+  const start = revisionKey(Math.max(from, revision - recentRevisions + 1));
+  const current = new Map<string, Buffer>();
+  const groups = Array.from({ length: groupCount }, () => createHash('sha256'));
+  const record = new KeyValueParser();
+  let lastPut: Buffer | undefined;
+  const bucket = await database.bucket('key');
+  search: for await (const { page, first } of bucket?.leaves(start) ?? [])
+    for (let index = first; index < page.count; index += 1) {
+      const age = revision - mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
+      if (age < 0) break search;
+      if (!record.parse(page.bytes, page.keyEnd(index), page.valueEnd(index)))
+        throw page.damageAt(index, 'its value is not a KeyValue');
+      const key = page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+      // Delete first, so that the map stays in the order of the revisions.
+      current.delete(key);
+      if (page.keyEnd(index) - page.keyStart(index) === plainBytes) {
+        const hash = createHash('sha256').update(page.value(index)).digest();
+        current.set(key, hash);
+        if (age === 0) lastPut = hash;
+      } else groups[32 - Math.clz32(age)]?.update(page.bytes.subarray(page.keyStart(index), page.valueEnd(index)));
+    }
+  const puts = createHash('sha256');
+  for (const hash of current.values()) puts.update(hash);
+  const intact = groups.filter((_, group) => compacted === 0 || revision - 2 ** group >= compacted);
+  return {
+    ...(lastPut && { lastRecord: shortened(lastPut) }),
+    recentWrites: {
+      puts: shortened(puts.digest()),
+      deletions: intact.map((group) => shortened(group.digest())).join(''),
+    },
+  };
+}
+
+function shortened(hash: Buffer): string {
+  return hash.toString('hex').slice(0, hashDigits);
+}
+
+/**
+ * Compares two fingerprints of the same revision. The result is `unknown` if they don't both cover that revision's own
+ * writes: older versions recorded nothing about deletions, and compaction removes them.
+ */
+export function compareFingerprints(one: Fingerprint, other: Fingerprint): 'same' | 'different' | 'unknown' {
+  const haveLastPut = one.lastRecord !== undefined && other.lastRecord !== undefined;
+  if (haveLastPut && one.lastRecord !== other.lastRecord) return 'different';
+  const [own, theirs] = [one.recentWrites, other.recentWrites];
+  if (own === undefined || theirs === undefined) return haveLastPut ? 'same' : 'unknown';
+  const shared = Math.min(own.deletions.length, theirs.deletions.length);
+  if (own.puts !== theirs.puts || !own.deletions.startsWith(theirs.deletions.slice(0, shared))) return 'different';
+  return haveLastPut || shared > 0 ? 'same' : 'unknown';
+}
+
+type Position = Pick<SnapshotManifest, 'revision' | 'raftIndex'>;
+
+/**
+ * Whether etcd was restored from a snapshot between two positions. Each revision takes a raft entry of its own, and a
+ * restore starts a new raft log. The index may be ahead by one: older etcds record it before they apply the entry.
+ */
+export function wasLogRestarted(earlier: Position, later: Position): boolean {
+  const revisions = later.revision - earlier.revision;
+  return revisions > 0 && later.raftIndex - earlier.raftIndex < revisions - 1;
+}

@@ -1,0 +1,39 @@
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { openIncrement, type Before } from '../../agent/etcd/increment.ts';
+import { openSnapshot } from '../../agent/etcd/snapshot.ts';
+import { inMemory } from '../../core/files/source.ts';
+import { SnapshotHash } from '../../core/snapshot/file/checksum.ts';
+import { readSummary } from '../../core/snapshot/file/summary.ts';
+import { manifestOf } from '../../core/snapshot/taken.ts';
+
+const { signal } = new AbortController();
+
+/**
+ * Returns a function that takes a backup as an agent does, into a file in `folder`. Its `data` is the name of etcd's
+ * data directory in that folder. Without `before`, it takes a full snapshot.
+ */
+export function backupTaker(folder: string) {
+  return async (
+    etcd: { readonly clientUrl: string },
+    data: string,
+    before: Before | undefined,
+    merge?: { readonly since: Before | undefined },
+  ): Promise<Before> => {
+    const findDatabase = () => Promise.resolve(join(folder, data, 'member/snap/db'));
+    const endpoint = { url: etcd.clientUrl, credentials: {}, findDatabase };
+    const time = new Date();
+    const opened =
+      before === undefined
+        ? await openSnapshot(endpoint, 'n1', signal)
+        : await openIncrement(endpoint, 'n1', before, signal, merge);
+    const name = join(folder, `link-${time.getTime()}`);
+    await writeFile(name, opened.bytes);
+    const [bytes, hash] = [await readFile(name), new SnapshotHash()];
+    hash.update(bytes);
+    const { source, increment } = opened;
+    const summary = increment?.summary ?? (await readSummary(inMemory(name, bytes)));
+    const manifest = manifestOf({ source, hashes: hash.finish(), summary, cluster: { name: 'prod' }, time });
+    return { name, manifest: { ...manifest, ...opened.fingerprint?.(), ...increment?.facts } };
+  };
+}
