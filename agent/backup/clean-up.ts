@@ -38,7 +38,7 @@ export async function cleanUp(
       backups.parts.say(`nothing can be deleted from ${opened.label} now: ${held}`);
       return;
     }
-    const { remove, refused } = await retain({
+    const { remove, refused, warning } = await retain({
       store,
       own: ownOf(backups.parts.installation, cluster),
       schedule: schedule.name,
@@ -47,6 +47,7 @@ export async function cleanUp(
       signal,
       held,
     });
+    if (warning !== undefined) backups.parts.say(`schedule ${schedule.name}: ${warning}`);
     if (remove.length === 0 && refused === undefined) return;
     const removed = remove.map(({ snapshot }) => snapshot.name);
     const outcome =

@@ -1,5 +1,10 @@
-import { judgeSnapshots, type JudgedCandidate, type Judging } from '../../core/backup/retention/judge.ts';
-import type { Decided, Retention } from '../../core/backup/retention/keep.ts';
+import {
+  judgeSnapshots,
+  type JudgedCandidate,
+  type Judging,
+  type Judgment,
+} from '../../core/backup/retention/judge.ts';
+import type { Decided } from '../../core/backup/retention/keep.ts';
 import { whyNotOwn, type Own } from '../../core/backup/retention/own.ts';
 import { Failure } from '../../core/failure.ts';
 import { entryOf, listSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
@@ -27,7 +32,7 @@ export type StoredSnapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
 
 type InStore = JudgedCandidate<StoredSnapshot>;
 
-export interface Retained extends Retention<InStore> {
+export interface Retained extends Judgment<StoredSnapshot> {
   /** One failure that covers all snapshots that the store refused to delete. */
   readonly refused: Failure | undefined;
 }
@@ -42,7 +47,7 @@ const refusals: ReadonlySet<string> = new Set(['store-forbidden', 'store-failed'
 export async function retain({ store, held, dryRun, signal, ...judging }: RetainOptions): Promise<Retained> {
   const entries = (await listSnapshots(store, { signal })).filter((entry) => entry.kind === 'snapshot');
   const inUse = (name: string) => held.has(heldKey(store.url, name));
-  const { keep, remove } = await judgeSnapshots(entries, { ...judging, inUse, nowMs: Date.now(), signal });
+  const { keep, remove, warning } = await judgeSnapshots(entries, { ...judging, inUse, nowMs: Date.now(), signal });
   const refused = dryRun ? new Map<string, Failure>() : await deleteEach(store, remove, signal);
   const stay = remove.flatMap(({ snapshot, because }): Decided<InStore>[] => {
     const why = refused.get(snapshot.name);
@@ -51,6 +56,7 @@ export async function retain({ store, held, dryRun, signal, ...judging }: Retain
   return {
     keep: [...keep, ...stay].sort((one, other) => other.snapshot.timeMs - one.snapshot.timeMs),
     remove: remove.filter(({ snapshot }) => !refused.has(snapshot.name)),
+    warning,
     refused: notDeleted(store.url, refused),
   };
 }

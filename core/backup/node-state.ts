@@ -75,6 +75,8 @@ export const chainCheck = v.object({
   fullTick: v.optional(time),
   /** Why newer backups cannot be restored; `why` names the file too. */
   broken: v.optional(v.object({ file: v.string(), why: v.string() })),
+  /** The size of the schedule's backups; set if the schedule limits it. */
+  storedBytes: v.optional(count),
   /** The earlier, larger snapshots that this node's runs name in `holdsLess`, if they are now missing or unusable. */
   gone: v.optional(v.array(v.string())),
 });

@@ -12,6 +12,8 @@ export interface Restorable {
   readonly fullTickMs: number | undefined;
   /** Why newer backups cannot be restored. `node` is set where each node has a store of its own. */
   readonly broken: readonly BrokenChain[];
+  /** The size of the backups in the fullest store; 0 if it was not measured. */
+  readonly storedBytes: number;
 }
 
 export type BrokenChain = NonNullable<ChainCheck['broken']> & { readonly node: string | null };
@@ -44,6 +46,7 @@ export function restorableOf({ name, store }: ScheduleRecord, accounts: readonly
     newest: newestPoint([...checks.map(({ newest }) => newest), ...runs.map(pointOf)]),
     tickMs: latestMs([...fullTicks, ...checks.map(({ tick }) => tick), ...runs.map(tickOf)]),
     fullTickMs: latestMs(fullTicks),
+    storedBytes: Math.max(0, ...checks.map(({ storedBytes = 0 }) => storedBytes)),
     broken: checks.flatMap(({ broken, isShared, node }) =>
       broken === undefined ? [] : [{ ...broken, node: isShared ? null : node }],
     ),

@@ -1,6 +1,7 @@
 /** Chains of increments: a real etcd and the built plugin. The agent runs in this process, so that the test can take an increment without waiting for a full minute. */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
@@ -278,4 +279,18 @@ test('backups taken with the backup role never make retention delete another bac
   done(await plugin('schedule', 'run', 'role'));
   const newest = fullBackups('role').slice(-2);
   expect(Object.keys(await listed('role')).sort()).toEqual(newest.map(({ name }) => name));
+});
+
+test('increments push out older backups at the size limit, and a chain that alone exceeds it is reported', async () => {
+  const { full: old } = await chain('sized', { keep: { totalBytes: 500_000 } });
+  put('/sized/between');
+  await lastOf(asking(() => reach).events('n1', backupPath.run, { schedule: 'sized' }));
+  expect(await listed('sized')).toHaveProperty([old]);
+  const etcdctl = ['--endpoints', cluster.member('n1').clientUrl, 'put', '/sized/large'];
+  execFileSync(join(etcdDirectory, 'etcdctl'), etcdctl, { input: randomBytes(600_000) });
+  const large = await increment('sized');
+  expect(Object.keys(await listed('sized'))).toEqual([large, fullBackups('sized')[1]?.name]);
+  const warning = 'more than the size limit of';
+  expect(done(await plugin('schedule', 'status', 'sized')).stdout).toContain(warning);
+  expect(done(await plugin('snapshot', 'prune', 'sized', '--max-size', '200KiB')).stderr).toContain(warning);
 });

@@ -120,6 +120,7 @@ export class ChainChecks {
         tick: newest?.manifest.schedule?.tick,
         fullTick: judged.newestFull?.manifest.schedule?.tick,
         broken: judged.broken,
+        storedBytes: schedule.keep.totalBytes === undefined ? undefined : judged.storedBytes,
         gone: gone.length === 0 ? undefined : gone,
       }),
     };

@@ -35,6 +35,8 @@ export interface JudgedChain {
   readonly lastMerged: StoredSnapshot | undefined;
   /** The backups that no failed drill has cast doubt on. */
   readonly trusted: readonly StoredSnapshot[];
+  /** The size of all the schedule's backups in the store. */
+  readonly storedBytes: number;
   /** Why a full backup is needed now. */
   readonly needsFull: string | undefined;
 }
@@ -99,6 +101,7 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
     before: continuing(counted.find(({ manifest }) => manifest.schedule?.extra !== true)),
     lastMerged: typeof lastMerged === 'string' ? undefined : lastMerged,
     trusted: stored.filter((entry) => !suspects.has(entry)),
+    storedBytes: stored.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
     needsFull:
       broken?.why ??
       breaks[0]?.why ??

@@ -4,6 +4,7 @@ import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { messageOf } from '../../../core/failure.ts';
 import { openIncrement } from '../../etcd/increment.ts';
 import type { Backups } from '../backups.ts';
+import { cleanUp } from '../clean-up.ts';
 import { heldKey } from '../node-stores.ts';
 import { deleteSnapshot } from '../retain.ts';
 
@@ -12,11 +13,15 @@ import { deleteSnapshot } from '../retain.ts';
  * of history.
  */
 const mergeEveryMs = 4 * 60_000;
+/** Retention verifies every signature, so wait this long before it tries again in a store that stays too large. */
+const retainsAgainMs = 10 * 60_000;
+const retainedAtMs = new WeakMap<ScheduleRecord, number>();
 
 /**
  * Saves the changes since the schedule's last backup, whichever node took it, or starts a new chain. If increments are
  * only seconds apart, a merged increment is taken every few minutes. It holds all changes since the previous merged
- * increment, so the small increments in between can be deleted. Never throws: the record holds the outcome.
+ * increment, so the small increments in between can be deleted. Applies retention once the store exceeds the
+ * schedule's size limit. Never throws: the record holds the outcome.
  */
 export async function takeIncrement(
   backups: Backups,
@@ -24,7 +29,7 @@ export async function takeIncrement(
   signal: AbortSignal,
 ): Promise<RunRecord> {
   const { compress, encryptTo, name, store } = schedule;
-  const plan = { merges: false, startsChain: false };
+  const plan = { merges: false, startsChain: false, isHealthy: false, storedBytes: 0 };
   const record = await backups.take(
     {
       store: { name: store },
@@ -33,7 +38,9 @@ export async function takeIncrement(
       cluster: backups.cluster(),
       schedule: { name, tick },
       open: async (own, node, stop) => {
-        const { before, lastMerged } = await backups.checks.check(schedule, stop);
+        const { before, lastMerged, needsFull, storedBytes } = await backups.checks.check(schedule, stop);
+        plan.isHealthy = needsFull === undefined;
+        plan.storedBytes = storedBytes;
         const mergedMs = Date.parse(lastMerged?.manifest.schedule?.tick ?? new Date(0).toISOString());
         plan.merges = schedule.incrementSeconds !== undefined && Date.parse(tick) - mergedMs >= mergeEveryMs;
         const opened = await openIncrement(own, node, before, stop, plan.merges ? { since: lastMerged } : undefined);
@@ -50,7 +57,24 @@ export async function takeIncrement(
       // Only log the error. The next merge tries again, and retention reports a store that refuses deletions.
       if (!signal.aborted) backups.parts.say(`schedule ${name}: cannot delete merged increments: ${messageOf(thrown)}`);
     });
+  // An increment that can't be restored must not push out a backup that can.
+  if (record.result === 'done' && plan.isHealthy && !plan.startsChain)
+    await keepWithinSize(backups, schedule, plan.storedBytes + (record.storedBytes ?? record.sizeBytes ?? 0), signal);
   return record;
+}
+
+/** The next full backup may be a day away, and increments could fill the store before its retention runs. */
+async function keepWithinSize(
+  backups: Backups,
+  schedule: ScheduleRecord,
+  storedBytes: number,
+  signal: AbortSignal,
+): Promise<void> {
+  if (storedBytes <= (schedule.keep.totalBytes ?? Infinity)) retainedAtMs.delete(schedule);
+  else if (Date.now() - (retainedAtMs.get(schedule) ?? 0) >= retainsAgainMs) {
+    retainedAtMs.set(schedule, Date.now());
+    await cleanUp(backups, schedule, { isThin: true, stopped: signal }, signal);
+  }
 }
 
 async function deleteMerged(backups: Backups, schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {

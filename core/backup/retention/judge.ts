@@ -10,6 +10,7 @@ import { takenAtMs } from '../../snapshot/taken-at.ts';
 import type { Candidate } from './candidate.ts';
 import { keepIncrements } from './keep-increments.ts';
 import { keep, surplusOfTicks, type Decided, type Retention, type RetentionContext } from './keep.ts';
+import { overSize } from './over-size.ts';
 import { whyNotOwn, type Own } from './own.ts';
 import type { RetentionRules } from './rules.ts';
 
@@ -24,6 +25,11 @@ export interface Listed {
 
 export interface JudgedCandidate<Entry extends Listed> extends Candidate {
   readonly entry: Entry;
+}
+
+export interface Judgment<Entry extends Listed> extends Retention<JudgedCandidate<Entry>> {
+  /** Set if the snapshots that stay take more than the rules' size limit. */
+  readonly warning: string | undefined;
 }
 
 export interface Judging {
@@ -46,7 +52,7 @@ export interface Judging {
 export async function judgeSnapshots<Entry extends Listed>(
   entries: readonly Entry[],
   { rules, own, schedule, inUse: isInUse, nowMs, signal }: Judging,
-): Promise<Retention<JudgedCandidate<Entry>>> {
+): Promise<Judgment<Entry>> {
   const { cluster } = own;
   const counted: JudgedCandidate<Entry>[] = [];
   const others: Decided<JudgedCandidate<Entry>>[] = [];
@@ -75,8 +81,11 @@ export async function judgeSnapshots<Entry extends Listed>(
   );
   const ofIncrements = decideIncrements(increments, decided.keep, { rules, inUse, nowMs, gone });
   const twice = [...surplus].map((snapshot) => ({ snapshot, because: ['another backup has the same scheduled time'] }));
+  const kept = [...decided.keep, ...ofIncrements.keep];
+  const keptBytes = kept.reduce((sum, { snapshot }) => sum + snapshot.storedBytes, 0);
   return {
-    keep: [...decided.keep, ...ofIncrements.keep, ...others].sort(newerFirst),
+    warning: overSize(keptBytes, rules),
+    keep: [...kept, ...others].sort(newerFirst),
     remove: [...decided.remove, ...ofIncrements.remove, ...twice].sort(newerFirst),
   };
 }

@@ -86,7 +86,20 @@ function drillCell(run: RunRecord | null, age: (time: string) => string): Cell {
 
 function troubles({ schedules, nowMs }: Seen, age: (time: string) => string): string[] {
   const lines = schedules.flatMap(
-    ({ name, store, missing, dueAt, restorable, broken, failures, lastSuccess, lastDrill, held, unheard }) => [
+    ({
+      name,
+      store,
+      missing,
+      dueAt,
+      restorable,
+      broken,
+      failures,
+      lastSuccess,
+      lastDrill,
+      held,
+      unheard,
+      overSize,
+    }) => [
       ...(missing === 'backup'
         ? [`${name}: the backup due at ${dueAt} is missing: kubectl etcd schedule run ${name}`]
         : []),
@@ -97,6 +110,7 @@ function troubles({ schedules, nowMs }: Seen, age: (time: string) => string): st
       ),
       ...(missing === 'increment' || broken.length > 0 ? [`${name}: ${restorableText({ restorable }, nowMs)}`] : []),
       ...(lastSuccess?.holdsLess === undefined ? [] : [lessLine(name, store, lastSuccess.holdsLess)]),
+      ...(overSize === undefined ? [] : [`${name}: ${overSize}`]),
       ...failures.map((run) => `${name}: failed on ${run.node} ${age(run.endedAt)} ago: ${whatAndWhy(run.failure)}`),
       ...(lastDrill?.result === 'failed'
         ? [`${name}: the drill failed on ${lastDrill.node}: ${whatAndWhy(lastDrill.failure)}`]

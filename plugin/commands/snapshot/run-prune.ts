@@ -47,8 +47,9 @@ export async function runSnapshotPrune(
   const [grounds, { states }] = await Promise.all([groundsOf(parts), backupStates(reach, signal)]);
   const reading = new Set(states.flatMap((state) => state.reading));
   const own = { cluster, ...grounds };
-  const judged = await judgeAll(catalog, { rules, own, reading, nowMs: Date.now(), signal });
+  const { judged, warnings } = await judgeAll(catalog, { rules, own, reading, nowMs: Date.now(), signal });
   progress.end();
+  for (const warning of warnings) terminal.note(`warning: ${warning}`);
   const doomed = judged.filter(({ stays }) => !stays).map(({ entry }) => entry);
   const isData = format === 'json' || format === 'yaml';
   if (flags.dryRun === true || doomed.length === 0) {
@@ -78,12 +79,14 @@ export async function judgeAll(
     /** Snapshots that an agent is reading for a restore or drill, as `URL NAME`. */
     readonly reading: ReadonlySet<string>;
   },
-): Promise<Judged[]> {
+): Promise<{ readonly judged: Judged[]; readonly warnings: string[] }> {
   const judged: Judged[] = [];
+  const warnings: string[] = [];
   for (const [store, of] of Map.groupBy(entries, (each) => each.store)) {
     const snapshots = of.flatMap((each) => (each.entry.kind === 'snapshot' ? [{ ...each.entry, of: each }] : []));
     const inUse = (name: string) => reading.has(`${store.url} ${name}`);
-    const { keep, remove } = await judgeSnapshots(snapshots, { ...judging, inUse });
+    const { keep, remove, warning } = await judgeSnapshots(snapshots, { ...judging, inUse });
+    if (warning !== undefined) warnings.push(store.node === undefined ? warning : `on ${store.node}, ${warning}`);
     const as = (stays: boolean) => (each: (typeof keep)[number]) => ({
       entry: each.snapshot.entry.of,
       stays,
@@ -92,7 +95,7 @@ export async function judgeAll(
     for (const each of keep) judged.push(as(true)(each));
     for (const each of remove) judged.push(as(false)(each));
   }
-  return judged.sort((one, other) => (timeOf(one) < timeOf(other) ? 1 : -1));
+  return { judged: judged.sort((one, other) => (timeOf(one) < timeOf(other) ? 1 : -1)), warnings };
 }
 
 function timeOf({ entry: { entry } }: Judged): string {

@@ -2,6 +2,7 @@
 import type { BackupState, RestorePoint, RunRecord } from '../../../core/backup/node-state.ts';
 import { dueOf } from '../../../core/backup/overdue.ts';
 import { restorableOf, tickOf, type BrokenChain } from '../../../core/backup/restorable.ts';
+import { overSize } from '../../../core/backup/retention/over-size.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { newestRecords, runsOf } from '../../inspect/backup-states.ts';
 
@@ -21,6 +22,8 @@ export interface JudgedSchedule {
   readonly restorable: RestorePoint | null;
   /** The reasons why newer backups can't be restored. */
   readonly broken: readonly BrokenChain[];
+  /** A warning, set if the backups take more than the schedule's `--max-size`. */
+  readonly overSize?: string | undefined;
   readonly nextTick: string | null;
   readonly nextDrill: string | null;
   readonly underWay: readonly { readonly node: string; readonly kind: string; readonly startedAt: string }[];
@@ -85,6 +88,7 @@ function judged(
     missing,
     restorable: restorable.newest ?? null,
     broken: restorable.broken,
+    overSize: overSize(restorable.storedBytes, schedule.keep),
     incrementMinutes: schedule.incrementMinutes ?? null,
     incrementSeconds: schedule.incrementSeconds,
     lastIncrement: lastSuccessIn(increments),

@@ -7,11 +7,15 @@ import { backupAt, type Backup } from '../../../suites/backup-chains.ts';
 const own = { cluster: { name: 'prod', uid: 'uid-1' }, authority: undefined, revoked: new Set<string>() };
 const names = (backups: readonly { readonly name: string }[]) => backups.map(({ name }) => name).sort();
 
-async function kept(all: readonly Backup[], rules: RetentionRules, reading: readonly Backup[] = []) {
+async function judge(all: readonly Backup[], rules: RetentionRules, reading: readonly Backup[] = []) {
   const nowMs = Math.max(...all.map(({ modifiedAt }) => modifiedAt.getTime()));
   const inUse = (name: string) => names(reading).includes(name);
   const { signal } = new AbortController();
-  const { keep } = await judgeSnapshots(all, { rules, own, schedule: 'main', inUse, nowMs, signal });
+  return await judgeSnapshots(all, { rules, own, schedule: 'main', inUse, nowMs, signal });
+}
+
+async function kept(...given: Parameters<typeof judge>) {
+  const { keep } = await judge(...given);
   return names(keep.map(({ snapshot }) => snapshot));
 }
 
@@ -31,6 +35,17 @@ test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Bac
   ['keeps a whole backup chain while one of its increments is being read', { last: 1 }, a.slice(2), [...a, ...c]],
 ])('retention %s', async (_what, rules, reading, expected) => {
   expect(await kept([...a, ...b, ...c], rules, reading)).toEqual(names(expected));
+});
+
+const waiting = backupAt(170, { anew: 'etcd was restored' });
+
+test.each<[what: string, rules: RetentionRules, more: Backup[], warning: RegExp]>([
+  ['is silent if the backups that stay fit', { totalBytes: 300 }, [], /^$/],
+  ['warns if the newest chain alone is too large', { totalBytes: 299 }, [], /take 300 B.*newest backup/],
+  ['warns if another rule keeps too much', { totalBytes: 300, last: 2 }, [], /take 600 B.*another rule/],
+  ['warns about increments that have no full backup yet', { totalBytes: 600 }, [waiting], /take 700 B/],
+])('the size limit %s', async (_what, rules, more, warning) => {
+  expect((await judge([...a, ...b, ...c, ...more], rules)).warning ?? '').toMatch(warning);
 });
 
 test('backups marked as extra never cause another backup to be deleted', async () => {

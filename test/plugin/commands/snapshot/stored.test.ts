@@ -299,7 +299,7 @@ describe('deletion protects the newest verified snapshot', () => {
       snapshot('07:00', { of: test7 }),
       snapshot('06:00'),
     ];
-    const judged = await judgeAll(
+    const { judged } = await judgeAll(
       { entries },
       {
         rules: { last: 1 },
@@ -323,7 +323,7 @@ describe('deletion protects the newest verified snapshot', () => {
   testAll('prune handles more snapshots than a function call can take as arguments', async () => {
     const one = snapshot('10:00');
     const entries = Array.from({ length: 150_000 }, (_, at) => ({ store, entry: { ...one.entry, name: `${at}` } }));
-    const judged = await judgeAll(
+    const { judged } = await judgeAll(
       { entries },
       {
         rules: { last: 1 },
