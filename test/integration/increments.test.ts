@@ -146,7 +146,10 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       for (const write of writes.split(' '))
         await call(etcd, write.startsWith('+') ? 'kv/put' : 'kv/deleterange', { key: base64(write.slice(1)) });
     };
-    const ofOlderVersion = ({ name, manifest: { recentWrites: _, ...manifest } }: Taken) => ({ name, manifest });
+    const ofOlderVersion = ({ name, manifest }: Taken) => ({
+      name,
+      manifest: { ...manifest, recentWrites: undefined },
+    });
     {
       await using etcd = await start('undone');
       await play(etcd, '+a +b +c +d');
