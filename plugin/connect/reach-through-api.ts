@@ -1,12 +1,19 @@
+import { Failure } from '../../core/failure.ts';
 import { openExecStream } from './agent/exec-stream.ts';
 import type { Reach } from './agent/reach.ts';
 import type { Cluster, Discovered } from './kubeconfig/cluster.ts';
 
 /** The agents of a cluster, reached by exec through its API server. */
-export function reachOf(cluster: Cluster, { name, uid, nodes }: Discovered): Reach {
+export function reachOf(cluster: Cluster, { name, uid, nodes, unsupported }: Discovered): Reach {
   return {
     cluster: { name: name ?? cluster.config.getCurrentCluster()?.name ?? 'kubernetes', uid },
     nodes,
+    unsupported: unsupported && asFailed(unsupported),
     open: async (node, signal) => openExecStream(await cluster.bridgeTarget(node.agent?.pod ?? '', node.name), signal),
   };
+}
+
+/** Only `install` refuses such a cluster. Other commands fail, as they do wherever they find no agent. */
+function asFailed({ reason, what, why, next }: Failure): Failure {
+  return new Failure({ reason, what, why, next });
 }

@@ -89,6 +89,7 @@ export function waitAtMost(timeoutMs: number, signal: AbortSignal, sooner?: Prom
 }
 
 function noAgents(reach: Reach): Failure {
+  if (reach.unsupported !== undefined) return reach.unsupported;
   if (reach.nodes.length === 0)
     return new Failure({
       reason: 'no-control-plane-nodes',

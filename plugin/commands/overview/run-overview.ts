@@ -22,6 +22,11 @@ export async function runOverview(context: CommandContext, help: () => string): 
     terminal.note(`Or, ${await (await import('../install/machines/ways-in.ts')).wayIn(undefined)}`);
     return exitCode.done;
   }
+  if (found.unsupported !== undefined) {
+    const { what, next } = found.unsupported;
+    terminal.print(`CLUSTER ${found.cluster.name}   NO AGENTS\n\n${what}\nNext: ${next ?? ''}\n`);
+    return exitCode.done;
+  }
   if (found.nodes.every(({ agent }) => agent === undefined)) {
     const count = `${found.nodes.length} control-plane ${found.nodes.length === 1 ? 'node' : 'nodes'}`;
     terminal.print(`CLUSTER ${found.cluster.name}   ${count.toUpperCase()}, NO AGENTS YET\n\n`);

@@ -20,6 +20,8 @@ export function findProblems(
   pluginVersion: string,
   isExternal = false,
 ): Problem[] {
+  // The other problems would advise an installation that is refused.
+  if (reply instanceof Failure && reply.reason === 'unsupported-cluster') return [noList(reply, 0)];
   const refusing =
     reply instanceof Failure ? [] : reply.members.filter(({ status }) => status?.wantsUser !== undefined);
   const isToldOf = ({ id, status }: MemberRow) =>

@@ -32,6 +32,11 @@ export interface SshWorker extends LoggedIn {
 export interface Reach {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly nodes: readonly NodeView[];
+  /**
+   * Set if no node has an agent and `install` would refuse: what kind of cluster this is, and what to do instead. Its
+   * exit code is 1.
+   */
+  readonly unsupported?: Failure | undefined;
   /** The kubeconfig's API server, if a kubeconfig was used. Set even if the server doesn't answer. */
   readonly apiServer?: ApiServer;
   /** Selects an etcd on each node other than the cluster's own. Only read-only commands support this. */

@@ -103,15 +103,17 @@ export class Cluster extends KubernetesApi {
 
   async #inspect(): Promise<Discovered> {
     const [uid, nodes, pods] = await Promise.all([this.uid(), this.#controlPlane(), this.agentPods()]);
+    const views = [...nodes].map(([name, node]) => nodeView(name, node, pods));
+    const unsupported =
+      nodes.size === 0 ? noControlPlane(await this.#someNodes()) : whyUnsupported([...nodes.values()]);
     return {
       uid,
-      unsupported: nodes.size === 0 ? noControlPlane(await this.#someNodes()) : whyUnsupported([...nodes.values()]),
+      // Agents that already run may be used and updated, whatever the nodes look like.
+      unsupported: views.every(({ agent }) => agent === undefined) ? unsupported : undefined,
       name: pods
         .map((pod) => pod.metadata?.annotations?.[clusterNameAnnotation])
         .find((name) => v.is(clusterName, name)),
-      nodes: [...nodes]
-        .map(([name, node]) => nodeView(name, node, pods))
-        .sort((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
+      nodes: views.sort((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
     };
   }
 
