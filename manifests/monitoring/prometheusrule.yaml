@@ -74,7 +74,7 @@ spec:
             severity: warning
           annotations:
             summary: Some etcd members have no agent
-            description: Backups stop when the last agent is gone. kubectl etcd install covers the new nodes.
+            description: Backups stop when the last agent is gone. kubectl etcd install --auto-enroll covers new nodes from now on.
         - alert: EtcdAgentNotEnrolled
           expr: kubectl_etcd_agent_enrolled == 0
           for: 10m
@@ -82,7 +82,7 @@ spec:
             severity: warning
           annotations:
             summary: The agent on {{ $labels.node }} is not enrolled, and takes no backups
-            description: kubectl etcd install enrolls it.
+            description: kubectl etcd install enrolls it; with --auto-enroll, new nodes are covered from now on.
         - alert: EtcdNoAgentEnrolled
           expr: max by (job) (kubectl_etcd_agent_enrolled) == 0
           for: 10m

@@ -7,6 +7,7 @@ import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { clusterApiAdvice } from '../../plugin/inspect/cluster-api.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { LocalKubernetes } from '../local/local-kubernetes.ts';
+import { runPlugin } from '../local/run-plugin.ts';
 import { everything, testAll } from '../local/tier.ts';
 
 let kubernetes: LocalKubernetes;
@@ -62,6 +63,22 @@ testAll(
 );
 
 testAll(
+  'status and the overview say the same, and do not advise an install that would be refused',
+  async () => {
+    const options = { environment: { ...kubernetes.environment, KUBECTL_ETCD_ACCESS: '' } };
+    for (const [metadata, nodeInfo, says] of unsupported.filter(([, , { source }]) => /SQLite|EKS/.test(source))) {
+      await withOnlyNode(metadata, nodeInfo);
+      const [status, overview] = await Promise.all([runPlugin(['status'], options), runPlugin([], options)]);
+      for (const { stdout } of [expectCode(status, 1), expectCode(overview, 0)]) {
+        expect(stdout).toMatch(says);
+        expect(stdout).not.toMatch(/: kubectl etcd install$/m);
+      }
+    }
+  },
+  120_000,
+);
+
+testAll(
   'the advice to pause Cluster API names the cluster that the Nodes in etcd belong to',
   async () => {
     const signal = AbortSignal.timeout(60_000);
@@ -97,6 +114,25 @@ testAll(
 
     writeFileSync(join(kubernetes.directory, 'objects.yaml'), yaml);
     expect(await kubernetes.kubectl('apply', '-f', 'objects.yaml')).toContain('kubectl-etcd-agent created');
+  },
+  120_000,
+);
+
+testAll(
+  '--auto-enroll stays on until --no-auto-enroll, and is refused with --ssh',
+  async () => {
+    await withOnlyNode({ labels: controlPlane });
+    const objectsWith = async (...flags: string[]) =>
+      (await kubernetes.plugin('install', '--name', 'prod', '--dry-run', '-o', 'yaml', ...flags)).stdout;
+    const settingIn = (yaml: string) => /name: KUBECTL_ETCD_AUTO_ENROLL\s+value: "(\w+)"/.exec(yaml)?.[1];
+    expect(settingIn(await objectsWith())).toBe('false');
+    writeFileSync(join(kubernetes.directory, 'objects.yaml'), await objectsWith('--auto-enroll'));
+    await kubernetes.kubectl('apply', '-f', 'objects.yaml');
+    expect(settingIn(await objectsWith())).toBe('true');
+    expect(settingIn(await objectsWith('--no-auto-enroll'))).toBe('false');
+    const bySsh = await kubernetes.plugin('install', '--auto-enroll', '--ssh', 'root@127.0.0.1');
+    expectCode(bySsh, 2);
+    expect(bySsh.stderr).toContain('--auto-enroll cannot be combined with --ssh');
   },
   120_000,
 );

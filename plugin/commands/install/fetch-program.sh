@@ -1,5 +1,5 @@
 # Copies the agent's program to a new control-plane node from another node's pod, with this node's own kubectl and
-# administrator's kubeconfig. Runs in a waiting pod (without-image.yaml) with automatic enrollment. The other pods are
+# administrator's kubeconfig. Runs in a waiting pod (without-image.yaml) after install --auto-enroll. The other pods are
 # not trusted: any node with a control-plane label has one. Arguments: the folder of programs, this program's name, and
 # for each architecture MACHINE:SHA256 of its checksum list. Kubernetes would turn a double dollar sign into a single one.
 set -eu
@@ -23,6 +23,8 @@ done
 # An install that arrives meanwhile deletes this folder, and takes over.
 work=$programs/.arriving.fetch
 trap 'rm -rf "$work"' EXIT
+# Otherwise kubectl would create it for its cache, readable only by root.
+mkdir -p "$programs"
 kubectl() {
   PATH=$PATH:/usr/local/bin:/opt/bin:/var/lib/rancher/rke2/bin timeout 180 chroot "$host" kubectl \
     --kubeconfig "$kubeconfig" --cache-dir "$work/cache" --namespace kubectl-etcd "$@" < /dev/null

@@ -24,7 +24,11 @@ export const install = defineCommand({
     ...encryptToFlag('Encrypt backups to this age recipient; default: a new key'),
     ...noEncryptionFlag('Do not encrypt backups, although they contain every Secret'),
     '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
-    '--metrics <address>': 'Where each agent serves metrics: :2382 for everyone, or none; default: 127.0.0.1:2382',
+    '--metrics <address>':
+      'Where each agent serves metrics: :2382 for everyone, or none; default: 127.0.0.1:2382, or port 2388 on k3s, RKE2 and kOps',
+    '--auto-enroll':
+      'Enroll new control-plane nodes automatically if they can write to etcd; stays on until --no-auto-enroll',
+    '--no-auto-enroll': 'Stop enrolling new nodes automatically',
     '--life <time>': { text: 'Validity period of the access file: 90d, 1y', default: '365d' },
     '--timeout <time>': { text: 'How long to wait for the next agent: 5m, or a number of seconds', default: '120' },
     '--dry-run': 'Show the Kubernetes objects that would be applied, and change nothing',
@@ -37,6 +41,7 @@ export const install = defineCommand({
       'kubectl etcd install --backup-to s3://backups/prod-eu1 --every 2h',
     'Install them while the API server is down': 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
     'Add the machines of an external etcd': 'kubectl etcd install --ssh root@etcd1,root@etcd2,root@etcd3',
+    'Keep the backups going when Cluster API replaces the machines': 'kubectl etcd install --auto-enroll',
     'Print the objects for review or for a policy engine': 'kubectl etcd install --dry-run -o yaml',
     'Use an image from your own registry':
       'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.1.0',

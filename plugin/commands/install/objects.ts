@@ -98,12 +98,12 @@ function agentDaemonSetWith(options: InstallationChoices): KubernetesObject {
   const values = new Map([
     ['KUBECTL_ETCD_CLUSTER_NAME', options.clusterName],
     ['KUBECTL_ETCD_IMAGE', options.onNodes === undefined ? container.image : ''],
+    [autoEnrollVariable, String(options.autoEnroll ?? false)],
     ...(options.port === undefined ? [] : [['KUBECTL_ETCD_PORT', String(options.port)] as const]),
     ...(options.metrics === undefined ? [] : [['KUBECTL_ETCD_METRICS', options.metrics] as const]),
     ...(options.installedAt === undefined ? [] : [['KUBECTL_ETCD_INSTALLED', options.installedAt] as const]),
   ]);
   for (const variable of container.env) variable.value = values.get(variable.name) ?? variable.value;
-  if (options.autoEnroll === true) container.env.push({ name: autoEnrollVariable, value: 'true' });
   if (options.onNodes !== undefined) useProgramOnNodes(set, options.onNodes);
   metadata.labels[templateLabel] = templateOf(set);
   return set;

@@ -58,12 +58,21 @@ export async function runInstallFromNode(failure: Failure, parts: Parts): Promis
   return exitCode.degraded;
 }
 
-/** @param backups why --backup-to is refused. */
-function checkFlags(flags: InstallFlags, backups: string): void {
+/** @param why the reason for refusing a flag that needs the DaemonSet. */
+function checkFlags(flags: InstallFlags, why: string): void {
+  if (flags.autoEnroll !== undefined) {
+    const flag = flags.autoEnroll ? '--auto-enroll' : '--no-auto-enroll';
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: `${flag} ${why}`,
+      why: "it is a setting of the agents' DaemonSet",
+      next: `install without it; then, through the API server:\n${shell`kubectl etcd install ${flag}`}`,
+    });
+  }
   if (flags.backupTo !== undefined)
     throw wrongUsage({
       reason: 'wrong-usage',
-      what: `--backup-to ${backups}`,
+      what: `--backup-to ${why}`,
       next: 'install without --backup-to; once the API server is back: kubectl etcd install --backup-to URL',
     });
   checkBackupFlags(flags);

@@ -37,6 +37,8 @@ export interface InstallFlags extends ConnectionFlags, BackupFlags, ConsentFlags
   readonly ssh?: readonly string[];
   readonly port?: string;
   readonly metrics?: string;
+  /** Undefined keeps the installation's setting. */
+  readonly autoEnroll?: boolean;
   readonly life: string;
   readonly timeout: string;
 }
@@ -64,8 +66,7 @@ export async function runInstall(options: {
   using progress = new Progress(terminal, 'connecting to the API server');
 
   const { nodes, uid, unsupported } = await cluster.discover();
-  // Agents that already run may be updated, whatever the nodes look like.
-  if (unsupported !== undefined && nodes.every(({ agent }) => agent === undefined)) throw unsupported;
+  if (unsupported !== undefined) throw unsupported;
   const [present, isOpenShift, kinds] = await Promise.all([
     cluster.installed(),
     cluster.isOpenShift(),
@@ -79,7 +80,7 @@ export async function runInstall(options: {
       defaultName(config.getCurrentCluster()?.name, uid),
   );
 
-  const autoEnroll = present?.autoEnroll ?? false;
+  const autoEnroll = flags.autoEnroll ?? present?.autoEnroll ?? false;
 
   await using stock = flags.image === undefined ? await ProgramStock.open() : undefined;
   const onNodes = stock && {
@@ -130,7 +131,7 @@ export async function runInstall(options: {
   progress.end();
 
   const complete = showOutcome(terminal, { clusterName, agents, access, closed });
-  if (autoEnroll) terminal.note('New control-plane nodes are enrolled automatically.');
+  if (autoEnroll) terminal.note('New control-plane nodes are enrolled automatically; --no-auto-enroll turns that off.');
   const noPod = reach.nodes.some(({ agent }) => agent === undefined) ? await cluster.whyNoPod() : undefined;
   if (noPod !== undefined) terminal.note(`warning: Kubernetes does not create the agent's pod: ${noPod}`);
   if (!complete) {

@@ -80,7 +80,7 @@ function notEnrolledProblems({ agents, notEnrolled }: AccessView, { register }: 
   return (notEnrolled ?? []).map((node) => ({
     node,
     what: `not enrolled: reachable only through the API server, and takes no backups${isReplacing ? '. Nodes are being replaced: backups stop when the last enrolled one is gone' : ''}`,
-    next: 'kubectl etcd install',
+    next: isReplacing ? 'kubectl etcd install --auto-enroll' : 'kubectl etcd install',
   }));
 }
 
@@ -89,7 +89,7 @@ export function noAgentLeft(answers: readonly unknown[]): Problem[] {
   if (answers.length === 0 || !answers.every(isAwaitingProgram)) return [];
   const what =
     'no node has an agent, so no backups are taken. If all control-plane machines were replaced, their stores and schedules must be set up again';
-  return [{ node: null, what, next: 'kubectl etcd install' }];
+  return [{ node: null, what, next: 'kubectl etcd install --auto-enroll' }];
 }
 
 function fileProblems(file: AccessView['file'], nowMs: number): Problem[] {
