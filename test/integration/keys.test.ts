@@ -92,6 +92,20 @@ async function change(...argv: string[]) {
 }
 
 describe('put and del', () => {
+  test.concurrent('del refuses the owner of an encrypted Secret, however it is selected', async () => {
+    await kubernetes.kubectl('create', 'namespace', 'owners');
+    await kubernetes.create('owners', { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'db' } });
+    const uid = await kubernetes.kubectl('get', 'configmap/db', '-n', 'owners', '-o', 'jsonpath={.metadata.uid}');
+    const ownerReferences = [{ apiVersion: 'v1', kind: 'ConfigMap', name: 'db', uid }];
+    await kubernetes.create('owners', { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'key', ownerReferences } });
+    for (const what of ['cm/db -n owners', 'cm --all -n owners', '/registry/configmaps/own --prefix'])
+      expect(expectCode(await plugin('del', ...what.split(' '), ...yes), 5).stderr).toContain(
+        'would delete /registry/secrets/owners/key',
+      );
+    const plan = done(await plugin('del', 'cm', '--all', '-n', 'owners', '--allow-dangerous', '--dry-run'));
+    expect(plan.stdout).toContain('lose their owner: 1 object (secrets: 1)');
+  });
+
   test.concurrent.each(encrypted)(
     'with %s encryption, the undo restores the stored bytes, and nothing is stored in plain text',
     async (_, resource, kind) => {

@@ -1,4 +1,5 @@
 /** Checks whether a manual change could break the cluster or destroy data, even if the new value is validly encoded. */
+import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
 import { textAt } from '../../../core/kubernetes/fields.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
@@ -69,8 +70,14 @@ export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'ke
     const { resource, name = '' } = parseKeyName(key, etcdPrefix) ?? {};
     const isClaim = resource === 'persistentvolumeclaims';
     if (!isClaim && resource !== 'persistentvolumes') return undefined;
-    const current = isClaim ? objectIn((await reader.find([keyBytes(key)]))?.value) : undefined;
+    const stored = isClaim ? (await reader.find([keyBytes(key)]))?.value : undefined;
+    const current = objectIn(stored);
     const volumeName = isClaim ? textAt(current, 'spec', 'volumeName') : name;
+    if (isClaim && value === undefined) {
+      const ofVolume = volumeName && (await reader.find([keyBytes(`${etcdPrefix}/persistentvolumes/${volumeName}`)]));
+      if ([stored, ofVolume ? ofVolume.value : undefined].some((each) => each && encryptionOf(each)))
+        return "the claim or its volume is encrypted, so the volume's reclaim policy is unknown, and may destroy its data";
+    }
     const volume = volumeName === undefined ? undefined : await objectAt(`persistentvolumes/${volumeName}`);
     const claimRef = (field: string) => textAt(volume, 'spec', 'claimRef', field);
     const policy = textAt(volume, 'spec', 'persistentVolumeReclaimPolicy') ?? 'Retain';

@@ -6,7 +6,7 @@ export const del = defineCommand({
   name: 'del',
   summary: 'Delete keys of the running etcd',
   details:
-    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers and deletes dependent objects. Saves the old value to the current directory, or a snapshot if it deletes many keys.',
+    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers. Either way, Kubernetes then deletes what the object owns, unless you use kubectl delete --cascade=orphan. Saves the old value to the current directory, or a snapshot if it deletes many keys.',
   arguments: { '<key>': 'Key, or an object: deployment, deployment/cart', '[name]': 'Name of the object' },
   flags: {
     '-n, --namespace <name>': 'Namespace of the object; default: default',

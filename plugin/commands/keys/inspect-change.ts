@@ -7,10 +7,12 @@ import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { encryptingProvider } from '../../../core/snapshot/keys/decryptable.ts';
 import { keyFacts, keyFactsPath, type KeyFacts, type KeyQuestion } from '../../../core/snapshot/keys/key-facts.ts';
+import { cascadeOfChange } from './cascade.ts';
 import { dangersOf } from './dangers.ts';
 import type { LiveKeys } from './live-keys.ts';
 import { oldValueFile, savedAs } from './old-value-file.ts';
 import { keyBytes, keyText, type KeyWithValue, type ListedKey } from './reader.ts';
+import { StoredOwners } from './stored-owners.ts';
 import { whyUnreadable, type NewValue, type Surroundings } from './unreadable-value.ts';
 
 export interface WantedChange {
@@ -37,6 +39,7 @@ export interface InspectedChange {
   /** An old agent cannot attach a key to a lease. */
   readonly canSetLease: boolean;
   readonly dangers: readonly string[];
+  readonly warnings: readonly string[];
   /** Whether the undo will need --allow-dangerous. */
   readonly isUndoDangerous: boolean;
 }
@@ -86,6 +89,10 @@ export async function inspectChange(
   const decrypted = stored !== undefined && before?.value.equals(stored) === false ? before.value : undefined;
   const looksPlain = stored !== undefined && provider !== undefined && encryptionOf(stored) === undefined;
   const inexact = `the agent on ${reader.session.node} is too old to save the old value encrypted; kubectl etcd install updates it`;
+  const owners = new StoredOwners(reader, etcdPrefix);
+  const plain = value?.decrypted ?? value?.stored;
+  const cascade = await cascadeOfChange({ key, before: before?.value, value: plain }, owners);
+  const ofUndo = await cascadeOfChange({ key, before: plain, value: before?.value }, owners);
   return {
     value: value?.stored,
     isEncryptedHere: encrypted !== undefined,
@@ -94,8 +101,10 @@ export async function inspectChange(
       file: oldValueFile(text, before.modRevision, looksPlain && !isOldAgent),
     },
     canSetLease: !isOldAgent,
-    dangers: [...(await dangersIn(value)), ...(looksPlain && isOldAgent ? [inexact] : [])],
-    isUndoDangerous: (await dangersIn(stored && { stored, decrypted, isOldValue: true })).length > 0,
+    dangers: [...(await dangersIn(value)), ...cascade.dangers, ...(looksPlain && isOldAgent ? [inexact] : [])],
+    warnings: cascade.warnings,
+    isUndoDangerous:
+      ofUndo.dangers.length > 0 || (await dangersIn(stored && { stored, decrypted, isOldValue: true })).length > 0,
   };
 
   async function askAgent(json: KeyQuestion): Promise<{ readonly facts: KeyFacts; readonly isOldAgent: boolean }> {

@@ -1,10 +1,12 @@
 /** Selects the keys for a bulk `del`, measures them, and splits them into batches. */
 import { createdSecondsOf } from '../../../core/kubernetes/created-seconds.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
+import { cascadeOf, noCascade } from './cascade.ts';
 import { dangersOf, mayBeDangerous } from './dangers.ts';
 import type { LiveKeys } from './live-keys.ts';
 import { createdText, keyText, type ListedKey } from './reader.ts';
 import type { SelectedKeys } from './selected-keys.ts';
+import { StoredOwners, takesPartInOwnership } from './stored-owners.ts';
 
 type Found = ListedKey & { readonly value?: Buffer };
 
@@ -28,6 +30,7 @@ export interface Measured {
   /** The first few resources affected, since a prefix may cover more than the user expects. */
   readonly resources: readonly string[];
   readonly dangers: readonly string[];
+  readonly warnings: readonly string[];
 }
 
 const mostNamed = 5;
@@ -53,6 +56,8 @@ export async function measure(selection: Selection, reader: LiveKeys, selected: 
   const sum = { keys: 0, revision: 0, ageless: 0 };
   const resources = new Set<string>();
   const dangers: string[] = [];
+  /** The first two namespaces of the selected keys that may own objects; undefined for a cluster-scoped key. */
+  const scopes = new Set<string | undefined>();
   /** Every `stride`th key. */
   let samples: ListedKey[] = [];
   let stride = 1;
@@ -79,7 +84,9 @@ export async function measure(selection: Selection, reader: LiveKeys, selected: 
       sum.keys += 1;
       sum.revision = Math.max(sum.revision, found.modRevision);
       const key = keyText(found);
-      if (resources.size < mostNamed) resources.add(parseKeyName(key, etcdPrefix)?.resource ?? 'other keys');
+      const name = parseKeyName(key, etcdPrefix);
+      if (resources.size < mostNamed) resources.add(name?.resource ?? 'other keys');
+      if (name !== undefined && scopes.size < 2 && takesPartInOwnership(name.resource)) scopes.add(name.namespace);
       if (dangers.length < mostNamed && mayBeDangerous(key, etcdPrefix))
         for (const why of await dangersOf({ key, value: undefined, etcdPrefix }, reader))
           dangers.push(`${key}: ${why}`);
@@ -87,7 +94,16 @@ export async function measure(selection: Selection, reader: LiveKeys, selected: 
   let sampledBytes = 0;
   for await (const { key, value } of reader.withValues(samples)) sampledBytes += key.length + value.length;
   const sizeBytes = Math.round((sampledBytes * sum.keys) / Math.max(1, samples.length));
-  return { ...sum, sizeBytes, resources: [...resources], dangers };
+  const removal = {
+    keys: selected.all(),
+    namespace: scopes.size === 1 ? [...scopes][0] : undefined,
+    includes: (found: Found) =>
+      prefixes.some((each) => found.key.startsWith(each)) && (beforeMs === undefined || createdMs(found) < beforeMs),
+    wholePrefixes: beforeMs === undefined ? prefixes : [],
+  };
+  const cascade = scopes.size === 0 ? noCascade : await cascadeOf(removal, new StoredOwners(reader, etcdPrefix));
+  const { warnings } = cascade;
+  return { ...sum, sizeBytes, resources: [...resources], dangers: [...dangers, ...cascade.dangers], warnings };
 }
 
 /** Yields ranges of adjacent keys. @param mostRanges the agent's limit for one batch. */

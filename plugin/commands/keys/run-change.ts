@@ -87,12 +87,12 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
   const { key, before } = await findKey(reader, options, given !== undefined);
   const title = oneLine(keyText({ key }));
   const inspected = await inspectChange({ key, before, value: given, flags }, reader, signal);
-  const { value, old, dangers, canSetLease } = inspected;
+  const { value, old, dangers, warnings, canSetLease } = inspected;
   if (dangers.length > 0 && flags.allowDangerous !== true)
     throw refusal({
       reason: 'change-dangerous',
       what: `this could break the cluster: ${title}`,
-      why: dangers.join('; also, '),
+      why: oneLine(dangers.join('; also, ')),
       next: 'nothing was touched; use kubectl while the API server answers; if there is no other way: --allow-dangerous',
     });
   const { name: cluster } = reach.cluster;
@@ -109,7 +109,7 @@ async function change(options: Options, given: Buffer | undefined): Promise<Exit
     ...(value === undefined ? [] : [`  new value:     ${formatSize(value.length)}${how}`]),
     ...(old === undefined ? [] : [`  so that you can undo this, the current value will be saved to ${old.file}`]),
     ...(oldLease === undefined || canSetLease ? [] : ['  warning: the agent is too old to restore the lease on undo']),
-    ...dangers.map((danger) => `  warning: ${danger}`),
+    ...[...warnings, ...dangers].map((warning) => `  warning: ${oneLine(warning)}`),
   ].join('\n');
   if (flags.dryRun === true) {
     terminal.print(`${lines}\n`);

@@ -52,9 +52,9 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
     ...(flags.prefix === true ? [`  resources affected include: ${oneLine(found.resources.join(', '))}`] : []),
     ...(found.ageless === 0 ? [] : [`  not deleted: ${counted(found.ageless, 'key')} whose age is unknown`]),
     `  a snapshot of the whole database will be saved first, to ${file}`,
-    '  unlike kubectl delete, this runs no finalizers',
+    '  unlike kubectl delete, this does not run their finalizers',
     '  if a controller keeps creating these objects, stop it first',
-    ...found.dangers.map((danger) => `  warning: ${oneLine(danger)}`),
+    ...[...found.warnings, ...found.dangers].map((warning) => `  warning: ${oneLine(warning)}`),
   ]);
   if (flags.dryRun === true) {
     terminal.print(lines);

@@ -51,6 +51,11 @@ export class SelectedKeys implements AsyncDisposable {
     if (ranges.length > 0) yield ranges;
   }
 
+  /** Yields all the keys, in chunks. */
+  async *all(): AsyncGenerator<readonly string[], void, undefined> {
+    for await (const runs of this.#chunks()) yield runs.flat();
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#file?.close();
   }

@@ -1,7 +1,8 @@
 /** Finds the objects that Kubernetes deletes along with their owners. */
 import { encryptionOf } from '../../../../core/kubernetes/encryption.ts';
-import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
+import { textAt } from '../../../../core/kubernetes/fields.ts';
 import { metadataOf } from '../../../../core/kubernetes/object.ts';
+import { ownersIn } from '../../keys/owner-references.ts';
 import type { KeyReader, KeyWithValue, ListedKey } from '../../keys/reader.ts';
 
 interface Search {
@@ -25,7 +26,7 @@ export async function findDependents(
   const index = (each: KeyWithValue) => {
     const metadata = metadataOf(each.value);
     if (metadata === undefined) unreadable.push(each);
-    for (const owner of ownersIn(metadata)) {
+    for (const { uid: owner } of ownersIn(metadata)) {
       const owned = byOwner.get(owner) ?? [];
       owned.push({ key: each.key, uid: textAt(metadata, 'uid') ?? '' });
       byOwner.set(owner, owned);
@@ -47,14 +48,4 @@ export async function findDependents(
   const dependents = decrypted.filter(({ key }) => keys.delete(key));
   for await (const each of reader.withValues(candidates.filter(({ key }) => keys.has(key)))) dependents.push(each);
   return { dependents, unreadable };
-}
-
-/**
- * The UIDs of an object's owners. A service account counts as the owner of its token Secret, which has no owner
- * reference but is deleted with the account.
- */
-function ownersIn(metadata: unknown): string[] {
-  const references = [valueAt(metadata, ['ownerReferences']) ?? []].flat().map((owner) => textAt(owner, 'uid'));
-  const account = textAt(metadata, 'annotations', 'kubernetes.io/service-account.uid');
-  return [...references, account].filter((uid) => uid !== undefined);
 }

@@ -1,0 +1,109 @@
+/** Judges what Kubernetes deletes by itself after `del` or `put`. The garbage collector doesn't care how an owner went away. */
+import { counted } from '../../../core/counted.ts';
+import { Failure } from '../../../core/failure.ts';
+import { textAt } from '../../../core/kubernetes/fields.ts';
+import { metadataOf } from '../../../core/kubernetes/object.ts';
+import { dangersOf } from './dangers.ts';
+import { findOrphans, mostOwned, ownedObject, type OwnedObject, type Removal } from './find-orphans.ts';
+import { takesPartInOwnership, type StoredOwners } from './stored-owners.ts';
+
+export interface Cascade {
+  /** Reasons to refuse without --allow-dangerous. */
+  readonly dangers: readonly string[];
+  /** Lines for the plan. */
+  readonly warnings: readonly string[];
+}
+
+export const noCascade: Cascade = { dangers: [], warnings: [] };
+
+const mostNamed = 5;
+/** Finalizers that only delay a deletion. Any other may delete something outside the cluster, such as a disk. */
+const harmlessFinalizer = /^(kubernetes\.io\/pvc?-protection|batch\.kubernetes\.io\/job-tracking|foregroundDeletion)$/;
+
+/** What follows when these keys go away. What can't be checked counts as a danger, so that the user can override it. */
+export async function cascadeOf(removal: Removal, stored: StoredOwners): Promise<Cascade> {
+  const unchecked = (why: string) => ({
+    dangers: [`cannot check which objects Kubernetes would delete along with their owners: ${why}`],
+    warnings: [],
+  });
+  const orphans = await findOrphans(removal, stored).catch((thrown: unknown) => {
+    if (thrown instanceof Failure && thrown.reason !== 'interrupted') return thrown;
+    throw thrown;
+  });
+  if (orphans instanceof Failure) return unchecked(orphans.message);
+  if (orphans === undefined) return unchecked(`more than ${mostOwned} objects have owners`);
+  const { certain, encrypted, possible } = orphans;
+  const claims = encrypted.filter(({ resource }) => resource === 'persistentvolumeclaims');
+  const dangers: string[] = [];
+  for (const [objects, saying] of [
+    [certain, (key: string) => `Kubernetes would delete ${key} along with its owner`],
+    [[...claims, ...possible], (key: string) => `Kubernetes may delete ${key}, whose owners cannot be checked`],
+  ] as const)
+    for (const object of objects) {
+      const why = dangers.length < mostNamed ? await whyPrecious(object, stored) : undefined;
+      if (why !== undefined) dangers.push(`${saying(object.key)}: ${why}`);
+    }
+  const warnings = [
+    ...(certain.length === 0 ? [] : [`Kubernetes then deletes the objects that lose their owner: ${tally(certain)}`]),
+    ...(encrypted.length === 0 ? [] : [`not checked for owners, because they are encrypted: ${tally(encrypted)}`]),
+  ];
+  return { dangers, warnings };
+}
+
+/**
+ * What follows when one key changes. A new value makes Kubernetes delete objects if it has another UID, a deletion
+ * timestamp, or only owners that don't exist.
+ * @param change.before the current value; `value` is undefined for a deletion. Both are decrypted if possible.
+ */
+export async function cascadeOfChange(
+  change: { readonly key: string; readonly before: Buffer | undefined; readonly value: Buffer | undefined },
+  stored: StoredOwners,
+): Promise<Cascade> {
+  const { key, before, value } = change;
+  const [old, next] = [before, value].map((each) => each && ownedObject({ key, value: each }, stored.etcdPrefix));
+  const object = next ?? old;
+  if (object === undefined || !takesPartInOwnership(object.resource)) return noCascade;
+  if (value !== undefined && before?.equals(value) === true) return noCascade;
+  const isDeleting = (each: Buffer | undefined) => textAt(each && metadataOf(each), 'deletionTimestamp') !== undefined;
+  const whyDoomed =
+    isDeleting(value) && !isDeleting(before) ? 'it has a deletion timestamp' : next && (await whyOrphan(next, stored));
+  const couldOwn = old !== undefined && (old.uid !== undefined || old.isEncrypted);
+  const keepsUid = next?.uid !== undefined && next.uid === old?.uid;
+  const removal = {
+    keys: [[key]],
+    namespace: object.namespace,
+    includes: (found: { readonly key: string }) => found.key === key,
+    wholePrefixes: [],
+  };
+  const cascade = couldOwn && (!keepsUid || whyDoomed !== undefined) ? await cascadeOf(removal, stored) : noCascade;
+  if (whyDoomed === undefined) return cascade;
+  const line = `Kubernetes would delete this object, because ${whyDoomed}`;
+  // A claim that is being created may bind a volume at once, and there is no stored claim to check.
+  const isNewClaim = old === undefined && object.resource === 'persistentvolumeclaims';
+  const why = isNewClaim ? "that may destroy its volume's data" : await whyPrecious(object, stored);
+  return why === undefined
+    ? { ...cascade, warnings: [line, ...cascade.warnings] }
+    : { ...cascade, dangers: [`${line}: ${why}`, ...cascade.dangers] };
+}
+
+async function whyOrphan({ owners, namespace }: OwnedObject, stored: StoredOwners): Promise<string | undefined> {
+  for (const owner of owners) if (await stored.exists(owner, namespace)) return undefined;
+  const [first] = owners;
+  return first && `its owner ${first.kind} ${first.name} with the UID ${first.uid} was not found`;
+}
+
+/** Why losing the object would be worse than losing something that a controller creates again. */
+async function whyPrecious(object: OwnedObject, { reader, etcdPrefix }: StoredOwners): Promise<string | undefined> {
+  const [danger] = await dangersOf({ key: object.key, value: undefined, etcdPrefix }, reader);
+  if (danger !== undefined) return danger;
+  if (object.resource === 'secrets') return 'it may hold the only copy of a password or key';
+  if (object.resource === 'persistentvolumes') return "that may destroy the volume's data";
+  const finalizer = object.finalizers.find((each) => !harmlessFinalizer.test(each));
+  return finalizer && `its finalizer ${finalizer} may delete something outside the cluster`;
+}
+
+function tally(objects: readonly OwnedObject[]): string {
+  const byResource = [...Map.groupBy(objects, ({ resource }) => resource)];
+  const parts = byResource.map(([resource, { length }]) => `${resource}: ${length}`);
+  return `${counted(objects.length, 'object')} (${parts.join(', ')})`;
+}
