@@ -4,6 +4,7 @@
  */
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { DifferenceGroup } from '../../../core/snapshot/keys/difference.ts';
+import { agentNamespace } from '../../connect/kubeconfig/cluster.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { permissionsAgain } from '../snapshot/lost-lines.ts';
 import type { LostDocument } from '../snapshot/lost.ts';
@@ -25,14 +26,17 @@ export function aftermathOf(
     readonly losesNothing?: boolean;
     /** The control-plane node names. */
     readonly controlPlane?: readonly string[];
-    /** When each agent was installed. */
+    /** When each agent's DaemonSet was installed. Agents that never had one aren't listed. */
     readonly installedAt?: readonly string[];
   },
 ): Aftermath[] {
   const found: Aftermath[] = [];
   const groups = lost.live === null ? [] : lost.lost.groups;
+  const hadDaemonSet =
+    installedAt.length > 0 ||
+    groups.some(({ resource, namespace }) => resource === 'daemonsets' && namespace === agentNamespace);
   // A snapshot without kube-system isn't from Kubernetes.
-  if (!snapshot.hasAgents && snapshot.clusterUid !== undefined)
+  if (hadDaemonSet && !snapshot.hasAgents && snapshot.clusterUid !== undefined)
     found.push({
       what: 'the snapshot is older than the agents: it lacks their DaemonSet; the agents on the nodes keep running',
       next: 'kubectl etcd install',

@@ -52,6 +52,17 @@ test.each([
   expect(found.some(({ next }) => next?.startsWith('kubectl etcd install') === true)).toBe(said);
 });
 
+test.each([
+  ['is not missed if the agents never had one', [], 'kube-system', false],
+  ['is missed if the agents came from one', ['2026-11-20T09:00:00.000Z'], 'kube-system', true],
+  ['is missed if the running cluster has it', [], 'kubectl-etcd', true],
+])('a DaemonSet that the snapshot lacks %s', (_what, installedAt, namespace, isSaid) => {
+  const groups = [{ resource: 'daemonsets', namespace, keys: 1, examples: [] }];
+  const lost = { live: {}, lost: { groups }, broughtBack: { permissions: [] }, setBack: null } as unknown as Compared;
+  const found = aftermathOf(snapshotWith({ hasAgents: false }), lost, { bumped: true, installedAt });
+  expect(found.some(({ what }) => what.includes('lacks their DaemonSet'))).toBe(isSaid);
+});
+
 test("lists the revoked permissions that a restore brings back, within the plan's length limit", () => {
   const of = (...permissions: string[]) => ({ permissions });
   const told = (broughtBack: object, setBack: object | null) => {
