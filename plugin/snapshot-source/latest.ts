@@ -97,7 +97,7 @@ export function latestOf(
     why:
       newest === undefined
         ? ofCluster.length === 0
-          ? 'it has none at all'
+          ? whyNoneOf(cluster, snapshots)
           : 'all are from a later time'
         : `the newest is ${newest.name}: ${newest.why}`,
     next:
@@ -105,6 +105,14 @@ export function latestOf(
         ? 'kubectl etcd snapshot list STORE --all-clusters lists all snapshots'
         : `${shell`kubectl etcd snapshot verify ${usable.name} --store STORE`}; to use it anyway, give its name`,
   });
+}
+
+/** If a UID is missing, only names were compared, and a snapshot under another name may still be this cluster's. */
+function whyNoneOf(cluster: WantedCluster, others: readonly { readonly manifest: SnapshotManifest }[]): string {
+  const doubtful = others.filter(({ manifest }) => cluster?.uid === undefined || manifest.cluster.uid === undefined);
+  const names = [...new Set(doubtful.map(({ manifest }) => manifest.cluster.name))].slice(0, 5);
+  if (names.length === 0) return 'it has none at all';
+  return `it has snapshots of ${names.join(', ')}; without a UID to compare, it is unknown whether that is this cluster`;
 }
 
 /**

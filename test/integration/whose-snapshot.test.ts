@@ -40,7 +40,9 @@ test(
     const refused = expectCode(await scene.plugin('restore', '../theirs.db', '--dry-run'), 5);
     expect(refused.stderr).toMatch(/from another cluster[^]*cluster +local \(kube-system ours\)/);
     await truncate(scene.database('n1'), 100);
-    expect(done(await scene.plugin('restore', '../ours.db', '--dry-run')).stdout).not.toContain('unknown whether');
+    expect(done(await scene.plugin('restore', '../ours.db', '--dry-run')).stdout).toContain(
+      "from this cluster: it has the kube-system UID ours, like etcd's files",
+    );
   },
   caseMs,
 );

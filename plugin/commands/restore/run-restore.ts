@@ -134,7 +134,8 @@ async function inspectAndPlan({
   const live = isPartial && unreached.size > 0 ? await listSeenMembers(reach, [...unreached.keys()], signal) : [];
   const roles = nodesByRole(asked, { known: reach.nodes, nodeStates, unreached });
   const { apiServerNodes } = roles;
-  const hints = memberHints(roles.nodeStates, whoseSnapshot(identities) === 'another' ? [] : (snapshot.members ?? []));
+  const verdict = whoseSnapshot(identities);
+  const hints = memberHints(roles.nodeStates, verdict.whose === 'another' ? [] : (snapshot.members ?? []));
   const part = choosePart(roles.asked, { ...roles, live, hints });
   const { leftOut } = part;
   const nodes = readyNodes({
@@ -184,7 +185,7 @@ async function inspectAndPlan({
       }),
     ],
   });
-  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing, doubt };
+  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt };
 }
 
 /** Compares the snapshot with a responding member. If none responds, the restore still proceeds. */

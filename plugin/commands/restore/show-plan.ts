@@ -2,6 +2,7 @@ import { counted } from '../../../core/counted.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { phaseTable } from '../../operation/phase-table.ts';
 import type { ReadyNode } from '../../plans/restore/ready-node.ts';
+import type { Verdict } from '../../plans/restore/whose-snapshot.ts';
 import { asText } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
@@ -18,8 +19,9 @@ export function planLines(shown: {
   readonly warnings: readonly string[];
   readonly lost: LostDocument;
   readonly losesNothing: boolean;
+  readonly verdict: Verdict;
 }): string {
-  const { plan, snapshot, nodes, warnings, lost, losesNothing } = shown;
+  const { plan, snapshot, nodes, warnings, lost, losesNothing, verdict } = shown;
   const { manifest, revision, liveKeys, sizeBytes, file } = snapshot;
   const age =
     manifest === undefined ? '' : `, ${formatAge(Date.parse(plan.createdAt) - Date.parse(manifest.time))} ago`;
@@ -31,6 +33,7 @@ export function planLines(shown: {
       .map(({ name }) => name)
       .sort()
       .join(', ')} of ${plan.cluster.name}`,
+    ...(verdict.whose === 'ours' ? [`  the snapshot is from this cluster: ${verdict.because}`] : []),
     '  the API server and etcd will be down; nothing stops until every node is ready',
     ...(manifest?.salvaged?.isExact === false
       ? ['  it was salvaged from damaged files: some objects are uncertain or lost']
@@ -43,9 +46,6 @@ export function planLines(shown: {
     '',
     ...(losesNothing ? [nothingLost] : lostLines(lost)).map((line) => `  ${line}`),
     ...snapshot.alarms.map(({ alarm }) => `  The snapshot has alarm ${alarm}: ${alarmRemedy(alarm)}.`),
-    ...(snapshot.clusterUid === undefined && manifest === undefined
-      ? ['  warning: the snapshot does not say which cluster it is from']
-      : []),
     ...warnings.map((warning) => `  warning: ${warning}`),
     '',
   ]);

@@ -2,6 +2,7 @@
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { ClusterMarks } from '../../../core/protocol/cluster-marks.ts';
 import { shell } from '../../../core/shell.ts';
+import { unknownEtcd } from '../../../core/snapshot/confirmed.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 
 export interface Origins {
@@ -33,41 +34,72 @@ export function needsMarks({ cluster, snapshot }: Origins): boolean {
   return uid !== undefined && uid !== cluster.uid;
 }
 
+export type Verdict =
+  /** `because` names the evidence, or what is missing, in words for the plan. */
+  { readonly whose: 'ours' | 'unknown'; readonly because: string } | { readonly whose: 'another' };
+
+const ours = (because: string): Verdict => ({ whose: 'ours', because });
+const unknown = (because: string): Verdict => ({ whose: 'unknown', because });
+const another: Verdict = { whose: 'another' };
+
 /** Uses the best evidence there is: the cluster's UID, the UID in the nodes' files, their CA, the cluster's name. */
-export function whoseSnapshot(origins: Origins): 'ours' | 'another' | 'unknown' {
-  const { cluster, snapshot, marks = [], isFromNodes = false } = origins;
+export function whoseSnapshot(origins: Origins): Verdict {
+  const { cluster, snapshot, marks = [] } = origins;
   const uid = uidOf(snapshot);
-  const name = snapshot.manifest?.cluster.name;
-  // A snapshot with no identity at all is accepted, with a warning in the plan.
-  if (uid === undefined) return name === undefined || name === cluster.name ? 'ours' : 'another';
-  if (cluster.uid !== undefined) return uid === cluster.uid ? 'ours' : 'another';
-  if (marks.some((each) => each.uid === uid)) return 'ours';
+  if (uid === undefined) return withoutUid(origins);
+  const found = `${snapshot.clusterUid === undefined ? 'its manifest' : 'it'} has the kube-system UID ${uid.slice(0, 8)}`;
+  if (cluster.uid !== undefined) return uid === cluster.uid ? ours(`${found}, like the cluster`) : another;
+  if (marks.some((each) => each.uid === uid)) return ours(`${found}, like etcd's files on the nodes`);
   const hasOurCa = sharesAuthority(origins);
   // With the same CA, the files may be damaged inside the UID, or be those of an etcd that was started empty.
-  if (marks.some((each) => each.uid !== undefined)) return hasOurCa === true ? 'unknown' : 'another';
-  if (hasOurCa !== undefined) return hasOurCa ? 'ours' : 'another';
-  // The manifest of a salvaged snapshot only repeats the name of the cluster that it was meant for.
-  const isNamed = name === cluster.name && name !== defaultName && snapshot.manifest?.salvaged === undefined;
-  return isNamed || isFromNodes ? 'ours' : 'unknown';
+  if (marks.some((each) => each.uid !== undefined))
+    return hasOurCa === true
+      ? unknown("it has this cluster's CA, but the nodes' files have another kube-system UID")
+      : another;
+  if (hasOurCa !== undefined)
+    return hasOurCa ? ours("it has the nodes' Kubernetes CA; their files have no UID to compare") : another;
+  return (
+    byOrigin(origins) ?? unknown("the nodes' files have no readable kube-system UID, and there is no CA to compare")
+  );
+}
+
+function withoutUid(origins: Origins): Verdict {
+  const { cluster, snapshot } = origins;
+  const name = snapshot.manifest?.cluster.name;
+  if (name === undefined || name === cluster.name)
+    return byOrigin(origins) ?? unknown('it has no readable kube-system UID');
+  // Agents that arrived during the outage know neither the cluster's UID nor the name that it had.
+  return cluster.uid === undefined && cluster.name === defaultName
+    ? unknown(`it has no readable kube-system UID, and its manifest calls the cluster ${name}`)
+    : another;
+}
+
+/** The last resort, if the contents can't be compared. */
+function byOrigin({ cluster, snapshot: { manifest }, isFromNodes }: Origins): Verdict | undefined {
+  if (isFromNodes === true) return ours("it was just made from the nodes' own data");
+  if (manifest?.cluster.name !== cluster.name || cluster.name === defaultName) return undefined;
+  // The manifest of a salvaged or imported snapshot only repeats the name of the cluster that it was meant for.
+  if (manifest.salvaged !== undefined || manifest.cluster.etcdClusterId === unknownEtcd) return undefined;
+  return ours(`its manifest names ${cluster.name}; there is no UID to compare`);
+}
+
+/** Whether the snapshot has no UID and names no other cluster. Scripts have always been able to restore those. */
+function isAnonymous({ cluster, snapshot }: Origins): boolean {
+  return uidOf(snapshot) === undefined && (snapshot.manifest?.cluster.name ?? cluster.name) === cluster.name;
 }
 
 /** Undefined unless both the snapshot and a node have a CA. */
 function sharesAuthority({ snapshot: { authorities = [] }, marks = [] }: Origins): boolean | undefined {
-  const ours = marks.flatMap((each) => each.authorities);
-  if (ours.length === 0 || authorities.length === 0) return undefined;
-  return authorities.some((each) => ours.includes(each));
+  const onNodes = marks.flatMap((each) => each.authorities);
+  if (onNodes.length === 0 || authorities.length === 0) return undefined;
+  return authorities.some((each) => onNodes.includes(each));
 }
 
 /** The warning for the plan and the prompt, if the user has to decide whose snapshot it is. */
 export function identityDoubt(identities: Identities): string | undefined {
-  if (whoseSnapshot(identities) !== 'unknown' || identities.differentCluster !== undefined) return undefined;
-  return `it is unknown whether the snapshot is from this cluster: ${whyUnknown(identities)}`;
-}
-
-function whyUnknown(origins: Origins): string {
-  return sharesAuthority(origins) === true
-    ? "it has this cluster's CA, but the nodes' files have another kube-system UID"
-    : "the nodes' files have no readable kube-system UID, and there is no CA to compare";
+  const verdict = whoseSnapshot(identities);
+  if (verdict.whose !== 'unknown' || identities.differentCluster !== undefined) return undefined;
+  return `it is unknown whether the snapshot is from this cluster: ${verdict.because}`;
 }
 
 /** Refuses another cluster's snapshot, and one of unknown origin if nobody can be asked about it. */
@@ -76,7 +108,8 @@ export function identityRefusals(identities: Identities): Failure[] {
   const uid = uidOf(snapshot);
   const of = snapshot.manifest?.cluster.name ?? snapshot.clusterUid;
   const isNamed = differentCluster !== undefined && (differentCluster === of || differentCluster === uid);
-  const whose = whoseSnapshot(identities);
+  const verdict = whoseSnapshot(identities);
+  const { whose } = verdict;
   if (whose === 'ours') {
     // Earlier versions required the flag whenever the cluster's UID was unknown, so scripts may still pass it.
     if (differentCluster === undefined || (isNamed && needsMarks(identities))) return [];
@@ -88,14 +121,15 @@ export function identityRefusals(identities: Identities): Failure[] {
       }),
     ];
   }
-  if (isNamed || (whose === 'unknown' && canAsk && differentCluster === undefined)) return [];
+  if (isNamed || isAnonymous(identities)) return [];
+  if (whose === 'unknown' && canAsk && differentCluster === undefined) return [];
   const flag = shell`--different-cluster ${of ?? uid ?? 'NAME'}`;
-  if (whose === 'unknown')
+  if (verdict.whose === 'unknown')
     return [
       refusal({
         reason: 'snapshot-cluster-unknown',
         what: 'it is unknown whether this snapshot is from this cluster',
-        why: [...comparison(identities), whyUnknown(identities)].join('\n'),
+        why: [...comparison(identities), verdict.because].join('\n'),
         next: [
           `nothing was touched; to see what it holds: ${shell`kubectl etcd snapshot objects ${snapshot.file}`}`,
           `to restore it, whichever cluster it is from: ${flag}`,

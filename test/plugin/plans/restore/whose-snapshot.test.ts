@@ -25,7 +25,7 @@ describe("when the cluster's UID is unknown", () => {
     ['unknown', 'the nodes have neither', [files(undefined)]],
     ['unknown', 'the agents are too old to tell', []],
   ])('the snapshot is %s if %s', (whose, _when, marks) => {
-    expect(whoseSnapshot({ ...late, marks })).toBe(whose);
+    expect(whoseSnapshot({ ...late, marks }).whose).toBe(whose);
   });
 
   test("a name counts only if it isn't the default, and the files don't contradict it", () => {
@@ -34,7 +34,7 @@ describe("when the cluster's UID is unknown", () => {
         cluster: { name, uid: undefined },
         snapshot: { ...snapshot, manifest: manifestOf({ name, uid: prod.uid }) },
         marks,
-      });
+      }).whose;
     expect([named('prod'), named('kubernetes'), named('prod', [files(test7.uid)])]).toEqual([
       'ours',
       'unknown',
@@ -59,6 +59,40 @@ describe("when the cluster's UID is unknown", () => {
 
   test('--different-cluster, which earlier versions required here, is still accepted', () => {
     expect(reasons({ marks: [files(prod.uid)], differentCluster: prod.uid })).toEqual([]);
+  });
+});
+
+test.each<[evidence: string, origins: Partial<Identities>]>([
+  ['like the cluster', { cluster: prod }],
+  ['its manifest has', { cluster: prod, snapshot: { ...snapshot, clusterUid: undefined, manifest: manifestOf(prod) } }],
+  ["like etcd's files", { marks: [files(prod.uid)] }],
+  ['Kubernetes CA', { marks: [files(undefined, 'prod-ca')] }],
+  ['just made', { isFromNodes: true }],
+  [
+    'its manifest names',
+    { cluster: { ...prod, uid: undefined }, snapshot: { ...snapshot, manifest: manifestOf(prod) } },
+  ],
+])('names its evidence: %s', (evidence, origins) => {
+  expect(whoseSnapshot({ ...late, ...origins })).toEqual({ whose: 'ours', because: expect.stringContaining(evidence) });
+});
+
+describe('a snapshot without a UID', () => {
+  const bare = { ...snapshot, clusterUid: undefined };
+  const manifest = { ...manifestOf(prod), cluster: { name: prod.name, etcdClusterId: '0' } };
+
+  test.each([
+    ['has no manifest', bare],
+    ['was imported or salvaged for this cluster', { ...bare, manifest }],
+  ])('is of unknown origin if it %s, but scripts may still restore it', (_what, given) => {
+    expect(identityDoubt({ ...late, cluster: prod, snapshot: given })).toMatch(/^it is unknown whether/);
+    expect(reasons({ cluster: prod, snapshot: given })).toEqual([]);
+  });
+
+  test("isn't called another cluster's only because late agents have the default name", () => {
+    const named = { snapshot: { ...bare, manifest } };
+    expect(reasons(named)).toEqual(['snapshot-cluster-unknown']);
+    expect(reasons({ ...named, canAsk: true })).toEqual([]);
+    expect(reasons({ ...named, cluster: test7, canAsk: true })).toEqual(['different-cluster']);
   });
 });
 
