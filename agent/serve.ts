@@ -21,6 +21,7 @@ import type { Configuration } from './configuration.ts';
 import { MemberMemory } from './data-guard/member-memory.ts';
 import { Handover } from './distributions/routes.ts';
 import { hostCommand } from './host/host-commands.ts';
+import { foundBackupRoutes } from './inspect/found-backups/routes.ts';
 import { inspectionRoutes } from './inspect/routes.ts';
 import { inspectPeers } from './inspect/peers.ts';
 import { removedExit } from './install/places.ts';
@@ -118,6 +119,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       }),
       ...operationRoutes(operations),
       ...inspectionRoutes({ etcd, operations, memory }),
+      ...foundBackupRoutes({ etcd, node, root: operations.root, stateDirectory: configuration.stateDirectory }),
       ...keyRoutes({ etcd, node, root: operations.root }),
       ...bulkRoutes({ etcd, node, root: operations.root }),
       ...maintenanceRoutes({ etcd, node }),

@@ -2,21 +2,17 @@
  * Serves a member's files, however damaged. Salvaging happens in the plugin, so it needs no disk space or memory on the
  * node.
  */
-import { createHash } from 'node:crypto';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
-import { openFile } from '../../core/files/source.ts';
-import { writeBlocks } from '../../core/protocol/block-writer.ts';
-import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { isRemainsName, remainsFileQuery, remainsPath, type RemainsReply } from '../../core/protocol/remains.ts';
 import { filesOfMember } from '../etcd/tools/copy-member.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
+import { blocksOf, piecesOfFile } from './file-blocks.ts';
 
 const kubeadmFolder = '/etc/kubernetes/tmp';
-const pieceBytes = 1024 * 1024;
 
 export function remainsRoutes(etcd: NodeEtcd, host: HostNode): Routes {
   const { node } = host;
@@ -40,7 +36,7 @@ export function remainsRoutes(etcd: NodeEtcd, host: HostNode): Routes {
           node,
           next: 'run the command again',
         });
-      return { headers: {}, bytes: blocksOf(path, node) };
+      return { headers: {}, bytes: blocksOf(piecesOfFile(path), node) };
     },
   };
 }
@@ -59,24 +55,4 @@ async function pathsOf(etcd: NodeEtcd, { root }: HostNode): Promise<Map<string, 
   if (newest !== undefined)
     paths.set('kubeadm.db', await root.here(join(kubeadmFolder, newest, 'etcd/member/snap/db')));
   return paths;
-}
-
-function blocksOf(path: string, node: string): AsyncIterable<Buffer> {
-  const hash = createHash('sha256');
-  let lengthBytes = 0;
-  async function* pieces(): AsyncGenerator<Buffer, void, undefined> {
-    await using source = await openFile(path);
-    while (lengthBytes < source.sizeBytes) {
-      const piece = await source.read(lengthBytes, Math.min(pieceBytes, source.sizeBytes - lengthBytes));
-      hash.update(piece);
-      lengthBytes += piece.length;
-      yield piece;
-    }
-    await source.assertUnchanged();
-  }
-  return writeBlocks(pieces(), {
-    compression: 'zstd',
-    end: () => ({ lengthBytes, sha256: hash.copy().digest('hex') }),
-    failure: (thrown) => failureToRecord(thrown, node),
-  });
 }

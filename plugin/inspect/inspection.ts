@@ -4,6 +4,7 @@ import type { StoresReply } from '../../core/backup/store-messages.ts';
 import type { Failure } from '../../core/failure.ts';
 import type { AddressMoves } from '../../core/operation/address-moves.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
 import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
@@ -55,6 +56,12 @@ export interface Inspection {
   readonly later?: MembersReply | undefined;
   /** Absent if the objects were not read. */
   readonly unreadable?: UnreadableObjects | undefined;
+  /** The backups that people left on the nodes. Absent if the nodes were not searched. */
+  readonly foundBackups?: {
+    readonly nodes: readonly (FoundBackupsReply & { readonly node: string })[];
+    /** The cluster's kube-system UID, or those in the nodes' files. Empty if it is unknown. */
+    readonly clusterUids: readonly string[];
+  };
   /** Set by `doctor` if --ssh names workers. */
   readonly ssh?: {
     /** The control-plane machines in --ssh. */

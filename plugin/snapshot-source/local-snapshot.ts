@@ -1,3 +1,4 @@
+import { posix } from 'node:path';
 import { joinLinks } from '../../core/backup/import/join-links.ts';
 import { blamed, UnreadableLink } from '../../core/backup/import/unreadable-link.ts';
 import type { Identities } from '../../core/seal/unseal.ts';
@@ -10,6 +11,7 @@ import type { StoredLink } from './catalog.ts';
 import { withFallback } from './fall-back.ts';
 import { identitiesFrom } from './identities.ts';
 import { findInput } from './input/find-input.ts';
+import { nodeInput } from './input/node-input.ts';
 import { openInput } from './input/open-input.ts';
 import type { PlainSnapshot } from './input/plain-snapshot.ts';
 import { unpack } from './input/unpack.ts';
@@ -64,6 +66,13 @@ export async function localSnapshot(
       ...(await openInput(input, { identities, progress, terminal, signal, asStored: options.asStored })),
       verdict,
     };
+  }
+  if (place.kind === 'node') {
+    progress.wait(`fetching ${given}`);
+    const { writtenAt, ...input } = await nodeInput(place, parts);
+    const verdict = input.manifest && (await judgeFile(given, input.manifest, { parts, refused }));
+    const how = { identities, progress, terminal, signal, asStored: options.asStored };
+    return { ...(await unpack({ ...input, ...how, name: posix.basename(place.path) })), storedAt: writtenAt, verdict };
   }
 
   progress.wait('connecting to the store');

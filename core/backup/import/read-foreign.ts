@@ -137,7 +137,7 @@ async function beginningOf(reader: ByteReader): Promise<Buffer> {
   }
 }
 
-function looksLikeBbolt(beginning: Buffer): boolean {
+export function looksLikeBbolt(beginning: Buffer): boolean {
   return beginning.length >= pageHeadBytes + 4 && beginning.readUInt32LE(pageHeadBytes) === magic;
 }
 

@@ -30,6 +30,13 @@ export async function findBundle(
 ): Promise<AsyncIterable<Buffer>> {
   const { terminal, signal } = parts.context;
   const place = parseSnapshotPlace(given, store);
+  if (place.kind === 'node')
+    throw refusal({
+      reason: 'bundle-missing',
+      what: `no recovery bundle is read from ${given}`,
+      why: 'bundles are read from a store, or from a file on this machine',
+      next: 'copy the files to this machine, or name their folder as a store: node:///DIR/NAME',
+    });
   if (place.kind === 'stored') {
     await using stores = await reachStore(await findStore(place.place, parts), parts);
     const { store: from, manifest } = await snapshotWithBundle(stores, place, parts);

@@ -10,6 +10,7 @@ import { addressLost, memberListOutdated, withAddressAdvice } from './rules/addr
 import { backups, snapshots } from './rules/backups.ts';
 import { apiServerTrusts, authoritiesDiffer, certificateTroubles } from './rules/certificates.ts';
 import { alarms, defragLeftovers, diskNearlyFull, quotaNearlyFull } from './rules/data.ts';
+import { backupsFound } from './rules/found-backups.ts';
 import { kubeconfigExpired } from './rules/kubeconfig.ts';
 import { apiServerNotReady, copyLeft, forceLeft, unreadableManifest, wouldBeAlone } from './rules/manifests.ts';
 import { memberDamaged } from './rules/member-damaged.ts';
@@ -77,6 +78,7 @@ const rules: readonly Rule[] = [
   memberListOutdated,
   quorumLost,
   salvageable,
+  backupsFound,
   noLeader,
   quorumUnseen,
   quorumUnknown,

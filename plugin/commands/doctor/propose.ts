@@ -7,6 +7,7 @@ import { isIdOf } from '../../operation/kinds.ts';
 import type { Finding } from './finding.ts';
 import { newCluster } from './new-cluster.ts';
 import type { Remedy } from './remedy.ts';
+import { remediesFromBackups } from './rules/found-backups.ts';
 import { hashesDiffer } from './rules/same-data.ts';
 import { hasLeftByForce, whyDown } from './why-down.ts';
 import { returnsWithData } from './why-stopped.ts';
@@ -51,6 +52,7 @@ const removeDead: Proposer = ({ where }, { nodes }, dead) =>
 const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-lost': forQuorum,
   'quorum-unseen': forQuorum,
+  'backups-found': (_, inspection, dead) => remediesFromBackups(inspection, dead),
   'quorum-unknown': ({ where }, inspection) => start(where, inspection),
   'member-down': (finding, inspection, dead) => [
     ...start(finding.where, inspection),

@@ -4,6 +4,7 @@ import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { expiredLogin } from '../../inspect/expired-login.ts';
 import { factsOf, reachedNodes } from '../../inspect/facts.ts';
+import { withFoundBackups } from '../../inspect/found-backups.ts';
 import { inspectNodes } from '../../inspect/inspect-nodes.ts';
 import { inspectWorkers } from '../../inspect/inspect-workers.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
@@ -20,6 +21,7 @@ import { diagnose } from './diagnose.ts';
 import { fix, type Diagnosed } from './fix.ts';
 import { withRemedies } from './propose.ts';
 import { commandLine } from './remedy.ts';
+import { hasNoUsableData } from './rules/found-backups.ts';
 import { renderDiagnosis } from './view.ts';
 
 export interface DoctorFlags extends ConsentFlags {
@@ -108,7 +110,10 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
     throw thrown;
   });
   const stateOf = (name: string) => nodeStates.find(({ node }) => node === name);
-  return { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };
+  const whole = { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };
+  if (!hasNoUsableData(whole)) return whole;
+  progress.wait('looking for backups on the nodes');
+  return await withFoundBackups(whole, { reach, scope: 'everywhere', signal });
 }
 
 /** Accepts members as well as nodes, because a member that died before the agents were installed has no known node. */

@@ -43,7 +43,7 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await parts.open();
   const node = flags.node === undefined ? await memberFrom(reach, undefined, signal) : nodeNamed(reach, flags.node);
-  const found = place.kind === 'file' ? undefined : await findStore(place.place, parts);
+  const found = place.kind === 'stored' ? await findStore(place.place, parts) : undefined;
   const query = flags.apiServer === true ? `?${apiServerQuery}` : '';
   const fromHere = () =>
     uploaded(given, { flags, parts, reach, node, progress, query }).catch(async (thrown: unknown) => {
@@ -51,7 +51,7 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
       throw thrown;
     });
   const report =
-    place.kind === 'file' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
+    place.kind !== 'stored' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
       ? await fromHere()
       : await stored(found, place.name, { reach, node, progress, query, signal }).catch(async (thrown: unknown) => {
           // Nodes never get the key. Decrypt on this machine, with a saved key or one that the user enters.

@@ -1,14 +1,13 @@
 /** Fetches a member's files from the nodes into a private folder. */
-import { createHash } from 'node:crypto';
 import { writeFile } from 'node:fs/promises';
 import { Failure, orFailure } from '../../../core/failure.ts';
 import type { RandomAccess } from '../../../core/files/source.ts';
-import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { remainsFileQuery, remainsPath, remainsReply } from '../../../core/protocol/remains.ts';
 import { openRemains } from '../../../core/salvage/open-remains.ts';
 import type { Remains } from '../../../core/salvage/salvage.ts';
 import { nodeNamed, openWideSession, type Reach } from '../../connect/agent/reach.ts';
 import { createPartFile } from '../../snapshot-source/create-part-file.ts';
+import { fileFromAgent } from '../../snapshot-source/input/node-input.ts';
 import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
 import { openDonor, type Parts } from './find-remains.ts';
 
@@ -65,22 +64,12 @@ async function fetchFiles({ reach, node, isWanted }: Wanted, { held, progress, c
       await writeFile(folder.file(name), '');
       continue;
     }
-    const { bytes } = await session.stream(`${remainsPath}?${remainsFileQuery}=${name}`, signal);
     await using part = await createPartFile(folder.file(name), { expectedBytes: 0, replace: false });
-    const [blocks, hash] = [readBlocks(bytes, { what: name, node }), createHash('sha256')];
-    let step = await blocks.next();
-    for (; step.done !== true; step = await blocks.next()) {
-      hash.update(step.value);
-      await part.write(step.value);
-      progress.bytes((doneBytes += step.value.length), totalBytes);
+    const target = `${remainsPath}?${remainsFileQuery}=${name}`;
+    for await (const piece of fileFromAgent(session, { target, name, signal })) {
+      await part.write(piece);
+      progress.bytes((doneBytes += piece.length), totalBytes);
     }
-    if (hash.digest('hex') !== step.value.sha256)
-      throw new Failure({
-        reason: 'snapshot-changed',
-        what: `${name} was altered on its way here`,
-        node,
-        next: 'run the command again',
-      });
     await part.commit({ replace: false });
   }
   held.use(undo.move());

@@ -1,4 +1,4 @@
-/** Opens the files to salvage on this machine. */
+/** Opens the files that the user names for a salvage. */
 import { realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { refusal } from '../../../core/failure.ts';
@@ -11,9 +11,11 @@ import type { IdentityFlags } from '../../snapshot-source/flags.ts';
 import { identitiesFrom } from '../../snapshot-source/identities.ts';
 import { findInput } from '../../snapshot-source/input/find-input.ts';
 import { isLocked } from '../../snapshot-source/input/live-database.ts';
+import { nodeInput } from '../../snapshot-source/input/node-input.ts';
 import { isPacked } from '../../snapshot-source/input/open-input.ts';
 import { showPhases } from '../../snapshot-source/input/salvaged.ts';
 import { unpackRemains } from '../../snapshot-source/input/unpack-remains.ts';
+import { parseNodePlace } from '../../snapshot-source/store/place.ts';
 import type { StoreParts } from '../../snapshot-source/store/reach-store.ts';
 
 export interface Parts extends StoreParts {
@@ -26,6 +28,11 @@ export interface Parts extends StoreParts {
 /** @throws {Failure} `snapshot-not-found`, `not-a-file`, `data-in-use`; the errors of unpacking. */
 export async function localRemains(source: string, parts: Parts): Promise<Remains> {
   const { held, flags, context } = parts;
+  const onNode = parseNodePlace(source);
+  if (onNode !== undefined) {
+    const input = await nodeInput(onNode, parts);
+    return await unpackRemains(input, { ...parts, identities: await identitiesFrom(flags.identity, context) });
+  }
   const member = await memberFolder(source);
   if (member === undefined) {
     const input = await findInput(source, context);

@@ -86,6 +86,7 @@ async function sourceOf(
 ): Promise<Source & { /** The chain that an increment needs. */ readonly needs: readonly Source[] }> {
   const { signal, terminal } = parts.context;
   const place = parseSnapshotPlace(given, store);
+  if (place.kind === 'node') throw notInStore(given);
   if (place.kind === 'file') {
     const [manifest, { size }] = await Promise.all([
       readManifest(place.file),
@@ -201,4 +202,12 @@ function withoutManifest(name: string): Failure {
 
 function missing(file: string, cause: unknown): Failure {
   return wrongUsage({ reason: 'bad-file-name', what: `no such file: ${file}`, cause });
+}
+
+function notInStore(given: string): Failure {
+  return wrongUsage({
+    reason: 'bad-snapshot-name',
+    what: `${given} is not in a store`,
+    next: `to add it to one:\n${shell`kubectl etcd snapshot import ${given} STORE`}`,
+  });
 }

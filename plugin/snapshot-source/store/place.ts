@@ -8,9 +8,17 @@ export type Place =
   | { readonly kind: 'url'; readonly url: string }
   | { readonly kind: 'only' };
 
-/** A local snapshot file, or a snapshot in a store. The name `latest` means this cluster's newest verified one. */
+/** A file or a data directory on one node. */
+export interface NodePlace {
+  readonly kind: 'node';
+  readonly node: string;
+  readonly path: string;
+}
+
+/** A snapshot file here or on a node, or a snapshot in a store. The name `latest` means this cluster's newest verified one. */
 export type SnapshotPlace =
   | { readonly kind: 'file'; readonly file: string }
+  | NodePlace
   | { readonly kind: 'stored'; readonly place: Place; readonly name: string };
 
 /**
@@ -54,7 +62,7 @@ export function checkedStoreName(given: string): string {
 
 /**
  * Parses SNAPSHOT. With `--store`, it is a name in that store or `latest`. Otherwise it is a URL ending in one of
- * those, or a local file.
+ * those, node://NODE/PATH, or a local file.
  * @throws {Failure} `bad-snapshot-name`, exit code 2.
  */
 export function parseSnapshotPlace(given: string, store: string | undefined): SnapshotPlace {
@@ -62,6 +70,8 @@ export function parseSnapshotPlace(given: string, store: string | undefined): Sn
     if (given.includes('/')) throw badSnapshot(given, '--store needs a snapshot name, or latest');
     return { kind: 'stored', place: parsePlace(store), name: checkedName(given) };
   }
+  const onNode = parseNodePlace(given);
+  if (onNode !== undefined) return onNode;
   if (isUrl(given)) {
     const at = given.lastIndexOf('/');
     const name = given.slice(at + 1);
@@ -74,6 +84,12 @@ export function parseSnapshotPlace(given: string, store: string | undefined): Sn
   if (given === 'latest' || timeOfLatest(given) !== undefined)
     return { kind: 'stored', place: { kind: 'only' }, name: given };
   return { kind: 'file', file: given };
+}
+
+/** Parses node://NODE/PATH. Without a node's name, the URL is a store: the same directory on every node. */
+export function parseNodePlace(given: string): NodePlace | undefined {
+  const [, node, path] = /^node:\/\/([^/]+)(\/.+)$/s.exec(given) ?? [];
+  return node === undefined || path === undefined ? undefined : { kind: 'node', node, path };
 }
 
 /**

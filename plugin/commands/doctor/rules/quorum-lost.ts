@@ -6,6 +6,7 @@ import type { Finding, Rule } from '../finding.ts';
 import { comeBack, safety } from '../first-steps.ts';
 import { apiEvidence, describeMembers, lostNodes, type Lost } from '../quorum-evidence.ts';
 import { returnsWithData, operationCommands, type Stopped } from '../why-stopped.ts';
+import { offersBackup } from './found-backups.ts';
 import { salvageable } from './salvage.ts';
 
 /**
@@ -109,6 +110,8 @@ function restore(inspection: Inspection, dead: readonly string[]): string[] {
     .sort((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
   const ofNode = newest === undefined ? [] : [`on ${newest.name}: ${newest.path}, taken ${newest.takenAt}`];
   const without = dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;
+  if (offersBackup(inspection))
+    return [...ofNode, `${off(dead)}restore a backup from the nodes, as shown below, unless you have a newer one`];
   return [
     ...ofNode,
     `${off(dead)}kubectl etcd restore SNAPSHOT${without}, with your newest one: kubectl etcd snapshot status shows its age`,

@@ -1,0 +1,36 @@
+/** Sends files of this node to the plugin. */
+import { createHash } from 'node:crypto';
+import { openFile, type RandomAccess } from '../../core/files/source.ts';
+import { writeBlocks } from '../../core/protocol/block-writer.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+
+const pieceBytes = 1024 * 1024;
+
+/** @throws {Failure} `snapshot-changed` after the last piece, if the file was written to meanwhile. */
+export async function* piecesOfFile(path: string): AsyncGenerator<Buffer, void, undefined> {
+  await using source = await openFile(path);
+  yield* piecesOf(source);
+  await source.assertUnchanged();
+}
+
+export async function* piecesOf(source: RandomAccess): AsyncGenerator<Buffer, void, undefined> {
+  for (let offset = 0; offset < source.sizeBytes; offset += pieceBytes)
+    yield await source.read(offset, Math.min(pieceBytes, source.sizeBytes - offset));
+}
+
+export function blocksOf(pieces: AsyncIterable<Buffer>, node: string): AsyncIterable<Buffer> {
+  const hash = createHash('sha256');
+  let lengthBytes = 0;
+  async function* counted(): AsyncGenerator<Buffer, void, undefined> {
+    for await (const piece of pieces) {
+      hash.update(piece);
+      lengthBytes += piece.length;
+      yield piece;
+    }
+  }
+  return writeBlocks(counted(), {
+    compression: 'zstd',
+    end: () => ({ lengthBytes, sha256: hash.copy().digest('hex') }),
+    failure: (thrown) => failureToRecord(thrown, node),
+  });
+}

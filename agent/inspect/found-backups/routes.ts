@@ -1,0 +1,91 @@
+/** Routes that find backups on this node, and send one to the plugin. */
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import { Failure, refusal } from '../../../core/failure.ts';
+import { fillerAfter, headOf } from '../../../core/files/archive/write-tar.ts';
+import { openFile, type RandomAccess } from '../../../core/files/source.ts';
+import { decode } from '../../../core/protocol/decode.ts';
+import { foundBackupsPath, pathQuery, scopeQuery, type DescribedBackup } from '../../../core/protocol/found-backups.ts';
+import { path as hostPath } from '../../../core/protocol/values.ts';
+import { shell } from '../../../core/shell.ts';
+import { manifestPath } from '../../../core/snapshot/manifest.ts';
+import { segmentsAmong } from '../../../core/wal/segments.ts';
+import { lockHolder } from '../../host/fs/lock-holder.ts';
+import type { HostNode } from '../../host/fs/root.ts';
+import type { Routes } from '../../serve/server.ts';
+import { blocksOf, piecesOf, piecesOfFile } from '../file-blocks.ts';
+import { BackupFinder, type FinderParts } from './finder.ts';
+import type { Candidate } from './search.ts';
+import { databaseOf } from './verify.ts';
+
+export function foundBackupRoutes(parts: FinderParts & HostNode): Routes {
+  const { root, node } = parts;
+  const finder = new BackupFinder(parts);
+  const wanted = (query: URLSearchParams) =>
+    backupAt(decode(hostPath, query.get(pathQuery), { what: 'the path', node }), parts);
+  return {
+    [foundBackupsPath.search]: async ({ query, signal }) => ({
+      json: await finder.find(query.get(scopeQuery) === 'set-aside' ? 'set-aside' : 'everywhere', signal),
+    }),
+
+    [foundBackupsPath.describe]: async ({ query }) => {
+      const { kind, path, sizeBytes, modifiedAt } = await wanted(query);
+      const manifest = kind === 'file' ? await root.readTextIfThere(manifestPath(path)) : undefined;
+      const json: DescribedBackup = { sizeBytes, modifiedAt, ...defined({ manifest }) };
+      return { json };
+    },
+
+    [foundBackupsPath.read]: async ({ query }) => {
+      const { kind, path } = await wanted(query);
+      const pieces = kind === 'file' ? piecesOfFile(await root.here(path)) : archiveOf(path, parts);
+      return { headers: {}, bytes: blocksOf(pieces, node) };
+    },
+  };
+}
+
+/** Accepts a file, a data directory, its `member` folder or its database. @throws {Failure} `snapshot-not-found`, `data-in-use`. */
+async function backupAt(given: string, { root, node }: HostNode): Promise<Candidate> {
+  const path = (await root.canonical(given)).replace(/\/snap\/db$/, '');
+  const folders = ['.', 'member', 'etcd/member'].map((below) => posix.join(path, below));
+  for (const candidate of [
+    { kind: 'file', path } as const,
+    ...folders.map((folder) => ({ kind: 'data-directory', path: folder }) as const),
+  ]) {
+    const file = await root.here(databaseOf(candidate));
+    const found = await stat(file).catch(() => undefined);
+    if (found?.isFile() !== true) continue;
+    if ((await lockHolder(file, root)) !== undefined)
+      throw refusal({
+        reason: 'data-in-use',
+        what: `etcd is running on ${given}`,
+        node,
+        next: 'take a snapshot instead: kubectl etcd snapshot save',
+      });
+    return { ...candidate, sizeBytes: found.size, modifiedAt: found.mtime.toISOString() };
+  }
+  throw new Failure({
+    reason: 'snapshot-not-found',
+    what: `cannot read ${given}`,
+    why: 'there is no such file, and no data directory',
+    node,
+    next: `on ${node}: ${shell`ls -l ${posix.dirname(given)}`}`,
+  });
+}
+
+/** A member's database and log, as a tar archive. */
+async function* archiveOf(member: string, { root }: HostNode): AsyncGenerator<Buffer, void, undefined> {
+  const segments = segmentsAmong((await root.namesIn(posix.join(member, 'wal'))) ?? []);
+  await using files = new AsyncDisposableStack();
+  const sources = new Map<string, RandomAccess>();
+  for (const name of ['snap/db', ...segments.map(({ file }) => `wal/${file}`)])
+    sources.set(name, files.use(await openFile(await root.here(posix.join(member, name)))));
+  for (const [name, source] of sources) {
+    yield headOf({ path: `member/${name}`, mode: 0o600, sizeBytes: source.sizeBytes, modifiedAt: new Date(0) });
+    yield* piecesOf(source);
+    yield fillerAfter(source.sizeBytes);
+  }
+  // Two empty blocks end an archive.
+  yield Buffer.alloc(1024);
+  for (const source of sources.values()) await source.assertUnchanged();
+}

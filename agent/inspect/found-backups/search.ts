@@ -1,0 +1,127 @@
+/** Looks for files and folders that may be backups, by their names alone. */
+import { lstat, opendir } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { FoundBackup } from '../../../core/protocol/found-backups.ts';
+import type { HostRoot } from '../../host/fs/root.ts';
+import { isOurFolder, mayBeSnapshot, type Place } from './places.ts';
+
+export type Candidate = Pick<FoundBackup, 'kind' | 'path' | 'sizeBytes' | 'modifiedAt'>;
+
+export interface Searched {
+  /** Newest first. */
+  readonly candidates: readonly Candidate[];
+  readonly stoppedAt: string | undefined;
+}
+
+export interface SearchOptions {
+  readonly root: HostRoot;
+  /** The folder with the member's own data, which is not a backup. */
+  readonly ownMember: string | undefined;
+  readonly withinMs?: number;
+}
+
+/** For each place, so that one huge folder doesn't hide the others. An hourly job makes 9,000 files in a year. */
+const mostEntries = 30_000;
+const mostCandidates = 200;
+/** Even an empty database is larger than this when compressed. */
+const leastBytes = 100;
+
+/**
+ * Folders whose search has not returned. A call on a dead network mount blocks one of Node's four file threads for
+ * good, so later searches must not make another.
+ */
+const hanging = new Set<string>();
+
+/** Searches the places in order, and returns what it has when the time is up. Ignores whatever is unreadable. */
+export async function searchPlaces(places: readonly Place[], options: SearchOptions): Promise<Searched> {
+  const signal = AbortSignal.timeout(options.withinMs ?? 5_000);
+  const walk = new Walk(options, signal);
+  const timeIsUp = sleep(2 ** 31 - 1, undefined, { signal, ref: false }).catch(() => undefined);
+  for (const place of places) {
+    if (hanging.has(place.folder)) return walk.result(place.folder);
+    const searched = walk.search(place);
+    await Promise.race([searched, timeIsUp]);
+    if (!signal.aborted) continue;
+    hanging.add(place.folder);
+    void searched.then(() => hanging.delete(place.folder));
+    return walk.result(walk.folder);
+  }
+  return walk.result(walk.tooLarge);
+}
+
+class Walk {
+  /** The folder that is being read. */
+  folder = '/';
+  tooLarge: string | undefined;
+  readonly #options: SearchOptions;
+  readonly #signal: AbortSignal;
+  #found = new Map<string, Candidate>();
+
+  constructor(options: SearchOptions, signal: AbortSignal) {
+    this.#options = options;
+    this.#signal = signal;
+  }
+
+  result(stoppedAt: string | undefined): Searched {
+    return { candidates: this.#newest(), stoppedAt };
+  }
+
+  /** Searches breadth first. Never rejects. */
+  async search(start: Place): Promise<void> {
+    const queue = [start];
+    const budget = { entries: mostEntries };
+    for (const place of queue) {
+      if (this.#signal.aborted) return;
+      this.folder = place.folder;
+      queue.push(...(await this.#read(place, budget).catch(() => [])));
+      if (budget.entries > 0) continue;
+      this.tooLarge ??= place.folder;
+      return;
+    }
+  }
+
+  /** @returns the subfolders to search next. */
+  async #read(place: Place, budget: { entries: number }): Promise<Place[]> {
+    const { root, ownMember } = this.#options;
+    const folder = await root.canonical(place.folder);
+    if (folder === ownMember) return [];
+    if (await this.#note('data-directory', folder, posix.join(folder, 'snap/db'))) return [];
+    const next: Place[] = [];
+    for await (const entry of await opendir(await root.here(folder))) {
+      if (this.#signal.aborted || --budget.entries <= 0) break;
+      const path = posix.join(folder, entry.name);
+      if (!entry.isDirectory() && mayBeSnapshot(path) && (await this.#note('file', path, path))) continue;
+      if (!entry.isFile() && place.depth > 0 && !isOurFolder(entry.name)) next.push(...below(place, path));
+    }
+    return next;
+  }
+
+  /** @returns whether `file` is a regular file. */
+  async #note(kind: Candidate['kind'], given: string, file: string): Promise<boolean> {
+    const { root, ownMember } = this.#options;
+    try {
+      const found = await lstat(await root.here(file));
+      if (!found.isFile()) return false;
+      const path = await root.canonical(given);
+      const isOwn = ownMember !== undefined && path === join(ownMember, 'snap/db');
+      if (found.size >= leastBytes && !isOwn)
+        this.#found.set(path, { kind, path, sizeBytes: found.size, modifiedAt: found.mtime.toISOString() });
+    } catch {
+      return false;
+    }
+    if (this.#found.size > 2 * mostCandidates) this.#found = new Map(this.#newest().map((each) => [each.path, each]));
+    return true;
+  }
+
+  #newest(): Candidate[] {
+    return [...this.#found.values()]
+      .sort((one, other) => Date.parse(other.modifiedAt) - Date.parse(one.modifiedAt))
+      .slice(0, mostCandidates);
+  }
+}
+
+function below({ depth, only, isOfOwners }: Place, folder: string): Place[] {
+  if (only === undefined || only(posix.basename(folder))) return [{ folder, depth: depth - 1 }];
+  return isOfOwners === true ? [{ folder, depth: depth - 1, only }] : [];
+}

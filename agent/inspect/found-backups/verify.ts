@@ -1,0 +1,111 @@
+/** Verifies a file or folder that may be a backup. */
+import { lstat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { isArchive, looksLikeBbolt, readForeign, telltaleBytes } from '../../../core/backup/import/read-foreign.ts';
+import { isWrapped } from '../../../core/backup/import/unwrap.ts';
+import { defined } from '../../../core/defined.ts';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import { fileBytes } from '../../../core/files/file-bytes.ts';
+import { openFile } from '../../../core/files/source.ts';
+import type { BackupVerdict } from '../../../core/protocol/found-backups.ts';
+import { verifySnapshot } from '../../../core/snapshot/file/verify.ts';
+import { searchClusterUid } from '../../../core/snapshot/keys/cluster-uid.ts';
+import { diskOf } from '../../host/fs/disk.ts';
+import { lockHolder } from '../../host/fs/lock-holder.ts';
+import type { HostRoot } from '../../host/fs/root.ts';
+import { openScratchFile } from '../../host/fs/scratch-file.ts';
+import type { Candidate } from './search.ts';
+
+export interface Verifying {
+  readonly root: HostRoot;
+  /** Where a compressed file is unpacked. */
+  readonly stateDirectory: string;
+  readonly signal: AbortSignal;
+}
+
+/** A new etcd is at revision 1, and databases of other programs have none. */
+const leastRevision = 2;
+/** The part of the free space that an unpacked file may take. */
+const scratchShare = 0.1;
+
+export function databaseOf({ kind, path }: Pick<Candidate, 'kind' | 'path'>): string {
+  return kind === 'file' ? path : posix.join(path, 'snap/db');
+}
+
+/** @returns undefined if it is no backup: not etcd's, empty, or the data of an etcd that is running. */
+export async function verifyCandidate(candidate: Candidate, parts: Verifying): Promise<BackupVerdict | undefined> {
+  const { root, signal } = parts;
+  try {
+    const file = await root.here(databaseOf(candidate));
+    if (candidate.kind === 'data-directory')
+      return (await lockHolder(file, root)) === undefined ? await verifyPlain(file, signal) : undefined;
+    const beginning = await root.firstBytes(candidate.path, telltaleBytes);
+    if (looksLikeBbolt(beginning)) return await verifyPlain(file, signal);
+    return isWrapped(beginning) || isArchive(beginning) ? await verifyPacked(file, parts) : undefined;
+  } catch (thrown) {
+    if (signal.aborted) return unverified('there was no time');
+    const reason = thrown instanceof Failure ? thrown.reason : '';
+    if (reason === 'import-nothing-found' || reason === 'host-file-missing') return undefined;
+    if (reason === 'seal-identity-needed') return unverified('it is encrypted');
+    if (reason === 'import-too-large') return unverified(noRoom);
+    if (reason === 'seal-damaged' || reason === 'archive-damaged')
+      return { state: 'damaged', why: shortened(messageOf(thrown)) };
+    return unverified(messageOf(thrown));
+  }
+}
+
+async function verifyPlain(file: string, signal: AbortSignal): Promise<BackupVerdict | undefined> {
+  signal.throwIfAborted();
+  await using source = await openFile(file);
+  const { problems, summary } = await verifySnapshot({ source, signal });
+  const [problem] = problems;
+  const revision = Math.max(summary?.revision ?? 0, summary?.compactedRevision ?? 0);
+  if (problem === undefined && revision < leastRevision) return undefined;
+  const cluster = defined({ clusterUid: await searchClusterUid(source, signal) });
+  return problem === undefined
+    ? { state: 'intact', revision, ...cluster }
+    : { state: 'damaged', why: shortened(problem.text), ...cluster };
+}
+
+const noRoom = 'the node has too little free space to unpack it';
+
+async function verifyPacked(file: string, { stateDirectory, signal }: Verifying): Promise<BackupVerdict | undefined> {
+  signal.throwIfAborted();
+  const mostBytes = Math.floor((await diskOf(stateDirectory)).freeBytes * scratchShare);
+  await using scratch = await openScratchFile(stateDirectory, mostBytes);
+  if (scratch === undefined) return unverified(noRoom);
+  let beginning = Buffer.alloc(0);
+  for await (const piece of readForeign(fileBytes(file, signal), { identities: [], mostBytes }).bytes) {
+    signal.throwIfAborted();
+    if (beginning.length < telltaleBytes) beginning = Buffer.concat([beginning, piece.subarray(0, telltaleBytes)]);
+    if (beginning.length >= telltaleBytes && !looksLikeBbolt(beginning)) return undefined;
+    await scratch.writeFile(piece);
+  }
+  return looksLikeBbolt(beginning) ? await verifyPlain(`/proc/self/fd/${scratch.fd}`, signal) : undefined;
+}
+
+function unverified(why: string): BackupVerdict {
+  return { state: 'unverified', why: shortened(why) };
+}
+
+function shortened(text: string): string {
+  return text.slice(0, 300);
+}
+
+/**
+ * Whether anyone but the trusted users can write to the file, or replace it through one of its folders. Whoever gets a
+ * snapshot of their own restored controls the cluster.
+ */
+export async function isOpenToOthers(file: string, trusted: ReadonlySet<number>, root: HostRoot): Promise<boolean> {
+  try {
+    for (let path = await root.canonical(file); path !== '/'; path = posix.dirname(path)) {
+      const found = await lstat(await root.here(path));
+      const isSticky = found.isDirectory() && (found.mode & 0o1000) !== 0;
+      const isWritable = (found.mode & (found.gid === 0 ? 0o002 : 0o022)) !== 0;
+      if (!trusted.has(found.uid) || (isWritable && !isSticky)) return true;
+    }
+    return false;
+  } catch {
+    return true;
+  }
+}

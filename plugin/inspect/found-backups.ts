@@ -1,0 +1,41 @@
+import { Failure, orFailure } from '../../core/failure.ts';
+import {
+  foundBackupsPath,
+  foundBackupsReply,
+  scopeQuery,
+  type SearchScope,
+} from '../../core/protocol/found-backups.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../connect/agent/reach.ts';
+import { askClusterMarks } from './cluster-marks.ts';
+import { reachedNodes } from './facts.ts';
+import type { Inspection } from './inspection.ts';
+
+/** An agent searches for 5 s, and verifies for 20 s. */
+const answersWithinMs = 35_000;
+
+/**
+ * Adds the backups that the agents find on their nodes. Leaves out agents that are too old, or that refuse the caller's
+ * role.
+ */
+export async function withFoundBackups(
+  inspection: Inspection,
+  { reach, scope, signal }: { readonly reach: Reach; readonly scope: SearchScope; readonly signal: AbortSignal },
+): Promise<Inspection> {
+  const names = reachedNodes(inspection).map(({ name }) => name);
+  const target = `${foundBackupsPath.search}?${scopeQuery}=${scope}`;
+  const request = { target, schema: foundBackupsReply, withinMs: answersWithinMs };
+  const answers = await Promise.all(
+    names.map(async (node) => {
+      const answer = await orFailure(askAgent(reach, nodeNamed(reach, node), request, signal));
+      return answer instanceof Failure ? [] : [{ node, ...answer }];
+    }),
+  );
+  signal.throwIfAborted();
+  const nodes = answers.flat();
+  const { uid } = inspection.cluster;
+  const needsMarks = uid === undefined && nodes.some(({ backups }) => backups.length > 0);
+  const marks = needsMarks ? await askClusterMarks(reach, names, signal) : [];
+  const clusterUids = uid === undefined ? marks.flatMap((each) => each.uid ?? []) : [uid];
+  return { ...inspection, foundBackups: { nodes, clusterUids } };
+}

@@ -1,0 +1,67 @@
+/** Reads a file or a data directory on a node, through its agent. */
+import { createHash } from 'node:crypto';
+import { Failure } from '../../../core/failure.ts';
+import { readBlocks } from '../../../core/protocol/block-reader.ts';
+import { describedBackup, foundBackupsPath, pathQuery, urlOnNode } from '../../../core/protocol/found-backups.ts';
+import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed, openWideSession } from '../../connect/agent/reach.ts';
+import type { NodePlace } from '../store/place.ts';
+import type { StoreParts } from '../store/reach-store.ts';
+
+export interface NodeInput {
+  readonly title: string;
+  /** A file as it is, a data directory as a tar archive. The transfer starts with the first read. */
+  readonly bytes: AsyncIterable<Buffer>;
+  readonly writtenAt: string;
+  readonly manifest: SnapshotManifest | undefined;
+}
+
+/** @throws {Failure} `unknown-node`, `snapshot-not-found`, `data-in-use`; the failures of the connection. */
+export async function nodeInput({ node, path }: NodePlace, { open, context }: StoreParts): Promise<NodeInput> {
+  const { signal } = context;
+  const reach = await open();
+  const agent = nodeNamed(reach, node);
+  const query = new URLSearchParams({ [pathQuery]: path }).toString();
+  const request = { target: `${foundBackupsPath.describe}?${query}`, schema: describedBackup, withinMs: 30_000 };
+  const { modifiedAt, manifest } = await askAgent(reach, agent, request, signal);
+  const title = urlOnNode(node, path);
+  async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
+    using session = (await openWideSession(reach, agent, signal)).session;
+    const target = `${foundBackupsPath.read}?${query}`;
+    // Copy, because the buffer is reused and a decompressor reads it asynchronously.
+    for await (const piece of fileFromAgent(session, { target, name: path, signal })) yield Buffer.from(piece);
+  }
+  return {
+    title,
+    bytes: bytes(),
+    writtenAt: modifiedAt,
+    manifest: manifest === undefined ? undefined : parseManifest(manifest, manifestPath(title)),
+  };
+}
+
+/**
+ * Streams a file that an agent sends as blocks. Each piece is valid only until the next is requested.
+ * @throws {Failure} `snapshot-changed` at the end, if its sha256 differs.
+ */
+export async function* fileFromAgent(
+  session: AgentSession,
+  { target, name, signal }: { readonly target: string; readonly name: string; readonly signal: AbortSignal },
+): AsyncGenerator<Buffer, void, undefined> {
+  const { node } = session;
+  const { bytes } = await session.stream(target, signal);
+  const [blocks, hash] = [readBlocks(bytes, { what: name, node }), createHash('sha256')];
+  let step = await blocks.next();
+  for (; step.done !== true; step = await blocks.next()) {
+    hash.update(step.value);
+    yield step.value;
+  }
+  if (hash.digest('hex') !== step.value.sha256)
+    throw new Failure({
+      reason: 'snapshot-changed',
+      what: `${name} was altered on its way here`,
+      node,
+      next: 'run the command again',
+    });
+}

@@ -1,0 +1,153 @@
+/** Follows doctor's advice to a restored cluster, with backups that were made without this program. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import type { Diagnosis } from '../../plugin/commands/doctor/diagnose.ts';
+import { keyOf, prefix, Scene } from '../disasters/scene.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { done } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { startSshNode } from '../local/ssh-node.ts';
+import { testAll } from '../local/tier.ts';
+
+const caseMs = 300_000;
+const consent = ['--yes', '--cluster-name', 'local'];
+const uid = '91fe22b0-0000-4000-8000-000000000001';
+/** A local cluster has no CA, so nothing identifies it once its data is gone. A person would be asked instead. */
+const vouched = ['--different-cluster', uid];
+let work: string;
+let cluster: LocalCluster;
+let scene: Scene;
+
+const onNode = (path: string) => scene.path('n1', path);
+const keys = async () => (await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only'])).match(/^\//gm)?.length;
+
+function leave(path: string, bytes: Buffer, hoursAgo: number): void {
+  mkdirSync(dirname(onNode(path)), { recursive: true, mode: 0o755 });
+  writeFileSync(onNode(path), bytes, { mode: 0o600 });
+  const time = new Date(Date.now() - hoursAgo * 3_600_000);
+  utimesSync(onNode(path), time, time);
+}
+
+async function snapshot(): Promise<Buffer> {
+  await scene.etcdctl('n1', ['snapshot', 'save', join(work, 'now.db')]);
+  return readFileSync(join(work, 'now.db'));
+}
+
+function findingIn({ stdout }: { readonly stdout: string }) {
+  return (JSON.parse(stdout) as Diagnosis).findings.find(({ rule }) => rule === 'backups-found');
+}
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/kefb-');
+  const etcdDirectory = await directoryOfEtcd();
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true });
+  scene = new Scene(cluster, etcdDirectory);
+  const namespace = { apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'kube-system', uid } };
+  await scene.etcdctl('n1', ['put', '/registry/namespaces/kube-system'], JSON.stringify(namespace));
+  await scene.write(10);
+  leave('root/etcd-copied-tonight.db', await snapshot(), 0);
+  await scene.write(30);
+  const nightly = await snapshot();
+  leave('var/backups/etcd/night 1.db.gz', gzipSync(nightly), 30);
+  leave('var/backups/etcd/night 2.db', nightly.subarray(0, 20_480), 9);
+  leave('var/backups/etcd/notes.gz', gzipSync(JSON.stringify(process.versions)), 1);
+}, caseMs);
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+test(
+  'with no data left, doctor offers the intact backup with the highest revision, and its command restores it',
+  async () => {
+    await cluster.loseData('n1');
+    const { evidence, commands, remedies = [] } = findingIn(await scene.plugin('doctor', '-o', 'json')) ?? {};
+    expect(evidence).toEqual([
+      expect.stringMatching(/etcd-copied-tonight\.db: .* verified, revision 12$/),
+      expect.stringMatching(/night 2\.db: written 9h ago, .* damaged: it is truncated/),
+      expect.stringMatching(/night 1\.db\.gz: written 30h ago, .* verified, revision 42$/),
+    ]);
+    expect(commands).toEqual([`kubectl etcd restore 'node://n1${onNode('var/backups/etcd/night 1.db.gz')}'`]);
+    done(await scene.plugin(...(remedies[0]?.args ?? []), ...vouched, ...consent));
+    expect(await keys()).toBe(40);
+  },
+  caseMs,
+);
+
+testAll(
+  'a healthy cluster is not searched, and its live data is not served',
+  async () => {
+    expect(findingIn(await scene.plugin('doctor', '-o', 'json'))).toBeUndefined();
+    expect((await scene.plugin('snapshot', 'verify', `node://n1${onNode('data')}`)).stderr).toContain(
+      'etcd is running',
+    );
+    expect((await scene.plugin('snapshot', 'verify', 'node://n1/no/such.db')).stderr).toContain('no such file');
+  },
+  caseMs,
+);
+
+testAll(
+  "--fix fills the gaps of a damaged database from a cron job's file, and loses nothing",
+  async () => {
+    await scene.write(5);
+    leave('var/backups/etcd/night 3.db', await snapshot(), 0);
+    await scene.write(5);
+    await scene.flushed('n1');
+    await scene.powerCut();
+    await scene.spoil(scene.database('n1'), keyOf(20), 'page');
+    const { stdout } = await scene.plugin('doctor', '--fix', ...consent);
+    expect(stdout).toMatch(/Ran: kubectl etcd salvage --restore --exact --fill-from .*night 3/);
+    expect(await keys()).toBe(50);
+  },
+  caseMs,
+);
+
+testAll(
+  '--fix restores a data directory that was renamed by hand, unless any user can write to it',
+  async () => {
+    await scene.write(5);
+    await scene.powerCut();
+    cpSync(onNode('data'), onNode('data.bak'), { recursive: true });
+    await cluster.loseData('n1');
+    chmodSync(onNode('data.bak'), 0o777);
+    expect(findingIn(await scene.plugin('doctor', '-o', 'json'))).toMatchObject({
+      commands: [`kubectl etcd restore node://n1${onNode('data.bak/member')}`],
+      remedies: [],
+    });
+    chmodSync(onNode('data.bak'), 0o700);
+    await scene.plugin('doctor', '--fix', '--allow-data-loss', ...consent);
+    expect(await keys()).toBe(55);
+  },
+  caseMs,
+);
+
+// The node gets a /var/lib of its own, which takes a mount namespace. Installing needs systemd, so this ends at the plan.
+(process.getuid?.() === 0 ? testAll : test.skip)(
+  "over SSH and without an agent, the command for kubeadm's copy leads to a plan",
+  async () => {
+    await scene.write(5);
+    await scene.flushed('n1');
+    await scene.powerCut();
+    const copy = onNode('etc/kubernetes/tmp/kubeadm-backup-etcd-2026-11-20-10-00-00/etcd');
+    cpSync(onNode('data'), copy, { recursive: true });
+    await cluster.removeAgents();
+    await cluster.loseData('n1');
+    mkdirSync(join(work, 'var-lib'));
+    await using node = await startSshNode(
+      work,
+      `export NODE_NAME=n1 KUBECTL_ETCD_PROCESS_DIR=${onNode('')}
+exec unshare --mount sh -c 'mount --bind ${work}/var-lib /var/lib && exec sh -c "$SSH_ORIGINAL_COMMAND"'`,
+    );
+    const overSsh = (...words: string[]) =>
+      runPlugin([...words, '--ssh', 'root@n1'], { environment: node.environment, cwd: work });
+    const { stdout, stderr } = await overSsh('doctor');
+    expect(stdout).toContain(`-> kubectl etcd restore node://n1${copy}/member\n`);
+    expect(stderr).toContain('add --ssh root@n1');
+    const plan = await overSsh('restore', `node://n1${copy}/member`, ...vouched, '--dry-run');
+    expect(done(plan).stdout).toContain('61 keys');
+  },
+  caseMs,
+);
