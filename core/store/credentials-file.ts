@@ -1,8 +1,7 @@
-import { join } from 'node:path';
 import { Failure, messageOf } from '../failure.ts';
-import { pathOnHost } from '../files/host-path.ts';
 import { readTextFile } from '../files/text-file.ts';
 import { credentialsFileBytes } from './definition.ts';
+import { pathHere } from './path-here.ts';
 import { credentialsMissing } from './store-failure.ts';
 
 interface Place {
@@ -13,8 +12,7 @@ interface Place {
 /** @throws {Failure} `store-credentials-missing` */
 export async function readCredentialsFile(path: string, { url, hostRoot = '/' }: Place): Promise<string> {
   try {
-    // Resolve symlinks relative to the host's root.
-    return await readTextFile(join(hostRoot, await pathOnHost(hostRoot, path)), credentialsFileBytes);
+    return await readTextFile(await pathHere(hostRoot, path), credentialsFileBytes);
   } catch (cause) {
     throw credentialsMissing(url, messageOf(cause), otherFile, cause);
   }

@@ -3,7 +3,8 @@ import { wrongUsage } from '../failure.ts';
 
 /** File systems allow 255 bytes, and the temporary name needs some of them. */
 const longestNameBytes = 200;
-const forbidden = /[/\u0000-\u001f\u007f]/;
+/** On Windows, a backslash would lead out of a directory store. */
+const forbidden = /[/\\\u0000-\u001f\u007f]/;
 
 /** Whether a name is valid in every store. Files with other names aren't ours and aren't listed. */
 export function isStoreName(name: string): boolean {
@@ -22,7 +23,7 @@ export function requireStoreName(name: string): void {
   throw wrongUsage({
     reason: 'bad-file-name',
     what: `${JSON.stringify(name)} is not a valid file name in a store`,
-    why: `a name has 1 to ${longestNameBytes} bytes, no slash, no leading dot and does not end in .part`,
+    why: `a name has 1 to ${longestNameBytes} bytes, no slash or backslash, no leading dot and does not end in .part`,
   });
 }
 

@@ -1,4 +1,4 @@
-import { resolve } from 'node:path';
+import { isAbsolute, posix, resolve, sep } from 'node:path';
 import { wrongUsage, type Failure } from '../failure.ts';
 
 /** A parsed store URL. */
@@ -33,7 +33,8 @@ export type StoreUrl =
 
 /**
  * Parses s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST[:PORT]/PATH,
- * exec://PROGRAM, node:///DIR, file:///DIR, or a path that starts with a slash or dot (resolved against `cwd`).
+ * exec://PROGRAM, node:///DIR, file:///DIR, or a local path that is absolute or starts with a dot (resolved against
+ * `cwd`). Paths on other machines are POSIX paths, whatever system this runs on.
  * @throws {Failure} `bad-store-url`, a usage error. The message omits any text that could hold a password.
  */
 export function parseStoreUrl(text: string, options: { readonly cwd?: string } = {}): StoreUrl {
@@ -56,12 +57,15 @@ export function parseStoreUrl(text: string, options: { readonly cwd?: string } =
       return parseSftp(rest);
     case 'exec':
       return parseProgram(rest);
-    case 'node':
+    case 'node': {
+      const directory = posix.resolve(checkedAbsolute(scheme, rest));
+      return { kind: 'node', url: `node://${belowRoot(scheme, directory)}`, directory };
+    }
     case 'file':
-      return parseDirectory(scheme, rest);
+      return localDirectory(resolve(withoutSlashBeforeDrive(checkedAbsolute(scheme, rest))));
     case undefined:
-      if (/^(\/|\.\.?(\/|$))/.test(text) && !text.includes('\0'))
-        return parseDirectory('file', resolve(options.cwd ?? process.cwd(), text));
+      if ((isAbsolute(text) || /^\.\.?(\/|$)/.test(text.replaceAll(sep, '/'))) && !text.includes('\0'))
+        return localDirectory(resolve(options.cwd ?? process.cwd(), text));
       throw bad(JSON.stringify(text), 'it is neither a URL nor a path that starts with / or ./');
     default:
       throw bad(`${scheme}://...`, `${scheme} is not one of s3, azure, gs, sftp, exec, node and file`);
@@ -136,12 +140,25 @@ function parseProgram(rest: string): StoreUrl {
   return { kind: 'exec', url: `exec://${rest}`, program: rest };
 }
 
-function parseDirectory(kind: 'node' | 'file', rest: string): StoreUrl {
-  if (!rest.startsWith('/') || rest.includes('\0'))
-    throw bad(`${kind}://...`, `${kind}:// needs an absolute path, so three slashes: ${kind}:///var/backups`);
-  const directory = resolve(rest);
+function checkedAbsolute(kind: 'node' | 'file', path: string): string {
+  if (path.startsWith('/') && !path.includes('\0')) return path;
+  throw bad(`${kind}://...`, `${kind}:// needs an absolute path, so three slashes: ${kind}:///var/backups`);
+}
+
+function belowRoot(kind: 'node' | 'file', directory: string): string {
   if (directory === '/') throw bad(`${kind}:///`, 'use a directory below /');
-  return { kind, url: `${kind}://${directory}`, directory };
+  return directory;
+}
+
+/** On Windows, file:///C:/backups means C:\backups. */
+function withoutSlashBeforeDrive(path: string): string {
+  return sep === '/' ? path : path.replace(/^\/([a-z]:)(?:[/\\]|$)/i, '$1/');
+}
+
+/** The URL parses back to the same directory: file:///C:/backups for a drive, and file:////nas/share/ for a share. */
+function localDirectory(directory: string): StoreUrl {
+  const path = belowRoot('file', directory).replaceAll(sep, '/');
+  return { kind: 'file', url: `file://${path.startsWith('/') ? '' : '/'}${path}`, directory };
 }
 
 function bad(shown: string, why: string): Failure {

@@ -2,12 +2,12 @@ import { constants } from 'node:fs';
 import { lstat, mkdir, open, opendir, rm, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { Failure, systemCode } from '../../failure.ts';
-import { pathOnHost } from '../../files/host-path.ts';
 import { isTaken } from '../../files/name-once.ts';
 import { PartFile } from '../../files/part-file.ts';
 import { requireRoom, roomAt } from '../../files/room.ts';
 import { syncDirectory } from '../../files/sync-directory.ts';
 import { isStoreName, nameOfPart, partNameFor, requireStoreName } from '../names.ts';
+import { pathHere } from '../path-here.ts';
 import { fileExists, fileMissing, storeFull, storeInterrupted } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../store.ts';
 import { untilAborted } from '../until-aborted.ts';
@@ -61,7 +61,7 @@ export class DirectoryStore implements Store {
   static async open(options: DirectoryOptions): Promise<DirectoryStore> {
     const { hostRoot = '/', directory, url, signal = new AbortController().signal } = options;
     const calls = new FileCalls(url, directory);
-    const here = async () => (hostRoot === '/' ? directory : join(hostRoot, await pathOnHost(hostRoot, directory)));
+    const here = () => pathHere(hostRoot, directory);
     return new DirectoryStore(options, await calls.run(here, signal), calls);
   }
 

@@ -1,6 +1,6 @@
 import { constants } from 'node:fs';
 import { access, stat } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { join, posix } from 'node:path';
 import { Failure, messageOf, refusal, systemCode } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
 import { shell } from '../../shell.ts';
@@ -32,7 +32,7 @@ export async function findProgram(
       cause,
     });
   }
-  for (const each of [dirname(named), dirname(path), path]) {
+  for (const each of [posix.dirname(named), posix.dirname(path), path]) {
     const { uid, mode } = await stat(join(hostRoot, await pathOnHost(hostRoot, each)));
     const isOwn = uid === 0 || uid === process.geteuid?.();
     if (isOwn && (mode & 0o022) === 0) continue;

@@ -1,13 +1,12 @@
 import { GoogleAuth, IdentityPoolClient, UserRefreshClient } from 'google-auth-library';
 import type { AuthClient } from 'google-auth-library';
 import type { Agent, IncomingMessage } from 'node:http';
-import { join } from 'node:path';
 import * as v from 'valibot';
-import { pathOnHost } from '../../files/host-path.ts';
 import { sendRequest } from '../../http.ts';
 import { credentialsFile } from '../credentials-file.ts';
 import type { OpenableStore } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
+import { pathHere } from '../path-here.ts';
 import { credentialsMissing } from '../store-failure.ts';
 import { addressOf, webAgent } from '../web-agent.ts';
 import { keyIn } from './google-key.ts';
@@ -96,7 +95,7 @@ const vouchedForKey = v.looseObject({
 /** A client for a federated identity, whose token is in a file on the node. */
 async function vouchedFor(text: string, hostRoot: string): Promise<AuthClient> {
   const key = v.parse(vouchedForKey, JSON.parse(text));
-  const file = join(hostRoot, await pathOnHost(hostRoot, key.credential_source.file));
+  const file = await pathHere(hostRoot, key.credential_source.file);
   return new IdentityPoolClient({ ...key, scopes: [scope], credential_source: { ...key.credential_source, file } });
 }
 

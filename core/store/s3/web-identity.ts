@@ -1,6 +1,5 @@
 import { S3Client } from '@aws-sdk/client-s3';
-import { join } from 'node:path';
-import { pathOnHost } from '../../files/host-path.ts';
+import { pathHere } from '../path-here.ts';
 import type { Setting } from '../settings/setting.ts';
 import { webAgent } from '../web-agent.ts';
 import type { KeysNow } from './s3-keys.ts';
@@ -28,7 +27,7 @@ export function webIdentityIn(settings: readonly Setting[], hostRoot: string): K
   const requestHandler = /^http:/i.test(endpoint ?? '') ? { httpAgent: agent } : { httpsAgent: agent };
   const clientConfig = { region, requestHandler, ...(endpoint === undefined ? {} : { endpoint }) };
   return async () => {
-    const webIdentityTokenFile = join(hostRoot, await pathOnHost(hostRoot, tokenFile));
+    const webIdentityTokenFile = await pathHere(hostRoot, tokenFile);
     // Empty config files, so that other AWS settings on this machine are ignored.
     const only = { profile: 'default', filepath: nowhere, configFilepath: nowhere, ignoreCache: true };
     // Importing the provider's own package would bundle it twice.

@@ -3,10 +3,10 @@ import { homedir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import type { AnyAuthMethod } from 'ssh2';
 import { messageOf, type Failure } from '../../failure.ts';
-import { pathOnHost } from '../../files/host-path.ts';
 import { readTextFile } from '../../files/text-file.ts';
 import type { OpenableStore } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
+import { pathHere } from '../path-here.ts';
 import { credentialsMissing } from '../store-failure.ts';
 import { parseKnownHosts, parsePinned, type KnownHostKey } from './host-keys.ts';
 import { otherKeyMaterial } from './other-key-material.ts';
@@ -103,7 +103,7 @@ function passwordMethods(username: string, password: string): AnyAuthMethod[] {
 }
 
 async function readOnHost(path: string, { hostRoot = '/' }: Where): Promise<string> {
-  return await readTextFile(join(hostRoot, await pathOnHost(hostRoot, path)), largestBytes);
+  return await readTextFile(await pathHere(hostRoot, path), largestBytes);
 }
 
 function missing(url: string, why: string, cause?: unknown): Failure {

@@ -1,6 +1,6 @@
 /** Decides where `snapshot save` puts a snapshot. Encryption flags don't affect the destination. */
 import { stat } from 'node:fs/promises';
-import { basename, dirname, resolve } from 'node:path';
+import { basename, dirname, resolve, sep } from 'node:path';
 import { storePath } from '../../../../core/backup/paths.ts';
 import { storesReply } from '../../../../core/backup/store-messages.ts';
 import { exitCode, Failure } from '../../../../core/failure.ts';
@@ -69,7 +69,7 @@ async function isStore(name: string, parts: StoreParts): Promise<boolean> {
 async function isFolder(path: string): Promise<boolean> {
   const found = await stat(resolve(path)).catch(() => undefined);
   if (found !== undefined) return found.isDirectory();
-  return path.endsWith('/');
+  return path.endsWith('/') || path.endsWith(sep);
 }
 
 export function wrongUsage(what: string, next: string): Failure {
