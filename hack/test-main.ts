@@ -1,7 +1,7 @@
 /** The program behind hack/test.sh: which checks and tests belong to which tier. */
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
-import { checkout, filesOf, needsRecentKubernetes, readSource } from '../test/environment/projects.ts';
+import { checkout, filesOf, needsRecentKubernetes, readSource, runsOn } from '../test/environment/projects.ts';
 import { readOptions, shareOf, usage, type Options, type Part } from './test-options.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 
@@ -19,8 +19,6 @@ const slowFiles = [
   /^test\/core\/wal\/read-wal\./,
 ];
 
-/** The agents and the lab run only on Linux, so other systems test just these folders. */
-const portable = /^test\/(core|plugin|docs|rooms|environment)\//;
 const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
@@ -35,7 +33,7 @@ async function checkSource(run: TestRun): Promise<void> {
 async function unitTests(run: TestRun): Promise<void> {
   const hasEtcd = isLinux && (await succeeds([node, 'test/lab/fetch-etcd.ts', '3.5']));
   if (!hasEtcd) run.skip(filesOf('story'), 'they need Linux and an etcd (set KUBECTL_ETCD_TEST_ETCD to its folder)');
-  const runsHere = (file: string) => isLinux || portable.test(file);
+  const runsHere = (file: string) => runsOn(process.platform, file);
   const unit = filesOf('unit');
   run.skip(
     unit.filter((file) => !runsHere(file)),

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { everything } from '../local/tier.ts';
-import { filesOf, needsRecentKubernetes, projectOf } from './projects.ts';
+import { filesOf, needsRecentKubernetes, projectOf, runsOn } from './projects.ts';
 
 const spawns = "import { spawn } from 'node:child_process';";
 const others: Readonly<Record<string, string>> = {
@@ -34,6 +34,14 @@ test('classifies tests on real clusters by their folder', () => {
     'integration',
     'e2e',
   ]);
+});
+
+test('Windows runs the tests of its paths, and those of the planners unless they use files', () => {
+  const onWindows = (file: string, text = '') => runsOn('win32', file, () => text);
+  expect(filesOf('unit').filter((file) => runsOn('win32', file))).toContain('test/plugin/windows-paths.test.ts');
+  expect(onWindows('test/plugin/plans/a.test.ts')).toBe(true);
+  expect(onWindows('test/plugin/plans/a.test.ts', "import { rm } from 'node:fs/promises';")).toBe(false);
+  expect(onWindows('test/core/files/a.test.ts')).toBe(false);
 });
 
 test('classifies the files of this checkout', () => {

@@ -60,6 +60,20 @@ export function needsRecentKubernetes(file: string): boolean {
   return /\b(?:openWorkerStage|meetStranger|openRebuilding|externalSetups)\b/.test(readSource(file));
 }
 
+/** The agents and the lab run only on Linux. */
+const withoutAgents = /^test\/(?:core|plugin|docs|rooms|environment)\//;
+/** Folders whose code has no local paths. What it plans for the nodes must not depend on the user's system. */
+const withoutLocalPaths = /^test\/(?:core\/(?:cluster-view|operation|protocol)|plugin\/plans)\//;
+/** Tests that use files or sockets expect POSIX paths, modes and symlinks. */
+const needsPosix = /from '(?:node:(?:fs|net|os|path)\b|(?:\.\.\/)+agent\/)/;
+
+/** Whether a unit test runs on that system. */
+export function runsOn(platform: NodeJS.Platform, file: string, read = readSource): boolean {
+  if (platform !== 'win32') return platform === 'linux' || withoutAgents.test(file);
+  if (file.endsWith('/windows-paths.test.ts')) return true;
+  return withoutLocalPaths.test(file) && !sourcesOf(file, read).some((text) => needsPosix.test(text));
+}
+
 export function filesOf(project: Project): string[] {
   return globSync('test/**/*.test.ts', { cwd: checkout })
     .map((file) => file.replaceAll('\\', '/'))
