@@ -96,7 +96,8 @@ export async function openAccess(
     if (missed.problem !== undefined) say(`${missed.problem.what}: ${missed.problem.why ?? ''}`);
   });
   const { [autoEnrollVariable]: autoEnroll, KUBECTL_ETCD_CLUSTER_NAME: cluster = '' } = configuration.variables;
-  if (autoEnroll === 'true') {
+  // A temporary agent must neither write to etcd nor get the CA.
+  if (autoEnroll === 'true' && configuration.isTemporary !== true) {
     const { keepEnrolling } = await import('./auto-enrollment/auto-enrollment.ts');
     const onAttempt = (problem: Failure | undefined) => (whyNotEnrolled = problem);
     void keepEnrolling({ cluster, etcd, access, peers, say, onAttempt }, ended.signal);

@@ -49,9 +49,11 @@ check_exec() {
   rm "$1/try"
 }
 not_started() {
+  # fapolicyd matches a prefix, so the rule covers later temporary agents too. Never allow a folder that anyone can create.
+  case $ours in /run/* | /opt/* | /root/*) allowed=${ours%-temporary.*} ;; *) allowed=/var/lib/kubectl-etcd ;; esac
   [ ! -e "${KUBECTL_ETCD_HOST_ROOT:-}/run/fapolicyd.pid" ] || fail \
     'fapolicyd is running, and denies programs that no package owns. Allow ours:' \
-    "echo 'allow perm=any all : dir=/var/lib/kubectl-etcd' > /etc/fapolicyd/rules.d/10-kubectl-etcd.rules && fagenrules --load && systemctl restart fapolicyd"
+    "echo 'allow perm=any all : dir=$allowed' >> /etc/fapolicyd/rules.d/10-kubectl-etcd.rules && fagenrules --load && systemctl restart fapolicyd"
   exit 1
 }
 

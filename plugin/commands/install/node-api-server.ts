@@ -8,10 +8,14 @@ import { KubeConfig } from '../../connect/kubeconfig/client-node.ts';
 import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import type { LoggedIn } from '../../connect/ssh/logins.ts';
 
-/** Prints the kubelet's kubeconfig (kubeadm, OpenShift, RKE2 or k3s), without the client key that old ones embed. */
+/**
+ * Prints the kubelet's kubeconfig (kubeadm, OpenShift, RKE2 or k3s), without any embedded client key. A k0s controller
+ * usually has no kubelet, so the administrator's kubeconfig is read there.
+ */
 const readKubeletConfig = `for file in \
   /etc/kubernetes/kubelet.conf /var/lib/kubelet/kubeconfig \
-  /var/lib/rancher/rke2/agent/kubelet.kubeconfig /var/lib/rancher/k3s/agent/kubelet.kubeconfig
+  /var/lib/rancher/rke2/agent/kubelet.kubeconfig /var/lib/rancher/k3s/agent/kubelet.kubeconfig \
+  /var/lib/k0s/pki/admin.conf
 do [ ! -r "$file" ] || exec sed /client-key-data/d "$file"; done`;
 
 /** The API server in a kubelet's kubeconfig. Its CA is the cluster's, but its address may work only on that node. */

@@ -7,7 +7,8 @@ unset HOME XDG_CACHE_HOME NODE_OPTIONS NODE_COMPILE_CACHE
 umask 077
 name=kubectl-etcd-temporary folder=
 # /var/lib comes first: an installed agent would have its files there, so checks of the disk give the same result.
-parents='/var/lib /tmp /run /dev/shm'
+# Hardening guides mount the first four with noexec.
+parents='/var/lib /tmp /run /dev/shm /opt /root'
 trap 'code=$?; [ -z "$folder" ] || rm -rf "$folder"; exit $code' EXIT
 trap 'exit 1' HUP INT TERM PIPE
 

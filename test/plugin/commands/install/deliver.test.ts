@@ -212,7 +212,7 @@ describe('a hardened node', () => {
     expect((await refused()).join()).not.toContain('fapolicyd');
     mkdirSync(join(work, 'run'));
     writeFileSync(join(work, 'run/fapolicyd.pid'), '812');
-    expect((await refused()).at(-1)).toMatch(/^echo 'allow perm=any all : dir=\/var\/lib\/kubectl-etcd' > /);
+    expect((await refused()).at(-1)).toMatch(/^echo 'allow perm=any all : dir=\/var\/lib\/kubectl-etcd' >> /);
   });
 });
 
