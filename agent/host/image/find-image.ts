@@ -51,7 +51,11 @@ async function askRuntime(
 ): Promise<{ readonly id?: string | undefined; readonly folder?: string | undefined }> {
   try {
     using runtime = new ContainerRuntime(await findRuntimeSocket(root));
-    const [reported, folder] = await Promise.all([runtime.imageId(image), runtime.imageFolder()]);
+    // CRI-O and dockershim measure their store before they report it, which can time out. The ID is still useful then.
+    const [reported, folder] = await Promise.all([
+      runtime.imageId(image),
+      runtime.imageFolder().catch(() => undefined),
+    ]);
     // CRI-O omits the prefix.
     const id = `sha256:${hexOf(reported ?? '')}`;
     return { id: v.is(digest, id) ? id : undefined, folder };
