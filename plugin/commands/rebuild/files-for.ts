@@ -6,10 +6,11 @@ import { contentsOf, contentsPath } from '../../../core/backup/bundle/contents.t
 import { accessFolder, issuedByKubeadm, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { withMoves } from '../../../core/operation/address-moves.ts';
 import { holdOf } from '../../../core/operation/hold.ts';
+import type { ConfigurationDraft } from '../../../core/operation/member-host.ts';
 import { parkedFolder } from '../../../core/operation/paths.ts';
 import { kubeadmConfiguration, kubeletTextFor } from './kubeadm-configuration.ts';
 import { etcdServersFor, movedText } from './moved-text.ts';
-import { flagIn, inUrl } from './old-node.ts';
+import { flagIn } from './old-node.ts';
 import { registerFile } from './register-for.ts';
 import type { Place, Target } from './target.ts';
 import { unitTextFor } from './unit-files.ts';
@@ -22,17 +23,19 @@ const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, 
 /** @returns the files to write, and a digest that is stable for the same input. */
 export function filesFor(machine: Place, target: Target) {
   const { files, old } = target;
-  const manifests = manifestsIn(files).map(({ path, name, text }) => {
-    // Park the control plane's manifests, so that the kubelet starts no API server on an empty etcd.
+  const manifests = manifestsIn(files).flatMap(({ path, name, text }) => {
+    // The restore writes etcd's manifest: see etcdDraftFor.
+    if (name === 'etcd') return [];
+    // Park the control plane's manifests, so that the kubelet starts no API server before the data is checked.
     const folder = controlPlane.includes(name) ? parkedFolder : manifestFolder;
-    return file(posix.join(folder, posix.basename(path)), manifestFor(name, text, machine, target));
+    return [file(posix.join(folder, posix.basename(path)), manifestFor(name, text, machine, target))];
   });
   // A unit can't be parked (moved aside) like a manifest, so a drop-in keeps it from starting. An empty file takes the
   // place of the parked manifest.
   const holds = old.units
-    .filter(({ component }) => controlPlane.includes(component))
+    .filter(({ component }) => component === 'etcd' || controlPlane.includes(component))
     .flatMap(({ component, name }) => [
-      file(`${parkedFolder}/${component}.service`, ''),
+      ...(component === 'etcd' ? [] : [file(`${parkedFolder}/${component}.service`, '')]),
       file(holdOf(name).path, holdOf(name).text, 0o644),
     ]);
   const registered = registerFile(target);
@@ -61,6 +64,14 @@ export function filesFor(machine: Place, target: Target) {
   const hash = createHash('sha256');
   for (const { path, bytes } of made) hash.update(`${path} ${bytes.length}\n`).update(bytes);
   return { files: [...made, ...registered], digest: hash.digest('hex') };
+}
+
+/** etcd's manifest for a new machine. Undefined if etcd ran as a unit. */
+export function etcdDraftFor(machine: Place, target: Target): ConfigurationDraft | undefined {
+  const found = manifestsIn(target.files).find(({ name }) => name === 'etcd');
+  if (found === undefined) return undefined;
+  const text = manifestFor('etcd', found.text, machine, target);
+  return { host: 'static-pod', fileName: posix.basename(found.path), text };
 }
 
 /** The static pod manifests that a new machine gets. The agent is installed separately. */
@@ -114,7 +125,6 @@ export function manifestFor(component: string, text: string, { name, address }: 
   if (component === 'kube-apiserver')
     return set(moved, 'etcd-servers', etcdServersFor(flagIn(text, 'etcd-servers') ?? '', target.machines));
   if (component !== 'etcd') return movedText(text, { name, address }, target);
-  // etcd first starts alone and empty, so that the agent can get its tools. The restore then configures all members.
-  const alone = set(moved, 'initial-cluster', `${name}=https://${inUrl(address)}:2380`);
-  return set(set(alone, 'initial-cluster-state', 'new'), 'name', name);
+  // The restore sets the initial cluster when it starts etcd.
+  return set(moved, 'name', name);
 }

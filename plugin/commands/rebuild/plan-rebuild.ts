@@ -5,8 +5,9 @@ import type { ApiServerPlace } from '../../../core/operation/places.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
-import { phaseOf } from '../../operation/plan-parts.ts';
+import { isEtcd, phaseOf } from '../../operation/plan-parts.ts';
 import { planRestore, type RestoreFacts } from '../../plans/restore/plan-restore.ts';
+import { onEach, workloadsOf } from '../../plans/restore/ready-node.ts';
 import { controlPlane } from './files-for.ts';
 import type { Machine } from './machine.ts';
 import { inUrl, type OldNode } from './old-node.ts';
@@ -17,33 +18,38 @@ export interface RebuildFacts extends RestoreFacts {
   readonly old: OldNode;
   readonly recorded: RecordedCluster;
   readonly endpoint: string;
+  /** The text of etcd's manifest, by node, for the nodes that don't have it yet. */
+  readonly drafts: ReadonlyMap<string, string>;
 }
 
 export function planRebuild(facts: RebuildFacts): Plan {
   const { cluster, snapshot, machines } = facts;
   const restored = planRestore(facts);
-  const isEtcdPod = !facts.old.units.some(({ component }) => component === 'etcd');
+  // Don't stop units that haven't started yet, because a rollback would then start them.
+  const skipped = ['stop-control-plane', 'start-api-server', 'start-control-plane'];
+  // etcd runs only on machines that an earlier version has set up.
+  if (!facts.nodes.some(({ places }) => places.hasMember)) skipped.push('stop-etcd');
   const sorted = machines.toSorted((one, other) => (one.name < other.name ? -1 : 1));
   return {
     ...restored,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
     phases: [
       ...restored.phases
-        // Skip stopping the units that haven't started yet, because a rollback would then start them on the empty etcd.
-        .filter(({ name }) => !['stop-control-plane', 'start-api-server', 'start-control-plane'].includes(name))
-        .flatMap((phase) => (phase.name === 'start-etcd' && isEtcdPod ? [restartKubelets(sorted), phase] : [phase])),
+        .filter(({ name }) => !skipped.includes(name))
+        .map((phase) => (phase.name === 'prepare' ? withDrafts(phase, facts) : phase)),
       ...controlPlanePhases(sorted, facts),
     ],
   };
 }
 
-/**
- * A kubelet that has never reached an API server is slow to restart a pod that it stopped (k8s#105543). Restarting it
- * saves half a minute.
- */
-function restartKubelets(machines: RebuildFacts['machines']): Phase {
-  const steps = machines.map(({ name: node }) => ({ node, does: { kind: 'restart-kubelet' } as const }));
-  return phaseOf('restart-kubelets', 'so that they start etcd again', steps, { touches: true });
+/** Writes etcd's manifests first, out of the kubelet's sight, so that the rehearsal can try editing them. */
+function withDrafts(prepare: Phase, { id, nodes, drafts }: RebuildFacts): Phase {
+  const written = onEach(nodes, ({ name, nodeState }) => {
+    const text = drafts.get(name);
+    const workload = workloadsOf(id, nodeState).find(isEtcd);
+    return text === undefined || workload === undefined ? [] : [{ kind: 'draft-configuration', workload, text }];
+  });
+  return { ...prepare, steps: [...phaseOf(prepare.name, prepare.what, written).steps, ...prepare.steps] };
 }
 
 const servesNewData = { touches: true, servesNewData: true };

@@ -17,10 +17,10 @@ export async function restoreData(
   { context, format }: { readonly context: CommandContext; readonly format: OutputFormat },
 ): Promise<void> {
   const { terminal, signal } = context;
-  const { snapshot, cluster: recorded, local } = backup;
-  using waiting = new Progress(terminal, 'waiting for etcd on the new machines');
+  const { snapshot, cluster: recorded, local, files } = backup;
+  using waiting = new Progress(terminal, 'checking the new machines');
   const facts = { id: newOperationId('restore'), by: usualHolder(), snapshot, machines, old, recorded, endpoint };
-  const plan = await planData(reach, { ...facts, signal });
+  const plan = await planData(reach, { ...facts, files, signal });
   waiting.end();
   await checkAndWarn(reach, needsOfPlan(plan), context);
   await runOperation({

@@ -1,4 +1,4 @@
-# Turns a bare machine into a control-plane node whose API server waits for etcd's data. Safe to run again at any point.
+# Turns a bare machine into a control-plane node whose etcd and API server wait for the data. Safe to run again at any point.
 # Standard input: a tar of its files. Arguments: the digest of those files, `kubeadm` if that issues the certificates,
 # etcd's data directory, the kubelet's kubeconfig if there is a kubelet, and the units to enable.
 set -eu
@@ -50,7 +50,7 @@ systemctl daemon-reload
 if [ -n "$conf" ]; then
   # Like kubeadm's phase kubelet-finalize: a kubelet that has its certificate embedded ignores the rotated one, and can't start after a year.
   current=/var/lib/kubelet/pki/kubelet-client-current.pem
-  mkdir -p /var/lib/kubelet/pki
+  mkdir -p /var/lib/kubelet/pki /etc/kubernetes/manifests
   for part in certificate key; do sed -n "s/^ *client-$part-data: //p" "$conf" | base64 -d; done > /var/lib/kubelet/pki/kubelet-client-rebuilt.pem
   ln -sf /var/lib/kubelet/pki/kubelet-client-rebuilt.pem $current
   sed -i -e "s|client-certificate-data: .*|client-certificate: $current|" -e "s|client-key-data: .*|client-key: $current|" "$conf"

@@ -8,7 +8,7 @@ import type { OldNode } from './old-node.ts';
 import script from './set-up.sh';
 
 /**
- * Copies the files to a bare machine, has kubeadm issue its certificates, and starts its kubelet and etcd. Idempotent.
+ * Copies the files to a bare machine, has kubeadm issue its certificates, and starts its kubelet. Idempotent.
  * @throws {Failure} `machine-not-set-up`, with kubeadm's error.
  */
 export async function setUp(

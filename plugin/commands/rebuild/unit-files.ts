@@ -22,7 +22,7 @@ export function unitTextFor(text: string, { component, flags }: BundledUnit, mac
       etcdServersFor(flags['etcd-servers'] ?? '', target.machines),
     );
   if (component !== 'etcd') return set(moved, 'name|override', target.old.name, name);
-  // etcd first starts alone and empty, like a static pod. The restore then configures all members.
+  // The restore can't edit flags on a unit's command line, so they must be valid as they are, without the old members.
   const peerUrls = movedText(flags['initial-advertise-peer-urls'] ?? '', machine, target).split(',');
   const alone = set(moved, 'cluster', flags['initial-cluster'], peerUrls.map((url) => `${name}=${url}`).join());
   const founding = set(set(alone, 'cluster.state', 'existing', 'new'), 'name', flags['name'], name);

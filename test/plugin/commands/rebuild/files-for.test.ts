@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { emptyRegister, presentNodes, standingFences, withNode } from '../../../../core/access/register.ts';
 import { parkedFolder } from '../../../../core/operation/paths.ts';
-import { filesFor, manifestFor } from '../../../../plugin/commands/rebuild/files-for.ts';
+import { etcdDraftFor, filesFor, manifestFor } from '../../../../plugin/commands/rebuild/files-for.ts';
 import { oldNodeOf } from '../../../../plugin/commands/rebuild/old-node.ts';
 import { registerFor } from '../../../../plugin/commands/rebuild/register-for.ts';
 import { bundleFiles } from '../../../core/backup/bundle/bundle-files.ts';
@@ -42,7 +42,6 @@ test('gives a new machine the shared files and its own manifests, but no files t
       ...['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubeadm'].map(
         (name) => `${parkedFolder}/${name}.yaml`,
       ),
-      '/etc/kubernetes/manifests/etcd.yaml',
       '/srv/enc/config.yaml',
     ].sort(),
   );
@@ -74,14 +73,11 @@ test("keeps the kubelet's flags, other kubeconfigs and the modes of scripts", ()
   expect(kubeadm).toContain('controlPlaneEndpoint: "[fd00::1]:6443"');
 });
 
-test('starts etcd as a new single member and keeps custom flags', () => {
-  const text = files.get('/etc/kubernetes/manifests/etcd.yaml')?.toString() ?? '';
-  const made = manifestFor('etcd', text, first, target);
-  expect(made).not.toMatch(/10\.99\.0|cp1/);
+test("drafts etcd's manifest with the new name and address, and keeps custom flags", () => {
+  const made = etcdDraftFor(first, target)?.text;
+  expect(made).not.toContain('10.99.0.11');
   for (const flag of [
     'name=new1',
-    'initial-cluster=new1=https://10.1.0.1:2380',
-    'initial-cluster-state=new',
     'quota-backend-bytes=8589934592',
     'listen-client-urls=https://127.0.0.1:2379,https://10.1.0.1:2379',
   ])

@@ -24,7 +24,7 @@ const old = {
   images: [],
   endpoint: 'api:6443',
 };
-/** Only etcd runs, because the other control-plane manifests have been set aside. */
+/** The agents find only etcd's draft, because the other control-plane manifests are parked. */
 const nodeStates = ['cp1', 'new2'].map((node) => {
   const nodeState = nodeStateOf(node);
   return without(
@@ -32,8 +32,11 @@ const nodeStates = ['cp1', 'new2'].map((node) => {
     'apiServer',
   );
 });
+const restore = factsOf(nodeStates);
 const facts = {
-  ...factsOf(nodeStates),
+  ...restore,
+  nodes: restore.nodes.map((node) => ({ ...node, places: { ...node.places, hasMember: false } })),
+  drafts: new Map(nodeStates.map(({ node }) => [node, `manifest of ${node}`])),
   machines: [
     { name: 'new2', address: '10.0.0.2' },
     { name: 'cp1', address: '10.0.0.1' },
@@ -49,9 +52,7 @@ test('checks the data before starting an API server, and updates records last', 
   expect(plan.phases.map(({ name }) => name)).toEqual([
     'stage',
     'prepare',
-    'stop-etcd',
     'exchange',
-    'restart-kubelets',
     'start-etcd',
     'check',
     'start-api-server',
@@ -59,6 +60,18 @@ test('checks the data before starting an API server, and updates records last', 
     'update-records',
   ]);
   expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
+});
+
+test("writes each machine's etcd manifest before the rehearsal, where the start finds it", () => {
+  const steps = allSteps(planRebuild(facts)).flatMap(({ node, does }) => (node === 'new2' ? [does] : []));
+  const [etcd] = steps.find((step) => step.kind === 'start')?.workloads ?? [];
+  expect(steps[0]).toEqual({ kind: 'draft-configuration', workload: etcd, text: 'manifest of new2' });
+});
+
+test('stops the empty etcd on machines that an earlier version has set up', () => {
+  const plan = planRebuild({ ...facts, nodes: restore.nodes, drafts: new Map() });
+  expect(plan.phases.map(({ name }) => name)).toContain('stop-etcd');
+  expect(allSteps(plan).map(({ does }) => does.kind)).not.toContain('draft-configuration');
 });
 
 test('starts the API servers of all machines in one phase, and the controllers after them', () => {

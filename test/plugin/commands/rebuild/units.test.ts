@@ -79,12 +79,11 @@ test('reports a file that a unit needs only if a rebuild would not write it', ()
   ]);
 });
 
-test('blocks the control plane from starting before writing its units, and starts only etcd', () => {
+test('blocks etcd and the control plane from starting before writing their units', () => {
   const made = new Map(filesFor(place(2), target).files.map(({ path, bytes }) => [path, bytes.toString()]));
-  expect([...made.keys()].slice(0, 2)).toEqual([
-    `${parkedFolder}/kube-apiserver.service`,
-    holdOf('kube-apiserver.service').path,
-  ]);
+  const [mark, ...holds] = [...made.keys()].slice(0, 3);
+  expect(mark).toBe(`${parkedFolder}/kube-apiserver.service`);
+  expect(holds.sort()).toEqual([holdOf('etcd.service').path, holdOf('kube-apiserver.service').path]);
   expect(made.get(`${units}/etcd.service`)).toMatch(
     /--name new2 [^]*urls https:\/\/10.1.0.2:2380 --initial-cluster-state new [^]*cluster new2=https:\/\/10.1.0.2:2380\n/,
   );
