@@ -2,15 +2,17 @@
 import { cp } from 'node:fs/promises';
 import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
+import { freePort } from '../local/free-ports.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
-/** Adds a member that never starts, as a failed join does. Nothing listens on port 1. */
+/** Adds a member that never starts, as a failed join does. */
 async function addNobody(scene: Scene, ...flags: string[]): Promise<void> {
+  const port = await freePort();
   // For five seconds after a start, etcd refuses new members.
   const isAdded = () =>
     scene
-      .etcdctl('n1', ['member', 'add', 'n4', '--peer-urls=http://127.0.0.1:1', ...flags])
+      .etcdctl('n1', ['member', 'add', 'n4', `--peer-urls=http://127.0.0.1:${port}`, ...flags])
       .then(() => true as const, String);
   await until('etcd to add the member', isAdded, { timeoutMs: 60_000 });
 }
