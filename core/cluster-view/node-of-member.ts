@@ -19,9 +19,20 @@ export function nodeOfMember(member: KnownMember, accounts: readonly NodeAccount
     fitting(({ node }) => node === member.name) ??
     nodeByAddress(
       member,
-      accounts.map(({ node: name, addresses = [] }) => ({ name, addresses })),
+      accounts
+        .filter(({ peerUrls }) => !isNeighbour(member, peerUrls))
+        .map(({ node: name, addresses = [] }) => ({ name, addresses })),
     )
   );
+}
+
+/**
+ * Whether a member that has run is a different etcd from the one with these peer URLs, even if they share an address.
+ * A node's etcd says nothing about a member that listens on another port.
+ */
+export function isNeighbour(member: Pick<KnownMember, 'name' | 'peerUrls'>, peerUrls: readonly string[] = []): boolean {
+  const ports = peerUrls.map((url) => URL.parse(url)?.port);
+  return member.name !== '' && ports.length > 0 && !member.peerUrls.some((url) => ports.includes(URL.parse(url)?.port));
 }
 
 /** The only node whose name or address appears in the member's URLs. */

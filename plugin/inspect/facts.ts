@@ -1,5 +1,6 @@
 /** Combines the inspections of individual nodes into facts about the cluster. Pure. */
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
+import { isNeighbour } from '../../core/cluster-view/node-of-member.ts';
 import { quorumUnlisted, type QuorumState, type Standing } from '../../core/cluster-view/quorum.ts';
 import { fromDetails } from '../../core/cluster-view/read-account.ts';
 import type { Side } from '../../core/cluster-view/sides.ts';
@@ -111,7 +112,10 @@ function byName(one: SeenMember, other: SeenMember): number {
 export function nodeOf(member: ListedMember, nodes: readonly InspectedNode[]): string | undefined {
   const called = reachedNodes({ nodes }).filter(({ details }) => details.etcd?.name === member.name);
   if (member.name !== '' && called.length === 1) return called[0]?.name;
-  return nodes.find(({ name }) => name === member.name)?.name ?? nodeByAddress(member, nodes);
+  const possible = nodes.filter(
+    ({ details }) => details instanceof Failure || !isNeighbour(member, details.etcd?.peerUrls),
+  );
+  return nodes.find(({ name }) => name === member.name)?.name ?? nodeByAddress(member, possible);
 }
 
 /** A member's display name: its node, else its name, else its ID. */

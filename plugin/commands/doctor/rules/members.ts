@@ -49,7 +49,11 @@ function ofMember(member: SeenMember, inspection: Inspection, facts: Facts): Fin
       ...common,
       what: `member ${name} is not on any node of this cluster, and does not answer`,
       evidence: [`its URLs: ${[...member.clientUrls, ...member.peerUrls].join(', ')}`, quorum],
-      commands: [...first, `if it is gone for good: ${shell`kubectl etcd member remove ${member.id}`}`],
+      commands: [
+        ...first,
+        `switch ${name} on or reconnect it: its etcd rejoins by itself`,
+        `if it is gone for good: ${shell`kubectl etcd member remove ${member.id}`}`,
+      ],
     };
   if (node.details instanceof Failure)
     return {
