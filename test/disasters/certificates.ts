@@ -5,14 +5,19 @@ import { expired } from '../local/expired-pki.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
 
-async function bootExpired(scene: Scene, which: (certificate: X509Certificate) => boolean): Promise<void> {
+type Which = (certificate: X509Certificate) => boolean;
+
+/** Replaces these certificates of the node's etcd with expired ones. */
+export async function expire(scene: Scene, node: string, which: Which): Promise<void> {
+  const read = (name: string) => readFile(scene.path(node, `pki/${name}`), 'utf8');
+  const authority = { certificate: await read('ca.crt'), key: await read('ca.key') };
+  for (const name of ['ca.crt', 'server.crt', 'peer.crt', 'healthcheck-client.crt'])
+    await writeFile(scene.path(node, `pki/${name}`), expired(await read(name), [authority], which));
+}
+
+async function bootExpired(scene: Scene, which: Which): Promise<void> {
   await scene.powerCut();
-  for (const node of scene.nodes) {
-    const read = (name: string) => readFile(scene.path(node, `pki/${name}`), 'utf8');
-    const authority = { certificate: await read('ca.crt'), key: await read('ca.key') };
-    for (const name of ['ca.crt', 'server.crt', 'peer.crt', 'healthcheck-client.crt'])
-      await writeFile(scene.path(node, `pki/${name}`), expired(await read(name), [authority], which));
-  }
+  for (const node of scene.nodes) await expire(scene, node, which);
   await scene.start();
 }
 

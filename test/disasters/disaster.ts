@@ -3,6 +3,8 @@ import type { Scene } from './scene.ts';
 
 export type Described = Pick<Disaster, 'symptom' | 'error' | 'cure' | 'lost'>;
 
+export type Course = Pick<Disaster, 'lost' | 'person' | 'advised' | 'byHand' | 'runs' | 'dead'>;
+
 export interface Disaster {
   /** What happened, as a user would say it: `The write-ahead log is damaged`. Unique for each cluster size. */
   readonly symptom: string;
@@ -29,8 +31,10 @@ export interface Disaster {
   readonly dead?: readonly string[];
   /** Matches a remedy that must have run. Set it if a healthy cluster at the end isn't proof enough. */
   readonly runs?: RegExp;
-  /** Set if the story interrupts one of our operations or uses our backups, so the agents can't arrive afterwards. */
+  /** Set if the story interrupts one of our operations, so the agents can't arrive afterwards. */
   readonly needsAgents?: true;
+  /** Replaces the whole course of the repair if the agents arrive afterwards, and so remember nothing. */
+  readonly afterwards?: Course;
   readonly etcdTls?: true;
   readonly quotaBytes?: number;
   readonly needsRoot?: true;

@@ -19,9 +19,21 @@ function whileOff(damage: (scene: Scene, node: string) => Promise<void>): Damage
   };
 }
 
-const zeroPage = whileOff(async (scene, node) => scene.spoil(scene.database(node), keyOf(25), 'page'));
-const spoilLog = whileOff(async (scene, node) => scene.spoil(await scene.newest(node, 'wal'), keyOf(48), 'bytes'));
 const remove = (file: string) => whileOff(async (scene, node) => rm(scene.path(node, file), { recursive: true }));
+
+/** The damages that need no running cluster, so that the generator can combine them. */
+export const toFiles = {
+  zeroPage: whileOff(async (scene, node) => scene.spoil(scene.database(node), keyOf(25), 'page')),
+  zeroMetaPages: whileOff(async (scene, node) => scene.overwrite(scene.database(node), 0, Buffer.alloc(8192))),
+  cutDatabase: whileOff(async (scene, node) => truncate(scene.database(node), 12_288)),
+  emptyDatabase: whileOff(async (scene, node) => truncate(scene.database(node), 0)),
+  deleteDatabase: remove('data/member/snap/db'),
+  spoilLog: whileOff(async (scene, node) => scene.spoil(await scene.newest(node, 'wal'), keyOf(48), 'bytes')),
+  cutLog: whileOff(async (scene, node) => truncate(await scene.newest(node, 'wal'), 4096)),
+  deleteLog: remove('data/member/wal'),
+  deleteSnap: remove('data/member/snap'),
+};
+const { zeroPage, spoilLog } = toFiles;
 
 async function setDatabaseBack(scene: Scene, node: string): Promise<void> {
   await copyFile(scene.database(node), scene.path(node, 'earlier.db'));
@@ -42,22 +54,10 @@ const damages: readonly Damage[] = [
     error: 'freepages: failed to get all reachable pages',
     apply: zeroPage,
   },
-  {
-    symptom: 'Both meta pages of the database are zeroed',
-    error: 'invalid database',
-    apply: whileOff(async (scene, node) => scene.overwrite(scene.database(node), 0, Buffer.alloc(8192))),
-  },
-  {
-    symptom: 'The database is cut short',
-    alone: {},
-    apply: whileOff(async (scene, node) => truncate(scene.database(node), 12_288)),
-  },
-  {
-    symptom: 'The database is empty',
-    error: staleError,
-    apply: whileOff(async (scene, node) => truncate(scene.database(node), 0)),
-  },
-  { symptom: 'The database was deleted', error: staleError, alone: {}, apply: remove('data/member/snap/db') },
+  { symptom: 'Both meta pages of the database are zeroed', error: 'invalid database', apply: toFiles.zeroMetaPages },
+  { symptom: 'The database is cut short', alone: {}, apply: toFiles.cutDatabase },
+  { symptom: 'The database is empty', error: staleError, apply: toFiles.emptyDatabase },
+  { symptom: 'The database was deleted', error: staleError, alone: {}, apply: toFiles.deleteDatabase },
   {
     symptom: 'The database is older than the last raft snapshot',
     error: staleError,
@@ -74,18 +74,14 @@ const damages: readonly Damage[] = [
       await scene.spoil(scene.path(node, firstLogFile), keyOf(25), 'bytes');
     },
   },
-  {
-    symptom: 'The write-ahead log is cut short',
-    alone: { lost: afterDatabase },
-    apply: whileOff(async (scene, node) => truncate(await scene.newest(node, 'wal'), 4096)),
-  },
+  { symptom: 'The write-ahead log is cut short', alone: { lost: afterDatabase }, apply: toFiles.cutLog },
   {
     symptom: 'The write-ahead log was deleted',
     alone: { lost: afterDatabase },
     error: 'has already been bootstrapped',
-    apply: remove('data/member/wal'),
+    apply: toFiles.deleteLog,
   },
-  { symptom: 'The snap directory was deleted', alone: {}, apply: remove('data/member/snap') },
+  { symptom: 'The snap directory was deleted', alone: {}, apply: toFiles.deleteSnap },
   { symptom: 'The data directory was deleted', error: 'has already been bootstrapped', apply: remove('data') },
 ];
 
@@ -167,8 +163,9 @@ const ofTwo: readonly Disaster[] = [
 
 export const damagedFiles: readonly Disaster[] = [...ofOne, ...ofTwo, ...ofOnly];
 
-/** Waits until n3's agent has recorded this about its member. */
+/** Waits until n3's agent, if there is one, has recorded this about its member. */
 async function untilRemembered(scene: Scene, holds: (known: KnownMember) => boolean): Promise<void> {
+  if (!scene.hasAgents) return;
   const look = async () => {
     const known = await readKnown(scene.path('n3', 'state'));
     return (known !== undefined && holds(known)) || JSON.stringify(known);
@@ -183,7 +180,10 @@ export const oddData: readonly Disaster[] = [
     cure: 'Rejoins the member, whose agent remembers that it had more (`member rejoin`).',
     runs: /^Ran: kubectl etcd member rejoin n3\n$/,
     error: 'tocommit is out of range. Was the raft log corrupted, truncated, or lost?',
+    afterwards: { person: /tocommit\(\d+\) is out of range/, advised: ['member', 'rejoin', 'n3'] },
     injure: async (scene) => {
+      // Only a leader that stays in office remembers how far n3 had got. A follower refuses this request.
+      await scene.etcdctl('n3', ['move-leader', await scene.memberId('n1')]).catch(String);
       const [data, copy] = [scene.path('n3', 'data'), scene.path('n3', 'copy')];
       await cp(data, copy, { recursive: true, filter: (path) => !path.endsWith('.tmp') });
       await scene.write(5);

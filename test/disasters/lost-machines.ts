@@ -1,8 +1,14 @@
 /** Disasters that can only be repaired from a backup, or after the user declares a machine dead. */
+import { done } from '../local/expect-code.ts';
 import type { Disaster } from './disaster.ts';
+import type { Scene } from './scene.ts';
 
 const restores = 'Restores the newest verified backup (`restore latest`).';
 const sinceBackup = 'Everything written since that backup.';
+
+async function restoreOwnSnapshot(scene: Scene): Promise<void> {
+  done(await scene.plugin('restore', scene.ownSnapshot, '--yes', '--cluster-name', 'local'));
+}
 
 export const lostMachines: readonly Disaster[] = [
   {
@@ -20,7 +26,7 @@ export const lostMachines: readonly Disaster[] = [
     members,
     cure: restores,
     lost: sinceBackup,
-    needsAgents: true,
+    afterwards: { person: /kubectl etcd restore SNAPSHOT/, byHand: restoreOwnSnapshot },
     injure: async (scene) => {
       await scene.backUp();
       scene.mayLose(await scene.write(2));
@@ -32,7 +38,7 @@ export const lostMachines: readonly Disaster[] = [
     members: 3,
     cure: restores,
     lost: sinceBackup,
-    needsAgents: true,
+    afterwards: { person: /stopped before kubectl etcd recover, which loses/, byHand: restoreOwnSnapshot },
     runs: /restore latest/,
     injure: async (scene) => {
       await scene.powerCut('n3');

@@ -11,7 +11,8 @@ const introduction = `# Disasters, and what \`doctor --fix\` does about them
 
 Find your symptom or etcd's error below. Each row is a test that injures a real etcd cluster on one machine, and then
 runs nothing but [this command](doctor.md). Where something is lost, it asks first.
-Most tests have a second form, with agents that [arrive after the disaster](outage.md). Only CI's rows are known to pass in it.
+Each row also runs with agents that [arrive after the disaster](outage.md), unless it interrupts one of our operations.
+Such agents know neither your backups nor that a disk once had more, so there you type \`restore FILE\` or \`member rejoin\`.
 CI runs a few rows. The others belong to \`hack/test.sh --all\`.
 The rows of the last table run on real kubeadm clusters. Of the others, a hanging or stopped etcd,
 a full quota and some damaged databases have also been repaired on a kubeadm node.

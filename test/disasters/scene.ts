@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import type { ProcessDescription } from '../../agent/host/process.ts';
 import { until } from '../lab/command.ts';
+import { base64, callEtcd } from '../local/call-etcd.ts';
 import { done } from '../local/expect-code.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin, type Ran } from '../local/run-plugin.ts';
@@ -14,6 +15,12 @@ export const prefix = '/registry/configmaps/default/';
 export const firstLogFile = 'data/member/wal/0000000000000000-0000000000000000.wal';
 export const keyOf = (number: number) => `${prefix}k${String(number).padStart(4, '0')}`;
 const pageBytes = 4096;
+
+/** The object that `Scene.write` stores under this key. */
+export function valueOf(key: string): string {
+  const metadata = { name: key.slice(prefix.length), namespace: 'default' };
+  return JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { v: 'x'.repeat(300) } });
+}
 
 export class Scene {
   readonly cluster: LocalCluster;
@@ -70,26 +77,14 @@ export class Scene {
   async write(count: number, node = 'n1'): Promise<string[]> {
     const keys = Array.from({ length: count }, () => keyOf((this.#count += 1)));
     for (const key of keys) {
-      const metadata = { name: key.slice(prefix.length), namespace: 'default' };
-      const value = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { v: 'x'.repeat(300) } });
-      await this.#put(node, key, value);
+      await this.#put(node, key, valueOf(key));
       this.written.add(key);
     }
     return keys;
   }
 
-  /** Writes a key. Without TLS it avoids starting a process for each write. */
   async #put(node: string, key: string, value: string): Promise<void> {
-    const { clientUrl } = this.cluster.member(node);
-    if (clientUrl.startsWith('https')) {
-      await this.etcdctl(node, ['put', key], value);
-      return;
-    }
-    const coded = (text: string) => Buffer.from(text).toString('base64');
-    const body = JSON.stringify({ key: coded(key), value: coded(value) });
-    const reply = await fetch(`${clientUrl}/v3/kv/put`, { method: 'POST', body });
-    const text = await reply.text();
-    if (!reply.ok) throw new Error(text);
+    await callEtcd(this.cluster.member(node), 'kv/put', { key: base64(key), value: base64(value) });
   }
 
   /** Waits until the node's database file holds the newest write; etcd commits every 100 ms. */
@@ -102,11 +97,11 @@ export class Scene {
    * Writes large values until etcd is at its quota.
    * @param keyAt returns the key for each write. If it is always the same key, the database fills with history only.
    */
-  async fill(keyAt: (count: number) => string): Promise<void> {
+  async fill(keyAt: (count: number) => string, node = 'n1'): Promise<void> {
     const value = 'x'.repeat(20_000);
     try {
       for (let count = 0; ; count += 1) {
-        await this.#put('n1', keyAt(count), value);
+        await this.#put(node, keyAt(count), value);
         if (keyAt(count).startsWith(prefix)) this.written.add(keyAt(count));
       }
     } catch (thrown) {
@@ -138,8 +133,17 @@ export class Scene {
     await killInPhase(phase, [...words, '--yes', '--cluster-name', 'local'], this.cluster.environment);
   }
 
-  /** Saves a backup to a store that the agents know. */
+  /** Where `backUp` saves its snapshot if there are no agents yet. */
+  get ownSnapshot(): string {
+    return join(this.cluster.directory, 'etcdctl.db');
+  }
+
+  /** Saves a backup to a store that the agents know, or with etcdctl if there are none yet. */
   async backUp(): Promise<void> {
+    if (!this.hasAgents) {
+      await this.etcdctl('n1', ['snapshot', 'save', this.ownSnapshot]);
+      return;
+    }
     const folder = join(this.cluster.directory, 'disk/backups');
     await mkdir(folder, { recursive: true });
     done(await this.plugin('store', 'add', 'disk', `node://${folder}`));

@@ -2,7 +2,7 @@
 import { expect, test } from '@jest/globals';
 import { chmod, mkdtemp, rm } from 'node:fs/promises';
 import { catalogue } from '../disasters/catalogue.ts';
-import type { Disaster } from '../disasters/disaster.ts';
+import type { Course, Disaster } from '../disasters/disaster.ts';
 import { prefix, Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../local/expect-code.ts';
@@ -29,18 +29,18 @@ async function play(disaster: Disaster, installed: 'before' | 'afterwards'): Pro
   const quota = quotaBytes === undefined ? {} : { quotaBytes };
   // Take raft snapshots often, to resemble a cluster that has run for days.
   const etcdFlags = ['--snapshot-count=20'];
-  const options = { directory, etcdDirectory, members, etcdTls, etcdFlags, tls: true, ...quota };
-  const scene = new Scene(stack.use(await startLocalCluster(options)), etcdDirectory, installed === 'before');
+  const withoutAgents = installed === 'afterwards';
+  const options = { directory, etcdDirectory, members, etcdTls, etcdFlags, tls: true, withoutAgents, ...quota };
+  const scene = new Scene(stack.use(await startLocalCluster(options)), etcdDirectory, !withoutAgents);
   stack.use(scene.cleanUp);
-  if (!scene.hasAgents) await scene.cluster.removeAgents();
   await scene.write(etcdTls ? 3 : 50);
   for (const node of scene.nodes) await scene.flushed(node);
   await disaster.injure(scene);
   if (!scene.hasAgents) await scene.cluster.installAgents();
-  await cure(scene, disaster);
+  await cure(scene, (scene.hasAgents ? undefined : disaster.afterwards) ?? disaster);
 }
 
-async function cure(scene: Scene, { lost, person, advised, byHand, runs, dead = [] }: Disaster): Promise<void> {
+async function cure(scene: Scene, { lost, person, advised, byHand, runs, dead = [] }: Course): Promise<void> {
   const declared = dead.flatMap((node) => ['--dead', node]);
   const alive = scene.nodes.filter((node) => !dead.includes(node));
   const run = async (...more: string[]) => {

@@ -15,6 +15,7 @@ import { enrol } from '../../plugin/commands/access/enrol.ts';
 import { issueAccess, writeAccessFile } from '../../plugin/commands/access/issue-access.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { SocketAccess } from '../../plugin/connect/agent/access-file.ts';
+import { callEtcd } from './call-etcd.ts';
 import { makeEtcdPki, healthOverTls } from './etcd-pki.ts';
 import { freePorts } from './free-ports.ts';
 
@@ -35,6 +36,10 @@ export interface LocalOptions {
   readonly tls?: boolean;
   /** Make etcd use TLS for clients and peers, with kubeadm-style certificates in each member's `pki` directory. */
   readonly etcdTls?: boolean;
+  /** Build the cluster as kubeadm does: n1 founds it alone, and the others join one by one. */
+  readonly byJoining?: boolean;
+  /** Start no agents until `installAgents`. */
+  readonly withoutAgents?: boolean;
 }
 
 export interface LocalMember {
@@ -45,7 +50,8 @@ export interface LocalMember {
   /** The agent's TCP port. */
   readonly agentPort: number;
   etcd: ChildProcess;
-  agent: ChildProcess;
+  /** @throws if no agent has been started. */
+  readonly agent: ChildProcess;
 }
 
 /** Starts one etcd and one agent per member, and waits until all respond. Stop the cluster in a `finally`. */
@@ -73,7 +79,8 @@ export class LocalCluster implements AsyncDisposable {
   readonly #options: LocalOptions;
   readonly #ports: readonly number[];
   readonly #poweredOff = new Set<string>();
-  #hasAgents = true;
+  readonly #agents = new Map<string, ChildProcess>();
+  #hasAgents: boolean;
 
   constructor(options: LocalOptions, ports: readonly number[]) {
     this.directory = resolve(options.directory);
@@ -81,6 +88,7 @@ export class LocalCluster implements AsyncDisposable {
     this.socketAccessFile = options.tls === true ? join(this.directory, 'sockets.json') : this.accessFile;
     this.#options = options;
     this.#ports = ports;
+    this.#hasAgents = options.withoutAgents !== true;
   }
 
   async startAll(): Promise<void> {
@@ -89,38 +97,58 @@ export class LocalCluster implements AsyncDisposable {
     for (const name of names) {
       const directory = join(this.directory, name);
       await mkdir(directory, { recursive: true });
-      const member = {
+      const isJoining = this.#options.byJoining === true;
+      if (isJoining && name !== 'n1') await this.#addMember(name);
+      const agents = this.#agents;
+      this.members.push({
         name,
         directory,
         clientUrl: this.#clientUrl(name),
         socketPath: join(directory, 'agent.sock'),
         agentPort: this.#port(name, 2),
-      };
-      this.members.push({
-        ...member,
-        etcd: await this.#startEtcd(name, directory),
-        agent: await this.#startAgent(name, directory),
+        // etcd would otherwise refuse each new member for five seconds after the previous one.
+        etcd: await this.#startEtcd(name, directory, isJoining ? { ETCD_STRICT_RECONFIG_CHECK: 'false' } : {}),
+        get agent(): ChildProcess {
+          const agent = agents.get(name);
+          if (agent === undefined) throw new Error(`no agent has been started on ${name}`);
+          return agent;
+        },
       });
+      if (isJoining) await this.untilEtcdHealthy(name);
+      if (this.#hasAgents) await this.#startAgent(name, directory);
+    }
+    if (this.#options.byJoining === true && names.length > 1) {
+      // Turn the check back on.
+      await Promise.all(names.map((name) => this.killEtcd(name)));
+      for (const name of names) await this.launchEtcd(name);
     }
     await Promise.all(this.members.map((member) => this.#untilHealthy(member)));
-    await this.#giveAccess(names);
+    if (this.#hasAgents) await this.#giveAccess(names);
+  }
+
+  async #addMember(name: string): Promise<void> {
+    await callEtcd(this.member('n1'), 'cluster/member/add', { peerURLs: [this.#peerUrl(name)] });
   }
 
   /** Ends the agents and deletes all that they know, as if they had never been installed. */
   async removeAgents(): Promise<void> {
     this.#hasAgents = false;
-    for (const { agent, directory } of this.members) {
-      await killed(agent);
+    for (const { name, directory } of this.members) {
+      await this.killAgent(name);
       await rm(join(directory, 'state'), { recursive: true, force: true });
     }
     await rm(this.accessFile);
   }
 
-  /** Installs new agents after `removeAgents`, on every machine that is not powered off. */
-  async installAgents(): Promise<void> {
+  /**
+   * Installs agents in a cluster that has none, on every machine that is not powered off.
+   * @param switchedOn a machine that is back, and gets its agent now.
+   */
+  async installAgents(switchedOn?: string): Promise<void> {
     this.#hasAgents = true;
+    if (switchedOn !== undefined) this.#poweredOff.delete(switchedOn);
     const names = this.members.map(({ name }) => name).filter((name) => !this.#poweredOff.has(name));
-    await Promise.all(names.map((name) => this.restartAgent(name)));
+    await Promise.all((switchedOn === undefined ? names : [switchedOn]).map((name) => this.restartAgent(name)));
     await this.#giveAccess(names);
   }
 
@@ -183,14 +211,16 @@ export class LocalCluster implements AsyncDisposable {
   }
 
   /** Starts etcd as described in etcd.json, which an operation may have changed. Doesn't wait. */
-  async launchDescribed(name: string): Promise<void> {
+  async launchDescribed(name: string, more: Pick<ProcessDescription, 'restarts'> = {}): Promise<void> {
     const member = this.member(name);
     const file = join(member.directory, 'etcd.json');
     const description = JSON.parse(await readFile(file, 'utf8')) as ProcessDescription;
     const logFile = join(member.directory, 'etcd.log');
     member.etcd = await start(description.command, {}, logFile);
     const described = await describeProcess([...description.command], logFile, member.etcd);
-    await writeFile(file, JSON.stringify({ ...description, ...described }, null, 2));
+    // The agent may read the file at any time.
+    await writeFile(`${file}.new`, JSON.stringify({ ...description, ...described, ...more }, null, 2));
+    renameSync(`${file}.new`, file);
   }
 
   /** Starts etcd without waiting for it to become healthy, which never happens if the rest of its cluster is down. */
@@ -205,7 +235,7 @@ export class LocalCluster implements AsyncDisposable {
   }
 
   async killAgent(name: string): Promise<void> {
-    await killed(this.member(name).agent);
+    await killed(this.#agents.get(name));
   }
 
   /** Kills the agent and etcd, including an etcd that the agent started. */
@@ -220,12 +250,12 @@ export class LocalCluster implements AsyncDisposable {
   async restartAgent(name: string, environment: NodeJS.ProcessEnv = {}): Promise<void> {
     const member = this.member(name);
     this.#poweredOff.delete(name);
-    member.agent = await this.#startAgent(name, member.directory, environment);
+    await this.#startAgent(name, member.directory, environment);
     await untilSocket(member.socketPath);
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.members.flatMap(({ etcd, agent }) => [killed(agent), killed(etcd)]));
+    await Promise.all(this.members.flatMap(({ name, etcd }) => [this.killAgent(name), killed(etcd)]));
     // After a restore, the running etcd processes are the ones that the agents started.
     await Promise.all(this.members.map(({ directory }) => killDescribed(join(directory, 'etcd.json'))));
   }
@@ -234,9 +264,10 @@ export class LocalCluster implements AsyncDisposable {
     await this.stop();
   }
 
-  async #startEtcd(name: string, directory: string): Promise<ChildProcess> {
+  async #startEtcd(name: string, directory: string, environment: NodeJS.ProcessEnv = {}): Promise<ChildProcess> {
+    const { byJoining = false, members = 3 } = this.#options;
     const peers = Array.from(
-      { length: this.#options.members ?? 3 },
+      { length: byJoining ? Number(name.slice(1)) : members },
       (_, index) => `n${index + 1}=${this.#peerUrl(`n${index + 1}`)}`,
     );
     const command = [
@@ -249,12 +280,13 @@ export class LocalCluster implements AsyncDisposable {
       `--initial-advertise-peer-urls=${this.#peerUrl(name)}`,
       `--initial-cluster=${peers.join(',')}`,
       '--initial-cluster-token=local',
+      ...(byJoining && name !== 'n1' ? ['--initial-cluster-state=existing'] : []),
       ...this.#tlsFlags(directory),
       ...(this.#options.etcdFlags ?? []),
       ...(this.#options.quotaBytes === undefined ? [] : [`--quota-backend-bytes=${this.#options.quotaBytes}`]),
     ];
     const logFile = join(directory, 'etcd.log');
-    const etcd = await start(command, {}, logFile);
+    const etcd = await start(command, environment, logFile);
     await writeFile(
       join(directory, 'etcd.json'),
       JSON.stringify(await describeProcess(command, logFile, etcd), null, 2),
@@ -262,7 +294,7 @@ export class LocalCluster implements AsyncDisposable {
     return etcd;
   }
 
-  async #startAgent(name: string, directory: string, more: NodeJS.ProcessEnv = {}): Promise<ChildProcess> {
+  async #startAgent(name: string, directory: string, more: NodeJS.ProcessEnv = {}): Promise<void> {
     const environment = {
       NODE_NAME: name,
       KUBECTL_ETCD_SOCKET: join(directory, 'agent.sock'),
@@ -272,7 +304,7 @@ export class LocalCluster implements AsyncDisposable {
       KUBECTL_ETCD_PORT: String(this.#port(name, 2)),
       ...more,
     };
-    return start([agentProgram, 'serve'], environment, join(directory, 'agent.log'));
+    this.#agents.set(name, await start([agentProgram, 'serve'], environment, join(directory, 'agent.log')));
   }
 
   async #untilHealthy({ name, socketPath }: LocalMember): Promise<void> {
@@ -363,26 +395,37 @@ async function start(
   return child;
 }
 
-async function killed(child: ChildProcess): Promise<void> {
-  if (child.exitCode !== null || child.signalCode !== null) return;
+async function killed(child: ChildProcess | undefined): Promise<void> {
+  if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
   const gone = once(child, 'exit');
   child.kill('SIGKILL');
   await gone;
 }
 
-async function killDescribed(file: string): Promise<void> {
+/** The process that this etcd.json describes, if it still runs. */
+export async function describedProcess(file: string): Promise<number | undefined> {
   // A test may have deleted the file.
   const text = await readFile(file, 'utf8').catch(() => '{}');
   const { process: described } = JSON.parse(text) as Partial<ProcessDescription>;
-  if (described === undefined) return;
-  const started = await startTimeTicks(described.pid).catch(() => undefined);
-  if (started !== described.startTime) return;
-  process.kill(described.pid, 'SIGKILL');
-  while ((await startTimeTicks(described.pid).catch(() => undefined)) === described.startTime) {
-    // A zombie counts as dead. Its parent, possibly this process, has not reaped it yet.
-    if (/^\d+ \(.*\) Z/.test(await readFile(`/proc/${described.pid}/stat`, 'utf8').catch(() => ''))) return;
-    await sleep(10);
+  return described !== undefined && (await isAlive(described)) ? described.pid : undefined;
+}
+
+async function isAlive({ pid, startTime }: NonNullable<ProcessDescription['process']>): Promise<boolean> {
+  if ((await startTimeTicks(pid).catch(() => undefined)) !== startTime) return false;
+  // A zombie counts as dead. Its parent, possibly this process, has not reaped it yet.
+  return /^\d+ \(.*\) [^Z]/.test(await readFile(`/proc/${pid}/stat`, 'utf8').catch(() => ''));
+}
+
+async function killDescribed(file: string): Promise<void> {
+  const pid = await describedProcess(file);
+  if (pid === undefined) return;
+  try {
+    process.kill(pid, 'SIGKILL');
+  } catch (thrown) {
+    // It may just have exited by itself.
+    if ((thrown as NodeJS.ErrnoException).code !== 'ESRCH') throw thrown;
   }
+  while ((await describedProcess(file)) === pid) await sleep(10);
 }
 
 async function untilSocket(socketPath: string): Promise<void> {
