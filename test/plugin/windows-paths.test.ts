@@ -6,6 +6,7 @@ jest.unstable_mockModule('node:path', () => ({ ...win32, default: win32 }));
 const { isStoreName } = await import('../../core/store/names.ts');
 const { parseStoreUrl } = await import('../../core/store/parse-store-url.ts');
 const { pathHere } = await import('../../core/store/path-here.ts');
+const { parsePlace, parseSnapshotPlace } = await import('../../plugin/snapshot-source/store/place.ts');
 
 const cwd = 'D:\\work';
 
@@ -15,13 +16,14 @@ test.each([
   ['./backups', 'D:\\work\\backups', 'file:///D:/work/backups'],
   ['.\\backups', 'D:\\work\\backups', 'file:///D:/work/backups'],
   ['..\\my backups', 'D:\\my backups', 'file:///D:/my backups'],
-  ['./etcd\\backups', 'D:\\work\\etcd\\backups', 'file:///D:/work/etcd/backups'],
+  ['etcd\\backups', 'D:\\work\\etcd\\backups', 'file:///D:/work/etcd/backups'],
   ['E:\\', 'E:\\', 'file:///E:/'],
   ['file:///E:', 'E:\\', 'file:///E:/'],
   ['\\\\nas\\share', '\\\\nas\\share\\', 'file:////nas/share/'],
   ['\\\\nas\\share\\etcd', '\\\\nas\\share\\etcd', 'file:////nas/share/etcd'],
 ])('%s is a local directory, and its URL parses back to it', (given, directory, url) => {
-  expect(parseStoreUrl(given, { cwd })).toEqual({ kind: 'file', directory, url });
+  const place = parsePlace(given);
+  expect(place.kind === 'url' && parseStoreUrl(place.url, { cwd })).toEqual({ kind: 'file', directory, url });
   expect(parseStoreUrl(url, { cwd })).toEqual({ kind: 'file', directory, url });
 });
 
@@ -38,6 +40,7 @@ test('paths on other machines stay POSIX paths', () => {
 
 test('a name with a backslash cannot lead out of a store', () => {
   expect(isStoreName('a\\..\\..\\x.db')).toBe(false);
+  expect(() => parseSnapshotPlace('a\\..\\..\\x.db', 'C:\\backups')).toThrow('is not a snapshot name');
 });
 
 test("a store's credentials file is opened under the path that the user gave", async () => {

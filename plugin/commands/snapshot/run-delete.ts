@@ -14,7 +14,7 @@ import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 import { isOf } from '../../snapshot-source/latest.ts';
 import { lostWithout } from '../../snapshot-source/links.ts';
 import { renderListed } from '../../snapshot-source/listed.ts';
-import { parsePlace, type Place } from '../../snapshot-source/store/place.ts';
+import { hasSeparator, parsePlace, type Place } from '../../snapshot-source/store/place.ts';
 import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
 import { readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf } from '../../snapshot-source/trust.ts';
@@ -68,7 +68,7 @@ export function storeAndNames(operands: readonly string[]): {
   readonly names: readonly string[];
 } {
   const [first = '', ...more] = operands;
-  if (/^[^./][^/]*\.[^/]*$/.test(first)) return { place: parsePlace(undefined), names: operands };
+  if (!hasSeparator(first) && /^[^.].*\./.test(first)) return { place: parsePlace(undefined), names: operands };
   if (more.length > 0) return { place: parsePlace(first), names: more };
   throw wrongUsage({
     reason: 'wrong-usage',

@@ -1,4 +1,5 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
+import { isAbsolute, sep } from 'node:path';
 import { wrongUsage, type Failure } from '../../../core/failure.ts';
 import { parseDuration } from '../../report/time-flag.ts';
 
@@ -32,14 +33,19 @@ export function isUrl(given: string): boolean {
   return scheme.test(given);
 }
 
+/** Whether the argument has a slash or, on Windows, a backslash. */
+export function hasSeparator(given: string): boolean {
+  return given.includes('/') || given.includes(sep);
+}
+
 /**
  * Parses STORE. A path needs a slash or a leading dot, so that a mistyped name never creates a directory.
  * @throws {Failure} `bad-store-name`, exit code 2.
  */
 export function parsePlace(given: string | undefined): Place {
   if (given === undefined) return { kind: 'only' };
-  if (isUrl(given) || given.startsWith('/') || given.startsWith('.')) return { kind: 'url', url: given };
-  if (given.includes('/')) return { kind: 'url', url: `./${given}` };
+  if (isUrl(given) || isAbsolute(given) || given.startsWith('.')) return { kind: 'url', url: given };
+  if (hasSeparator(given)) return { kind: 'url', url: `./${given}` };
   return { kind: 'name', name: checkedStoreName(given) };
 }
 
@@ -67,7 +73,7 @@ export function checkedStoreName(given: string): string {
  */
 export function parseSnapshotPlace(given: string, store: string | undefined): SnapshotPlace {
   if (store !== undefined) {
-    if (given.includes('/')) throw badSnapshot(given, '--store needs a snapshot name, or latest');
+    if (hasSeparator(given)) throw badSnapshot(given, '--store needs a snapshot name, or latest');
     return { kind: 'stored', place: parsePlace(store), name: checkedName(given) };
   }
   const onNode = parseNodePlace(given);
