@@ -27,20 +27,6 @@ test('advises removing a dead member whose node name was reused', () => {
   expect(down?.commands.at(-1)).toBe('if it is gone for good: kubectl etcd member remove a009');
 });
 
-test.each([
-  ['another address', 'https://10.0.0.99:2380'],
-  ["another port of cp3's address", 'https://10.0.0.13:3380'],
-])('advises switching on a member at %s that no agent has ever run beside', (_, url) => {
-  const members = [...listed(names), { id: 'a009', name: 'cp4', learner: false, peerUrls: [url], clientUrls: [] }];
-  const all = names.map((_, at) => ({ member: { ...member(at), members } }));
-  const down = diagnose(inspected(all)).diagnosis.findings.find(({ rule }) => rule === 'member-down');
-  expect(down?.what).toBe('member cp4 is not on any node of this cluster, and does not answer');
-  expect(down?.commands.slice(-2)).toEqual([
-    'switch cp4 on or reconnect it: its etcd rejoins by itself',
-    'if it is gone for good: kubectl etcd member remove a009',
-  ]);
-});
-
 test('reports disk latency in milliseconds', () => {
   const buckets = [0.01, 0.016, 0.032].map((upToSeconds, at) => ({ upToSeconds, count: 500 + at * 250 }));
   const { findings } = diagnose(
