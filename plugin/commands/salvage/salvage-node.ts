@@ -7,7 +7,7 @@ import { shell } from '../../../core/shell.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { storedBackups } from '../../plans/recover/stored-backups.ts';
-import { bestToSalvage, doubtFromUnreached, hasNewestLog } from '../../plans/recover/surviving-log.ts';
+import { bestToSalvage, doubtAboutLog, hasNewestLog } from '../../plans/recover/surviving-log.ts';
 import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
 import { fetchRemains } from './fetch-remains.ts';
 import { openDonor, salvageWithProgress, type Parts } from './find-remains.ts';
@@ -38,7 +38,7 @@ export async function salvageNode(asked: Asked, parts: Parts): Promise<Salvaged>
   const others = nodeStates.map((state) => state.node).filter((name) => name !== node);
   const fetched = await fetchRemains({ reach, node, others }, parts);
   const doubt =
-    asked.isOfMemberOnly === true ? undefined : doubtFromUnreached([...unreached.keys()], reach.nodes.length);
+    asked.isOfMemberOnly === true ? undefined : doubtAboutLog(node, { nodeStates, unreached: [...unreached.keys()] });
   const remains = { ...fetched, doubt, hasNewestLog: hasNewestLog(node, nodeStates) };
   const withDonors = (donors: readonly RandomAccess[]) =>
     salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts);

@@ -2,6 +2,7 @@
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumOf } from '../../../core/operation/quorum.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { memberHints } from '../restore/member-hints.ts';
 import { chooseSurvivor } from './choose-survivor.ts';
 import { newerSnapshot, type KnownSnapshot } from './newer-snapshot.ts';
 import { newestEntry } from './rank.ts';
@@ -48,17 +49,26 @@ export function hasEveryWrite(
   const { nodeStates, memberCount, salvagedNode } = cluster;
   const end = salvaged?.isExact === true ? salvaged.log : undefined;
   if (end === undefined || nodeStates.some(({ status }) => status !== undefined)) return false;
-  const logs = nodeStates.flatMap(({ node, raft, noRaft, remains, members, fencedBy }) => {
-    const own = raft === undefined ? remains?.log : { clusterId: raft.clusterId, last: newestEntry(raft) };
-    const log = own ?? (node === salvagedNode ? end : undefined);
-    if (fencedBy !== undefined || log === undefined) return [];
-    // A wiped member that started alone, or a log that lost its end, has forgotten writes that it acknowledged.
-    const isAlone = members?.length === 1 && memberCount > 1;
-    return [{ ...log, hasForgotten: isAlone || log.last.term < 2 || noRaft?.reason === 'log-behind-database' }];
-  });
-  const isCovered = ({ clusterId, last }: typeof end) =>
-    clusterId === end.clusterId && (last.term - end.last.term || last.index - end.last.index) <= 0;
+  const logs = nodeStates.flatMap(
+    (state) => logOf(state, memberCount, state.node === salvagedNode ? end : undefined) ?? [],
+  );
+  const isCovered = ({ clusterId, last }: typeof end) => clusterId === end.clusterId && !isLater(last, end.last);
   return logs.filter(({ hasForgotten }) => !hasForgotten).length >= quorumOf(memberCount) && logs.every(isCovered);
+}
+
+type Log = NonNullable<NonNullable<NodeState['remains']>['log']>;
+
+/** The node's log; undefined if it is unreadable, or the node is fenced. @param otherwise its end, if known from elsewhere. */
+function logOf({ raft, noRaft, remains, members, fencedBy }: NodeState, memberCount: number, otherwise?: Log) {
+  const log = (raft === undefined ? remains?.log : { clusterId: raft.clusterId, last: newestEntry(raft) }) ?? otherwise;
+  if (fencedBy !== undefined || log === undefined) return undefined;
+  // A wiped member that started alone, or a log that lost its end, has forgotten writes that it acknowledged.
+  const isAlone = members?.length === 1 && memberCount > 1;
+  return { ...log, hasForgotten: isAlone || log.last.term < 2 || noRaft?.reason === 'log-behind-database' };
+}
+
+function isLater(one: Log['last'], other: Log['last']): boolean {
+  return (one.term - other.term || one.index - other.index) > 0;
 }
 
 /**
@@ -82,10 +92,57 @@ export function logAfterBackup(
 }
 
 /**
- * Warns if the unreachable nodes could form a quorum. A write is acknowledged once a quorum has it, so they may have
- * writes that no other node has.
+ * Says why the cluster may have acknowledged writes that are not in this node's files. A write is acknowledged once a
+ * quorum has it, so the members whose logs are unreachable, gone or incomplete must be too few to form one.
+ * @param unreached the nodes whose agents don't answer.
  */
-export function doubtFromUnreached(unreached: readonly string[], nodeCount: number): string | undefined {
-  if (unreached.length < quorumOf(nodeCount)) return undefined;
-  return `${unreached.join(', ')} cannot be reached, and may have acknowledged later writes`;
+export function doubtAboutLog(
+  node: string,
+  { nodeStates, unreached }: { readonly nodeStates: readonly NodeState[]; readonly unreached: readonly string[] },
+): string | undefined {
+  const state = nodeStates.find((each) => each.node === node);
+  if (state?.fencedBy !== undefined) return `${node} is fenced: the cluster has gone on without it`;
+  const current = nodeStates.filter(
+    ({ fencedBy, noEtcd }) => fencedBy === undefined && noEtcd?.reason !== 'etcd-external',
+  );
+  const sizes = possibleSizes(current, unreached);
+  const memberCount = Math.max(...sizes);
+  const own = state && logOf(state, memberCount);
+  const others = current
+    .filter((each) => each !== state)
+    .map((each) => ({ state: each, log: logOf(each, memberCount) }));
+  const ofCluster = others.filter(({ log }) => log !== undefined && log.clusterId === (own ?? log).clusterId);
+  const ahead = ofCluster.filter(
+    ({ log }) => log?.hasForgotten === false && (own === undefined || isLater(log.last, own.last)),
+  );
+  if (ahead.length > 0) {
+    const names = ahead.map((each) => each.state.node).join(', ');
+    return `the data on ${names} ${own === undefined ? 'may go' : 'goes'} further than that on ${node}`;
+  }
+  const witnesses = ofCluster.filter((each) => each.log?.hasForgotten === false && isVoter(each.state));
+  // The salvage judges a sole member's own log. Among several, that log must also be one that can vouch.
+  const isWitness = state !== undefined && own?.hasForgotten !== true && isVoter(state);
+  const witnessCount = witnesses.length + (isWitness || memberCount === 1 ? 1 : 0);
+  if (sizes.every((size) => size - witnessCount < quorumOf(size))) return undefined;
+  const lacking = others.filter((each) => !witnesses.includes(each)).map((each) => each.state.node);
+  const without = [...(isWitness ? [] : [node]), ...lacking];
+  const causes = [
+    ...(unreached.length === 0 ? [] : [`${unreached.join(', ')} cannot be reached`]),
+    ...(without.length === 0 ? [] : [`there is no complete log on ${without.join(', ')}`]),
+    ...(memberCount > current.length + unreached.length ? ['some members are on no known node'] : []),
+  ];
+  return `${causes.join(' and ')}: those members may have acknowledged later writes`;
+}
+
+/** The numbers of voters that the cluster may have had. A member that is behind may also have an old member list. */
+function possibleSizes(nodeStates: readonly NodeState[], unreached: readonly string[]): number[] {
+  const complete = nodeStates.flatMap(({ members }) => (members === undefined ? [] : [members]));
+  const lists = complete.length > 0 ? complete : memberHints(nodeStates, []).map(({ members }) => members);
+  const machines = nodeStates.filter(({ noEtcd }) => noEtcd?.reason !== 'etcd-not-found').length + unreached.length;
+  return [Math.max(1, machines), ...lists.map((members) => members.filter(({ learner }) => learner !== true).length)];
+}
+
+/** A learner's log proves nothing, because no write waits for it. */
+function isVoter({ members, partialMembers, etcd }: NodeState): boolean {
+  return (members ?? partialMembers ?? []).find(({ name }) => name === etcd?.name)?.learner !== true;
 }

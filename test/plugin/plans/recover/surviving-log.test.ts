@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import {
   bestToSalvage,
-  doubtFromUnreached,
+  doubtAboutLog,
   hasEveryWrite,
   hasNewestLog,
   logAfterBackup,
@@ -78,8 +78,18 @@ test.each<[string, NodeState[], boolean]>([
   expect(hasEveryWrite({ ...salvaged, isExact: false }, cluster)).toBe(false);
 });
 
-test('warns that a salvage may be incomplete only if the unreachable nodes could form a quorum', () => {
-  expect(doubtFromUnreached([], 1)).toBeUndefined();
-  expect(doubtFromUnreached(['cp3'], 3)).toBeUndefined();
-  expect(doubtFromUnreached(['cp2', 'cp3'], 3)).toContain('cp2, cp3 cannot be reached');
+test.each<[what: string, others: NodeState[], unreached: string[], doubt: string | undefined]>([
+  ['one member is unreachable', [damaged('cp2', 7, 6400)], ['cp3'], undefined],
+  ['one member was wiped', [damaged('cp2', 7, 6500), wiped('cp3')], [], undefined],
+  ['two are unreachable', [], ['cp2', 'cp3'], 'cp2, cp3 cannot be reached'],
+  ['two were wiped', [wiped('cp2'), wiped('cp3')], [], 'no complete log on cp2, cp3'],
+  ['one was wiped, and one is unreachable', [wiped('cp2')], ['cp3'], 'cp3 cannot be reached and there is no'],
+  ['two logs are unreadable', [unread('cp2', 'wal-damaged'), unread('cp3', 'wal-damaged')], [], 'no complete log'],
+  ['two were wiped and restarted', [damaged('cp2', 1, 3), damaged('cp3', 1, 3)], [], 'no complete log'],
+  ['two logs are of another cluster', [damaged('cp2', 7, 9, 'b0'), damaged('cp3', 7, 9, 'b0')], [], 'no complete log'],
+  ['two members have no agent', [], [], 'on no known node'],
+  ['another log ends later', [damaged('cp2', 7, 6501), damaged('cp3', 7, 6400)], [], 'cp2 goes further'],
+])('whether a salvage of cp1 can be exact if %s', (_, others, unreached, doubt) => {
+  const found = doubtAboutLog('cp1', { nodeStates: [damaged('cp1', 7, 6500), ...others], unreached });
+  expect(found).toEqual(doubt === undefined ? undefined : expect.stringContaining(doubt));
 });
