@@ -16,7 +16,11 @@ export interface Raise {
  * corrupt every watch and cache (etcd#16028).
  * @param nodeStates all remaining nodes.
  */
-export function chooseRaise({ node, raft, nodeState }: Candidate, nodeStates: readonly NodeState[]): Raise {
+export function chooseRaise(
+  { node, raft, nodeState }: Candidate,
+  nodeStates: readonly NodeState[],
+  nowMs: number = Date.now(),
+): Raise {
   const voters = (nodeState.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);
   const holdings = voters.map(({ id, name }) => {
     const held = nodeStates.find((each) => each.raft?.memberId === id && each.raft.clusterId === raft.clusterId)?.raft;
@@ -44,7 +48,7 @@ export function chooseRaise({ node, raft, nodeState }: Candidate, nodeStates: re
     ),
   );
   return {
-    by: bumpAbove({ revision: raft.revision, highest, isUnknown: unknown.length > 0 }),
+    by: bumpAbove({ revision: raft.revision, highest, isUnknown: unknown.length > 0, nowMs }),
     why: `revisions are raised above any that clients may have seen: ${had}`,
   };
 }

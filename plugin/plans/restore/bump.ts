@@ -14,9 +14,31 @@ const leastBump = 1_000_000;
 /** Converts a time into a revision: 10,000 per second since this date, which is more than any cluster sustains. */
 const clock = { startMs: Date.UTC(2026, 0, 1), revisionsPerMs: 10 };
 
+/** One second on the clock. Any restore takes longer, so the clock has passed this margin before the next one. */
+const leastClockMargin = 10_000;
+/** One hour on the clock. A revision that is no further ahead is explained by clocks that differ. */
+const clockSlack = 36_000_000;
+
+const restart = 'restart kubelets, controllers and operators';
+
+function clockRevision(nowMs: number): number {
+  return Math.floor(Math.max(0, nowMs - clock.startMs) * clock.revisionsPerMs);
+}
+
 /** Caps the margin, because 20 % on every restore would eventually overflow the revision. */
 function withMargin(highest: number): number {
   return Math.min(Math.ceil(highest * margin), highest + unknownBump);
+}
+
+/**
+ * Keeps a new revision from overtaking the clock. A later restore to new machines has only the clock to go by, and
+ * would end below it. This is safe, because no cluster that follows this rule can be ahead of the clock.
+ * @param highest the highest revision that is known to have existed.
+ */
+function withinClock(wanted: number, highest: number, nowMs: number): number {
+  const reached = clockRevision(nowMs);
+  if (highest + leastClockMargin <= reached) return Math.min(wanted, reached);
+  return reached > 0 && highest <= reached + clockSlack ? Math.min(wanted, highest + leastBump) : wanted;
 }
 
 /** The bump that takes `revision` safely above `highest`, with extra room if some revisions are unknown. */
@@ -24,14 +46,16 @@ export function bumpAbove(known: {
   readonly revision: number;
   readonly highest: number;
   readonly isUnknown: boolean;
+  readonly nowMs: number;
 }): number {
-  const { revision, highest, isUnknown } = known;
-  return Math.max(withMargin(highest) - revision, leastBump) + (isUnknown ? unknownBump : 0);
+  const { revision, highest, isUnknown, nowMs } = known;
+  const wanted = Math.max(withMargin(highest), revision + leastBump) + (isUnknown ? unknownBump : 0);
+  return withinClock(wanted, highest, nowMs) - revision;
 }
 
 /**
  * Chooses how much to add to the snapshot's revision, so that no cached revision is reused for different content
- * (etcd#16028). `auto` reaches 1.2 times the highest known revision.
+ * (etcd#16028). `auto` reaches 1.2 times the highest known revision, but doesn't overtake the clock.
  * @throws {Failure} `wrong-usage`; `revision-bump-impossible`.
  */
 export function chooseBump(
@@ -62,27 +86,47 @@ export function chooseBump(
       next: '--bump-revision 0 restores without it; it needs etcd 3.5.10 or 3.4.27',
     });
   }
-  if (flag !== 'auto') return { bump: Number(flag), warnings: warnIfTooLow(Number(flag), snapshot, nodes) };
+  if (flag !== 'auto') {
+    const bump = Number(flag);
+    return {
+      bump,
+      warnings: [...warnIfTooLow(bump, snapshot, nodes), ...warnIfAhead(snapshot.revision + bump, nowMs)],
+    };
+  }
   const highest = Math.max(0, ...nodes.flatMap(({ nodeState }) => nodeState.status?.revision ?? []));
-  // If all members are behind the snapshot, they must have been recreated, so the cluster's last revision is unknown.
-  const least = highest < snapshot.revision ? bumpByClock(snapshot.revision, nowMs) : leastBump;
   // A stopped member may be ahead of the running ones, and an earlier restore may have bumped by more than this one
   // would.
   const onDisk = Math.max(
     0,
     ...nodes.flatMap(({ nodeState }) => [
       ...(nodeState.raft === undefined ? [] : [nodeState.raft.revision]),
+      nodeState.remains?.database?.revision ?? 0,
       // A safety snapshot may be ahead of all current data.
       ...(nodeState.snapshots ?? []).map(({ revision }) => revision),
       // Revisions reached by earlier operations, whose members may since have lost their disks.
       ...(nodeState.succeeded ?? []).map(({ revision = 0 }) => revision),
     ]),
   );
-  const above = withMargin(Math.max(highest, onDisk));
   // A fenced node never saw the bump of the restore that left it out.
   const isFenced = nodes.some(({ nodeState }) => nodeState.fencedBy !== undefined);
-  const bump = Math.max(above - snapshot.revision, least, isFenced ? bumpByClock(snapshot.revision, nowMs) : 0);
-  return { bump: bump + (isFenced ? unknownBump : 0), warnings: [] };
+  // If all members are behind the snapshot, they must have been recreated, so the cluster's last revision is unknown.
+  const isUnknown = isFenced || highest < snapshot.revision;
+  const least = snapshot.revision + (isUnknown ? bumpByClock(snapshot.revision, nowMs) : leastBump);
+  const wanted = Math.max(withMargin(Math.max(highest, onDisk)), least) + (isFenced ? unknownBump : 0);
+  const known = Math.max(highest, onDisk, snapshot.revision);
+  const revision = withinClock(wanted, known, nowMs);
+  const isBlind = isUnknown && revision > clockRevision(nowMs);
+  const blind = `the cluster's last revision is unknown, and this machine's clock is too far behind to stand in for it: ${restart} afterwards`;
+  return { bump: revision - snapshot.revision, warnings: isBlind ? [blind] : warnIfAhead(revision, nowMs) };
+}
+
+/** Says nothing if the clock is unusable, since it would then warn about every restore. */
+function warnIfAhead(revision: number, nowMs: number): string[] {
+  const reached = clockRevision(nowMs);
+  if (reached === 0 || revision <= reached) return [];
+  return [
+    `the restored revision is ahead of the clock, so a later restore to new machines may start below it: ${restart} then`,
+  ];
 }
 
 /**
@@ -91,8 +135,8 @@ export function chooseBump(
  * revision that means something else, and miss changes without any error.
  */
 function bumpByClock(revision: number, nowMs: number): number {
-  const reached = Math.floor(Math.max(0, nowMs - clock.startMs) * clock.revisionsPerMs);
-  return reached > revision + leastBump ? reached - revision : reached + unknownBump;
+  const reached = clockRevision(nowMs);
+  return reached >= revision + leastClockMargin ? reached - revision : reached + unknownBump;
 }
 
 /** An explicit bump is used as given, with a warning if it doesn't reach the cluster's current revision. */

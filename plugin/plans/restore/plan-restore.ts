@@ -112,8 +112,11 @@ export function planRestore(facts: RestoreFacts): Plan {
   };
 }
 
-/** Allows for writes between the last check and the stop. */
-const stillWritten = 50_000;
+/** Allows for writes between the last check and the stop. Just after another restore, the whole margin may be smaller. */
+function stillWritten(target: number, nodes: readonly ReadyNode[]): number {
+  const highest = Math.max(0, ...nodes.map(({ nodeState }) => nodeState.raft?.revision ?? 0));
+  return Math.max(0, Math.min(50_000, Math.floor((target - highest) / 2)));
+}
 
 /**
  * A phase's assumptions. Before anything stops, the nodes must be unchanged. Until the new cluster accepts writes, the
@@ -125,8 +128,8 @@ function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode
   if (['start-etcd', 'start-api-server'].includes(phase)) return silent;
   if (!['stop-control-plane', 'stop-etcd'].includes(phase)) return [];
   // Without a bump, or with an explicit one, we make no promise that revisions aren't reused.
-  const limits =
-    facts.isBumpChosen === true ? { revisionAtMost: Math.max(0, targetRevision(facts) - stillWritten) } : {};
+  const target = targetRevision(facts);
+  const limits = facts.isBumpChosen === true ? { revisionAtMost: target - stillWritten(target, nodes) } : {};
   const all = [...nodes.map(({ nodeState }) => nodeState), ...(facts.apiServerNodes ?? [])];
   return [...all.flatMap((nodeState) => ownAssumptions(nodeState, limits)), ...silent];
 }

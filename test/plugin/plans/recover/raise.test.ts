@@ -47,6 +47,7 @@ test.each<[what: string, others: NodeState[], by: number | undefined, why: strin
   const found = chooseRaise(
     { node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState: { ...survivor, members: all } },
     [survivor, ...others],
+    0,
   );
   expect(found.by).toBe(by);
   if (why === undefined) expect(found.why).toBeUndefined();
@@ -55,7 +56,7 @@ test.each<[what: string, others: NodeState[], by: number | undefined, why: strin
 
 test("warns instead of refusing if the tool can't raise revisions", () => {
   const nodeState = { ...survivor, members: all, tool: tool(false) };
-  expect(chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState])).toEqual({
+  expect(chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState], 0)).toEqual({
     by: undefined,
     why: expect.stringContaining('restart kubelets, controllers and operators') as unknown,
   });
@@ -64,6 +65,14 @@ test("warns instead of refusing if the tool can't raise revisions", () => {
 test('raises the revision above that of an earlier recovery that was rolled back', () => {
   const succeeded = [{ from: 'c2', to: 'c2', revision: 1001 * million }];
   const nodeState = { ...survivor, members: all, succeeded };
-  const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState]);
+  const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState], 0);
   expect(by).toBeGreaterThan(2000 * million);
+});
+
+test('does not overtake the clock, which a later restore to new machines goes by', () => {
+  const nowMs = Date.parse('2026-11-21T10:00:00Z');
+  const byClock = (nowMs - Date.UTC(2026, 0, 1)) * 10;
+  const raft = raftOf('cp1', '5000/7.5005', { revision: byClock - 6 * million });
+  const nodeState = { ...survivor, members: all };
+  expect(chooseRaise({ node: 'cp1', raft, nodeState }, [nodeState], nowMs).by).toBe(6 * million);
 });

@@ -5,9 +5,11 @@ import { nodeStateOf, without } from './facts.ts';
 
 const snapshot = { revision: 100_000_000 };
 
-/** Sets the time to 1970, so that the clock adds nothing to the bump. */
-const chooseBump = (flag: string, of: typeof snapshot, nodes: Parameters<typeof chooseBumpAt>[2]) =>
-  chooseBumpAt(flag, of, nodes, 0);
+/** Sets the time to 1970, so that the clock adds nothing to the bump, and drops the warning about that. */
+function chooseBump(flag: string, of: typeof snapshot, nodes: Parameters<typeof chooseBumpAt>[2]) {
+  const { bump, warnings } = chooseBumpAt(flag, of, nodes, 0);
+  return { bump, warnings: warnings.filter((warning) => !warning.includes('clock')) };
+}
 
 /** One node per revision; undefined means that the node doesn't answer. */
 function nodesAt(...revisions: (number | undefined)[]) {
@@ -56,11 +58,41 @@ describe('an automatic revision bump', () => {
     expect(restored(second, nowMs) - restored(first, nowMs - 600_000)).toBe(6_000_000);
   });
 
-  test('on a fenced node, exceeds a clock-based bump that the node missed', () => {
-    const nowMs = Date.parse('2026-11-21T10:00:00Z');
-    const fenced = nodesAt(200_000_000).map((node) => ({ ...node, nodeState: { ...node.nodeState, fencedBy: 'r-1' } }));
-    const missed = chooseBumpAt('auto', snapshot, nodesAt(1), nowMs).bump ?? Infinity;
-    expect(chooseBumpAt('auto', snapshot, fenced, nowMs).bump).toBeGreaterThan(missed);
+  describe('once revisions follow the clock', () => {
+    const startMs = Date.parse('2026-11-21T10:00:00Z');
+    const restored = (revision: number, nodes: ReturnType<typeof nodesAt>, seconds: number) => {
+      const { bump = 0, warnings } = chooseBumpAt('auto', { revision }, nodes, startMs + seconds * 1000);
+      return { revision: revision + bump, warnings };
+    };
+    const first = restored(500, nodesAt(1), 0).revision;
+    const fenced = nodesAt(700).map((node) => ({ ...node, nodeState: { ...node.nodeState, fencedBy: 'r-1' } }));
+
+    test.each([
+      ['to the running cluster', 500, nodesAt(first + 100)],
+      ['of a newer snapshot to the running cluster', first + 50, nodesAt(first + 100)],
+      ['of a newer snapshot to new machines', first + 50, nodesAt(1)],
+      ['to a fenced node that missed the bump', 500, fenced],
+    ])('a restore %s ends above the one before, and below the next on new machines', (_what, revision, nodes) => {
+      const second = restored(revision, nodes, 10);
+      expect(second.revision).toBeGreaterThan(first + 100);
+      expect(restored(500, nodesAt(1), 20).revision).toBeGreaterThan(second.revision);
+      expect(second.warnings).toEqual([]);
+    });
+
+    test.each([
+      ['the cluster is ahead of the clock', 500, nodesAt(first + 1e9), 'ahead of the clock'],
+      ['the snapshot is ahead of the clock', first + 1e9, nodesAt(1), 'last revision is unknown'],
+    ])('the plan says to restart clients if %s', (_what, revision, nodes, warning) => {
+      const second = restored(revision, nodes, 10);
+      expect(second.revision).toBeGreaterThan(first + 1e9);
+      expect(second.warnings).toEqual([expect.stringMatching(`${warning}.*restart kubelets`)]);
+    });
+  });
+
+  test('bumps above the database of a member whose log is lost', () => {
+    const remains = { database: { file: '/db', revision: 1_500_000_000 } };
+    const nodes = nodesAt(undefined).map(({ name, nodeState }) => ({ name, nodeState: { ...nodeState, remains } }));
+    expect(chooseBump('auto', snapshot, nodes).bump).toBe(1_700_000_000);
   });
 
   test('adds at most a billion to a known revision', () => {
