@@ -1,0 +1,53 @@
+/** Reads doctor's report as its user would, to find the steps to take by hand. Pure. */
+
+/** The fields of `doctor --fix -o json` that the test uses. */
+export interface Report {
+  readonly findings: readonly {
+    readonly severity: string;
+    readonly rule: string;
+    readonly what: string;
+    readonly evidence: readonly string[];
+    readonly commands: readonly string[];
+  }[];
+  readonly ran?: readonly { readonly args: readonly string[]; readonly loses?: string; readonly failure?: string }[];
+}
+
+/** A command of ours, by the words after `kubectl etcd`, or stopping etcd on a node. */
+export type Advised = { readonly args: readonly string[] } | { readonly stop: string };
+
+const repairs =
+  'member (?:start|rejoin|remove|add|promote)|operation (?:resume|rollback)|config set|certs renew|alarm disarm|' +
+  'recover|restore|salvage|readdress|defrag';
+/** A flag, a node, a setting, an ID, a path or a placeholder. Any other word continues the sentence. */
+const argument = String.raw`--[\w-]+|n\d(?:,n\d)*|[\w.-]+=\S+|[\da-f]{12,16}|[a-z]-\w{5}|/\S+|latest|disk|[A-Z]{3,}`;
+const command = new RegExp(String.raw`kubectl etcd ((?:${repairs})(?: (?:${argument})(?![\w-]))*)`);
+
+/**
+ * For each problem, the repairs that it lists, in order. Leaves out those that need a machine to be dead that isn't, and
+ * those with a placeholder other than SNAPSHOT.
+ */
+export function adviceIn({ findings }: Report, dead: ReadonlySet<string>): Advised[][] {
+  const stepsIn = (line: string): Advised[] => {
+    const stop = /^on (n\d): stop etcd/.exec(line)?.[1];
+    if (stop !== undefined) return [{ stop }];
+    const words = command.exec(line)?.[1];
+    if (words === undefined || / (?!SNAPSHOT\b)[A-Z]{3,}\b/.test(words)) return [];
+    const declared = [...words.matchAll(/--dead (\S+)/g)].flatMap(([, nodes = '']) => nodes.split(','));
+    return declared.every((node) => dead.has(node)) ? [{ args: words.split(' ') }] : [];
+  };
+  return findings
+    .filter(({ severity }) => severity !== 'info')
+    .map(({ commands }) => commands.flatMap(stepsIn))
+    .filter((steps) => steps.length > 0);
+}
+
+export function textOf({ findings }: Report): string {
+  return findings
+    .filter(({ severity }) => severity !== 'info')
+    .flatMap(({ severity, rule, what, evidence, commands }) => [
+      `${severity} ${rule}: ${what}`,
+      ...evidence.map((line) => `    ${line}`),
+      ...commands.map((line) => `    -> ${line}`),
+    ])
+    .join('\n');
+}

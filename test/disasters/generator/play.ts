@@ -1,0 +1,95 @@
+/** Plays a scenario on real etcd processes: injure, repair, restart, judge. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { messageOf } from '../../../core/failure.ts';
+import { injuries } from './injuries.ts';
+import { judge, listed } from './judge.ts';
+import type { Observation, Serving, Story, Violation, Visit } from './judge.ts';
+import type { Scenario, Step } from './scenario.ts';
+import { User } from './user.ts';
+import { openWorld, type World } from './world.ts';
+
+export interface Outcome {
+  readonly violations: readonly Violation[];
+  /** What happened, line by line. */
+  readonly transcript: string;
+}
+
+type Say = (text: string) => void;
+type Repair = (world: World, seen: Observation, say: Say) => Promise<readonly Visit[]>;
+
+/** The harm that an injured cluster can also come to by itself. */
+const mayBeFate: readonly Violation['kind'][] = ['stops-serving', 'fails-after-restart', 'second-cluster'];
+
+/** Blames doctor for an outage or a second cluster only if the same scenario, left alone, doesn't end in one. */
+export async function play(scenario: Scenario): Promise<Outcome> {
+  const lines: string[] = [];
+  const begunMs = performance.now();
+  const say: Say = (text) => {
+    if (text !== '') lines.push(`[${((performance.now() - begunMs) / 1000).toFixed(0)} s] ${text}`);
+  };
+  let violations = judge(await storyOf(scenario, byDoctor, say));
+  if (violations.some(({ kind }) => mayBeFate.includes(kind))) {
+    say('the same without doctor:');
+    const anyway = judge(await storyOf(scenario, byNobody, say)).map(({ kind }) => kind);
+    violations = violations.filter(({ kind }) => !mayBeFate.includes(kind) || !anyway.includes(kind));
+  }
+  return { violations, transcript: lines.join('\n') };
+}
+
+const byDoctor: Repair = async (world, seen, say) => {
+  const user = new User(world, seen, say);
+  await user.repair();
+  return user.visits;
+};
+
+const byNobody: Repair = async (world, before) => {
+  await sleep(8_000);
+  const after = await world.settle();
+  return [{ before, after, hasActed: true, saysHealthy: false, saysExact: false, hasConsent: false }];
+};
+
+async function storyOf(scenario: Scenario, repair: Repair, say: Say): Promise<Story> {
+  await using stack = new AsyncDisposableStack();
+  const world = await openWorld(scenario, stack);
+  const { scene } = world;
+  say('the cluster is healthy');
+  let settled = await world.settle();
+  for (const round of scenario.rounds) {
+    await injure(world, round, say);
+    settled = await world.settle();
+    say(`serving: ${listed(settled)}`);
+    if (settled.clusters.length > 0) await world.forgetLostWrites();
+    for (const [node = ''] of scenario.traits.includes('idle') ? [] : settled.clusters)
+      await world.write(node, 3).catch((thrown: unknown) => say(`a write to ${node} failed: ${messageOf(thrown)}`));
+  }
+  if (!scene.hasAgents) await scene.cluster.installAgents();
+  const seen = await world.expect((now) => listed(now) === listed(settled));
+  const setAside = new Set([...world.backedUp, ...(await world.writesIn(world.switchedOn, 'data/member.bak*'))]);
+  say(`serving: ${listed(seen)}; of ${scene.written.size} writes, ${seen.onDisk.size} are in a data folder`);
+  const visits = await repair(world, seen, say);
+  const story = { nodes: world.members, owed: scene.written, setAside, visits };
+  const { after = seen } = visits.at(-1) ?? {};
+  if (after.clusters.length === 0) return story;
+  const restarted = await restartAll(world, after);
+  say(`after a restart: ${listed(restarted)}`);
+  return { ...story, restarted };
+}
+
+async function injure(world: World, steps: readonly Step[], say: Say): Promise<void> {
+  await world.supervisor.paused(async () => {
+    for (const { injury, nodes } of steps) {
+      const struck = nodes.filter((node) => !world.off.has(node));
+      say(`${injury} ${struck.join(' ') || 'strikes only machines that are off'}`);
+      if (struck.length === 0) continue;
+      await injuries[injury](world, struck).catch((thrown: unknown) => say(`not possible: ${messageOf(thrown)}`));
+    }
+  });
+}
+
+/** Restarts all members at once, because open connections would hide a wrong peer URL. */
+async function restartAll(world: World, before: Observation): Promise<Observation> {
+  await world.supervisor.paused(() => world.scene.powerCut(...world.switchedOn));
+  const isDue = ({ clusters }: Serving) => before.clusters.flat().every((node) => clusters.flat().includes(node));
+  const seen = await world.settle();
+  return isDue(seen) ? seen : await world.expect(isDue);
+}
