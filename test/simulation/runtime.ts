@@ -35,7 +35,7 @@ export class SimulatedRuntime implements Runtime {
     const found = pod === undefined ? [...own, { id: 'kube-proxy', component: 'kube-proxy' }] : own;
     return found
       .filter(({ component }) => pod === undefined || pod.startsWith(component))
-      .map(({ id }) => ({ id, state: true }));
+      .map(({ id }) => ({ id, state: true, createdAt: 0n }));
   });
   stopPodSandbox = outside((id: string) => ownMachine().stopSandbox(id));
 

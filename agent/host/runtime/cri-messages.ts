@@ -45,7 +45,7 @@ const definitions = {
   ContainerStatusResponse: { fields: { status: message('ContainerStatus', 1), info: textMap(2) } },
   PodSandboxFilter: { fields: { labelSelector: textMap(3) } },
   ListPodSandboxRequest: { fields: { filter: message('PodSandboxFilter', 1) } },
-  PodSandbox: { fields: { id: text(1), state: message('PodSandboxState', 3) } },
+  PodSandbox: { fields: { id: text(1), state: message('PodSandboxState', 3), createdAt: i64(4) } },
   ListPodSandboxResponse: { fields: { items: list('PodSandbox', 1) } },
   StopContainerRequest: { fields: { containerId: text(1), timeout: i64(2) } },
   RemoveContainerRequest: { fields: { containerId: text(1) } },
@@ -127,6 +127,7 @@ export const listPodSandboxReply = v.object({
         v.picklist(['SANDBOX_READY', 'SANDBOX_NOTREADY']),
         v.transform((name) => name === 'SANDBOX_READY'),
       ),
+      createdAt: nanoseconds,
     }),
   ),
 });

@@ -16,6 +16,7 @@ import { containerState } from '../runtime/etcd-container.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { ControlOptions, ControlParts, WorkloadControl } from '../workload-control.ts';
 import { parseManifest } from './static-manifest.ts';
+import { isKubeletStuck } from './stuck-kubelet.ts';
 
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 
@@ -32,16 +33,6 @@ const goneWithinMs = 60_000;
  */
 const placedAgainAfterMs = 5_000;
 const forgottenAfterMs = 1_200;
-/**
- * A kubelet that started while the API server was down may ignore new manifests (k8s#105543). 1.20.3 starts them after
- * 30 s (kubeadm#2395).
- */
-const kubeletSlowAfterMs = 40_000;
-/**
- * A kubelet counts as newly started for this long. One that started while the API server was down needs 40 s to start
- * its first pod, and restarting it would reset that wait.
- */
-const kubeletNewForMs = 60_000;
 const runsWithinMs = 120_000;
 
 /** Moves the manifest out of the kubelet's folder and stops the containers over CRI: the kubelet may be slow, or miss the change (k8s#112814). */
@@ -177,7 +168,7 @@ export class StaticPodControl implements WorkloadControl {
       if (waitedMs > placedAgainAfterMs && !placedAgain && containers?.length === 0) {
         placedAgain = true;
         await this.#placeAgain(file, signal);
-      } else if (waitedMs > kubeletSlowAfterMs && !restarted && !(await this.#isKubeletNew())) {
+      } else if (waitedMs > placedAgainAfterMs && !restarted && (await this.#isKubeletStuck(runtime, waitedMs))) {
         restarted = true;
         progress(`starting ${this.#pod.component}: restarting the kubelet, which has not started it`);
         await this.#parts.run(['systemctl', 'restart', 'kubelet']);
@@ -186,11 +177,20 @@ export class StaticPodControl implements WorkloadControl {
     }
   }
 
-  async #isKubeletNew(): Promise<boolean> {
+  async #isKubeletStuck(runtime: ContainerRuntime, waitedMs: number): Promise<boolean> {
     const { root } = this.#parts;
     const [pid] = await processesOf('kubelet.service', root);
     const start = pid === undefined ? undefined : await processStart(root, pid);
-    return start !== undefined && Date.now() - Date.parse(start.startedAt) < kubeletNewForMs;
+    const [own, all] = await Promise.all([this.#sandboxes(runtime), runtime.podSandboxes({})]).catch(() => [[], []]);
+    const since = (startedMs: number) => ({
+      ageMs: Date.now() - startedMs,
+      hasStartedPods: all.some(({ createdAt }) => Number(createdAt) / 1e6 > startedMs),
+    });
+    return isKubeletStuck({
+      waitedMs,
+      hasSandbox: own.length > 0,
+      kubelet: start && since(Date.parse(start.startedAt)),
+    });
   }
 
   async #containers(runtime: ContainerRuntime) {
