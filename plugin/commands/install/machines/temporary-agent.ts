@@ -13,11 +13,14 @@ import script from './temporary-agent.sh';
 /** Room for our program and etcd's. */
 const wantedKib = 400 * 1024;
 const endsWithinMs = 10_000;
+const linkProgram = 'umask 022; mkdir -p "$2" && cp -Rpl "$1" "$2"';
+/** A copy, because the unpacked archive may belong to a user other than root. */
+const copyNode = 'umask 022; [ -f "$1" ] && mkdir -p "$2" && cp -n "$1" "$2"';
 
 /** An agent that runs for one command. It ends and deletes its files when this program ends, even if it is killed. */
 export interface TemporaryAgent extends AsyncDisposable {
   readonly open: () => Promise<Duplex>;
-  /** Links the uploaded program into the installation's folder, which saves a second upload. */
+  /** Puts the program, or on this machine its Node.js, into the installation's folder, so that it isn't sent again. */
   readonly leaveProgram: () => Promise<void>;
 }
 
@@ -68,8 +71,11 @@ export async function startTemporaryAgent(login: LoggedIn, parts: TemporaryParts
       },
       // If this fails, the installation finds the program incomplete and sends it again.
       leaveProgram: async () => {
-        if (uploaded !== undefined)
-          await root.run(['/bin/sh', '-c', 'umask 022; mkdir -p "$2" && cp -Rpl "$1" "$2"', 'sh', uploaded, programs]);
+        const words =
+          uploaded === undefined
+            ? [copyNode, 'sh', join(await ownFolder(), 'node'), `${programs}/${(await parts.stock()).program.name}`]
+            : [linkProgram, 'sh', uploaded, programs];
+        await root.run(['/bin/sh', '-c', ...words]);
       },
       [Symbol.asyncDispose]: end,
     };
