@@ -73,7 +73,10 @@ export class Machines {
 
   async #open(destination: string, login: LoggedIn): Promise<Machine> {
     const { terminal, signal } = this.#context;
-    using progress = new Progress(terminal, `starting an agent on ${login.host}`);
+    using progress = new Progress(
+      terminal,
+      `starting an agent on ${login.isLocal === true ? login.host : destination}`,
+    );
     const onProgress = (sentBytes: number, totalBytes: number) => progress.bytes(sentBytes, totalBytes);
     const machine = this.#hold(await Machine.open(destination, login, { stock: this.#stock, onProgress, signal }));
     this.isRescue ||= !machine.isEnrolled;
