@@ -157,8 +157,9 @@ function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState
     nodeStates.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
   );
   const names = new Set(known.map(({ name }) => name));
-  const byUrl = (urls: readonly string[]) =>
-    onlyOne(nodeStates.filter(({ etcd }) => etcd?.peerUrls.some((url) => urls.includes(url))).map(({ node }) => node));
+  const withoutId = nodeStates.filter(({ raft }) => raft === undefined);
+  const byUrl = (urls: readonly string[], among = nodeStates) =>
+    onlyOne(among.filter(({ etcd }) => etcd?.peerUrls.some((url) => urls.includes(url))).map(({ node }) => node));
   const byAddress = (peerUrls: readonly string[]) => {
     const node = nodeByAddress({ clientUrls: [], peerUrls }, known);
     const own = nodeStates.find((each) => each.node === node)?.etcd?.peerUrls ?? [];
@@ -171,7 +172,7 @@ function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState
       // Without a name, the ID in a node's data is better evidence than a URL in its configuration.
       (name === '' ? undefined : byUrl(peerUrls)) ??
       byAddress(peerUrls) ??
-      (name === '' ? nodeWithData(id, nodeStates) : undefined);
+      (name === '' ? (nodeWithData(id, nodeStates) ?? byUrl(peerUrls, withoutId)) : undefined);
     return { id, name, on: node ?? (name || id), isOnNode: node !== undefined, votes: learner !== true, peerUrls };
   };
 }

@@ -102,6 +102,6 @@ function notStarted(host: string, why: string): Failure {
     what: 'cannot start a temporary agent',
     node: host,
     why,
-    next: 'it needs 400 MiB in /var/lib, /tmp, /run or /dev/shm, and permission to run programs there',
+    next: 'it needs 400 MiB in /var/lib, /tmp, /run, /dev/shm, /opt or /root, and permission to run programs there',
   });
 }

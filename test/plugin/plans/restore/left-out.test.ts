@@ -264,3 +264,11 @@ test.each([
   const { refusals } = choosePart({ nodes: undefined, dead: [] }, { known, nodeStates });
   expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
 });
+
+test('finds the nodes of nameless members by their peer URLs, if their data is damaged and SSH used other addresses', () => {
+  const all = names(3);
+  const members = listOf(all).map((member, at) => (at === 0 ? member : { ...member, name: '' }));
+  const known = all.map((name) => ({ name, addresses: [`${name}.example.com`] }));
+  const nodeStates = all.map((name) => ({ ...nodeStateOf(name, { members }), raft: undefined }));
+  expect(choosePart({ nodes: undefined, dead: [] }, { known, nodeStates }).refusals).toEqual([]);
+});
