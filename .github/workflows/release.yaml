@@ -1,6 +1,7 @@
 # Pushing a tag runs the tests, then publishes a release: archives for every system, the npm package, and the image for
 # amd64 and arm64. Each has checksums and a provenance attestation, which `gh attestation verify FILE --repo
 # kubectl-etcd/kubectl-etcd` checks. The steps that don't need GitHub are in hack/release.
+# CONTRIBUTING.md describes how to release.
 name: release
 on:
   push:
@@ -84,8 +85,24 @@ jobs:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: npm
+      - uses: actions/setup-node@48b55a011bda9f5d6aeb4c2d9c7362e8dae4041e # v6.4.0
+        with:
+          node-version: 24
+          package-manager-cache: false
       # Trusted publishing (npm 11.5 and later): GitHub vouches for this workflow, so there is no token that could leak.
-      - run: npx --yes npm@11 publish ./*.tgz --access public --provenance
+      # It can't create a package, so the first release needs the secret NPM_TOKEN.
+      - run: |
+          if [ -n "$(npm view "kubectl-etcd@${TAG#v}" version 2> /dev/null)" ]; then
+            echo "npm has $TAG from an earlier run of this job"
+            exit 0
+          fi
+          if [ -n "$NPM_TOKEN" ]; then
+            registry=$(npm config get registry)
+            echo "${registry#https:}:_authToken=\${NPM_TOKEN}" >> ~/.npmrc
+          fi
+          npx --yes npm@11 publish ./*.tgz --access public --provenance
+        env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
       - run: gh release edit "$TAG" --draft=false --repo "$GITHUB_REPOSITORY"
         env:
           GH_TOKEN: ${{ github.token }}
