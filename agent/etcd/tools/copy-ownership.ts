@@ -41,12 +41,22 @@ export async function copyOwnership(options: {
     await changeOwner(here, uid, gid);
     for (const folder of [here, join(here, 'member')]) if (await isFolder(folder)) await chmod(folder, mode & 0o7777);
     if ((await root.readTextIfThere('/sys/fs/selinux/enforce')) !== undefined)
-      await run(['chcon', '--recursive', `--reference=${reference}`, newDirectory]);
+      await copyLabel(reference, newDirectory, run);
   } catch (thrown) {
     throw asFailure(thrown, {
       reason: 'data-owner-not-set',
       what: `cannot set the owner and mode of ${newDirectory} to those of ${oldDirectory}`,
     });
+  }
+}
+
+async function copyLabel(from: string, to: string, run: HostCommand): Promise<void> {
+  try {
+    await run(['chcon', '--recursive', `--reference=${from}`, to]);
+  } catch (thrown) {
+    // If the kernel has SELinux but no policy is loaded, files have no label to copy, and ls prints a question mark.
+    const listed = await run(['ls', '-dLZ', from]).catch(() => '');
+    if (!listed.startsWith('? ')) throw thrown;
   }
 }
 

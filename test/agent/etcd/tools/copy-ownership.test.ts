@@ -67,6 +67,21 @@ test("copies the SELinux label with the host's chcon and host paths", async () =
   expect(commands).toEqual([['chcon', '--recursive', '--reference=/old/member', '/new']]);
 });
 
+test('ignores a failure of chcon only if the old directory has no label', async () => {
+  mkdirSync(join(host, 'sys/fs/selinux'), { recursive: true });
+  writeFileSync(join(host, 'sys/fs/selinux/enforce'), '0');
+  const withLabel = (label: string) =>
+    copyOwnership({
+      newDirectory: '/new',
+      oldDirectory: '/old',
+      root: new HostRoot(host),
+      run: ([program]) =>
+        program === 'ls' ? Promise.resolve(`${label} /old\n`) : Promise.reject(new Error('chcon failed')),
+    });
+  await withLabel('?');
+  await expect(withLabel('system_u:object_r:var_lib_t:s0')).rejects.toMatchObject({ reason: 'data-owner-not-set' });
+});
+
 test('fails if the old directory is missing', async () => {
   await rm(join(host, 'old'), { recursive: true });
   await expect(alike()).rejects.toMatchObject({ reason: 'data-owner-not-set' });
