@@ -41,6 +41,8 @@ export interface Fixed {
 /** Findings that go away on their own while members start, elect a leader or catch up. */
 const passing = new Set(['no-leader', 'reads-unconfirmed', 'member-lists-differ', 'member-cut-off']);
 const settlesWithinMs = 12_000;
+/** On a busy machine, a single inspection can take all of that time. */
+const leastLooks = 3;
 
 /**
  * Always terminates: never repeats a successful remedy, and retries a failed one only after another has succeeded.
@@ -68,7 +70,8 @@ export async function fix(fixing: Fixing): Promise<Fixed> {
 /** Waits for members that are starting, so that a slow start isn't taken for a failure. */
 async function onceSettled(fixing: Fixing, isAfterRemedy: boolean): Promise<Diagnosed> {
   const { signal } = fixing.context;
-  for (const endMs = performance.now() + settlesWithinMs; ;) {
+  const endMs = performance.now() + settlesWithinMs;
+  for (let looks = 1; ; looks += 1) {
     const diagnosed = await (isAfterRemedy ? oncePermitted(fixing) : fixing.inspectAndDiagnose());
     const isStarting = diagnosed.inspection.nodes.some(({ details }) => {
       if (details instanceof Failure || details.member !== undefined || details.process?.state !== 'running')
@@ -77,7 +80,7 @@ async function onceSettled(fixing: Fixing, isAfterRemedy: boolean): Promise<Diag
     });
     const hasStopped = diagnosed.findings.some(({ rule }) => rule === 'quorum-lost');
     const isMoving = (isStarting && !hasStopped) || diagnosed.findings.some(({ rule }) => passing.has(rule));
-    if (!isMoving || performance.now() > endMs) return diagnosed;
+    if (!isMoving || (performance.now() > endMs && looks >= leastLooks)) return diagnosed;
     await sleep(500, undefined, { signal });
   }
 }

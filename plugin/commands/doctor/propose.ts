@@ -44,10 +44,16 @@ const rejoinOutvoted: Proposer = (finding, inspection, dead) => {
  * Proposes removing dead members. They still count towards quorum, and so block every repair that pauses another
  * member.
  */
-const removeDead: Proposer = ({ where }, { nodes }, dead) =>
-  nodes
+const removeDead: Proposer = ({ where }, inspection, dead) => {
+  const silent = inspection.nodes
     .filter(({ name, details }) => where.includes(name) && dead.includes(name) && details instanceof Failure)
-    .map(({ name }) => ({ args: ['member', 'remove', name] }));
+    .map(({ name }) => name);
+  // A machine that died before the agents were installed is known only as a member, so its finding names no node.
+  const withoutNode = (where.length === 0 ? factsOf(inspection).members : [])
+    .filter(({ name, node, status }) => node === undefined && status === undefined && dead.includes(name))
+    .map(({ id }) => id);
+  return [...silent, ...withoutNode].map((member) => ({ args: ['member', 'remove', member] }));
+};
 
 const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-lost': forQuorum,

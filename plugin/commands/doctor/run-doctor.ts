@@ -40,11 +40,10 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   checkFlags(flags);
   // Reserve standard output for the result document.
   const terminal = format === 'table' ? context.terminal : terminalInto((text) => context.terminal.note(text));
-  const fixed =
-    flags.fix === true
-      ? await fix({ ...input, terminal, inspectAndDiagnose: () => inspectAndDiagnose(input) })
-      : undefined;
-  const last = fixed?.last ?? (await inspectAndDiagnose(input));
+  let isFirstLook = true;
+  const look = () => inspectAndDiagnose(input, isFirstLook).finally(() => (isFirstLook = false));
+  const fixed = flags.fix === true ? await fix({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
+  const last = fixed?.last ?? (await look());
   const tried = new Set(fixed?.ran.map(commandLine));
   const untried = last.findings.map(({ remedies = [], ...finding }) => ({
     ...finding,
@@ -69,11 +68,14 @@ function checkFlags(flags: Input['flags']): void {
     throw wrong('--fix with --output cannot ask for confirmation', 'add --yes --cluster-name NAME');
 }
 
-async function inspectAndDiagnose(input: Input): Promise<Diagnosed> {
-  const ofCluster = await inspect(input);
+/** @param isFirstLook later, a remedy may have removed a member that `--dead` names. */
+async function inspectAndDiagnose(input: Input, isFirstLook: boolean): Promise<Diagnosed> {
+  const declared = input.flags.dead ?? [];
+  const ofCluster = await inspect(input, isFirstLook ? declared : []);
+  const dead = isFirstLook ? declared : declared.filter((name) => isKnown(name, ofCluster));
   const inspection = { ...ofCluster, expiredLogin: await expiredLogin(ofCluster, input.flags, input.context) };
   const { findings } = diagnose(inspection).diagnosis;
-  return { inspection, findings: findings.map((each) => withRemedies(each, inspection, input.flags.dead ?? [])) };
+  return { inspection, findings: findings.map((each) => withRemedies(each, inspection, dead)) };
 }
 
 /**
@@ -82,9 +84,10 @@ async function inspectAndDiagnose(input: Input): Promise<Diagnosed> {
  */
 const readWithinMs = 5_000;
 
-async function inspect({ flags, context: { terminal, signal }, open }: Input): Promise<Inspection> {
+async function inspect({ context: { terminal, signal }, open }: Input, dead: readonly string[]): Promise<Inspection> {
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
+  if (reach.unsupported !== undefined) throw reach.unsupported;
   if (reach.nodes.length === 0)
     throw new Failure({
       reason: 'no-control-plane-nodes',
@@ -93,7 +96,7 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
     });
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
   const ofNodes = await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
-  checkDead(flags.dead ?? [], ofNodes, reach);
+  for (const name of dead) if (!isKnown(name, ofNodes)) nodeNamed(reach, name);
   const inspection = await withWorkers(ofNodes, reach, signal);
   // Add what the planners see, which includes the files of members that are down.
   const wanted = reachedNodes(inspection);
@@ -117,10 +120,9 @@ async function inspect({ flags, context: { terminal, signal }, open }: Input): P
 }
 
 /** Accepts members as well as nodes, because a member that died before the agents were installed has no known node. */
-function checkDead(dead: readonly string[], inspection: Inspection, reach: Reach): void {
-  const { members } = factsOf(inspection);
-  for (const name of dead)
-    if (!members.some((member) => member.node === undefined && member.name === name)) nodeNamed(reach, name);
+function isKnown(name: string, inspection: Inspection): boolean {
+  const withoutNode = factsOf(inspection).members.filter(({ node }) => node === undefined);
+  return [...inspection.nodes, ...withoutNode].some((each) => each.name === name);
 }
 
 async function withWorkers(inspection: Inspection, reach: Reach, signal: AbortSignal): Promise<Inspection> {
