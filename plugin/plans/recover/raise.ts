@@ -19,7 +19,7 @@ export interface Raise {
 export function chooseRaise(
   { node, raft, nodeState }: Candidate,
   nodeStates: readonly NodeState[],
-  nowMs: number = Date.now(),
+  nowMs: number,
 ): Raise {
   const voters = (nodeState.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);
   const holdings = voters.map(({ id, name }) => {

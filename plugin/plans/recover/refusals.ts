@@ -107,7 +107,7 @@ export function recoverable(all: AskedRecovery, inspection: RecoveryInspection):
     held: heldBack(others),
     survivor: { ...own, raft: survivor.raft },
     silent: part.silent,
-    raise: chooseRaise(survivor, here),
+    raise: chooseRaise(survivor, here, inspection.now.getTime()),
   };
 }
 
