@@ -5,7 +5,7 @@ import { accessState, revocationReply } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
 import { emptyRegister, register, withNode } from '../../core/access/register.ts';
 import { checkSignature, signManifest } from '../../core/seal/sign.ts';
-import { enrolAndSave } from '../../plugin/commands/access/enrol-and-save.ts';
+import { enrolAndSave, pathFor } from '../../plugin/commands/access/enrol-and-save.ts';
 import { refuseSecondInstallation } from '../../plugin/commands/install/refuse-second-installation.ts';
 import { signerOf } from '../../plugin/commands/snapshot/signer.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
@@ -141,4 +141,14 @@ test("does not overwrite another cluster's file of the same name", async () => {
   writeFileSync(path, JSON.stringify(foreign));
   expect(await run()).toMatchObject({ written: true, file: { path: join(directory, 'prod-uid-1.json') } });
   expect(read(path)).toEqual(foreign);
+});
+
+test('gives each cluster of the same name its own file, even if their UIDs are unknown', () => {
+  const path = join(directory, 'prod.json');
+  const withCa = (authority: string) => ({ ...read(path), authority, cluster: { name: 'prod', apiServers: [] } });
+  const paths = ['first', 'second', 'third'].map((ca) =>
+    pathFor(withCa(ca), [{ path, access: withCa('first') }], directory),
+  );
+  expect(paths[0]).toBe(path);
+  expect(new Set(paths).size).toBe(3);
 });

@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import type { NetworkAccess } from '../../../core/access/access-file.ts';
@@ -79,10 +80,14 @@ function broughtUpToDate(access: NetworkAccess, register: Register, reach: Reach
 }
 
 /** Picks a file name, adding a suffix if another cluster has the same name. */
-function pathFor(access: NetworkAccess, found: readonly FoundAccess[], directory: string): string {
+export function pathFor(access: NetworkAccess, found: readonly FoundAccess[], directory: string): string {
   const usual = join(directory, `${access.cluster.name}.json`);
   const there = found.find(({ path }) => path === usual);
-  const isSame = there?.access.authority === access.authority || there?.access.cluster.uid === access.cluster.uid;
+  const { uid } = access.cluster;
+  // Agents that were installed during an outage don't know the cluster's UID yet.
+  const isSame =
+    there?.access.authority === access.authority || (uid !== undefined && there?.access.cluster.uid === uid);
   if (there === undefined || isSame) return usual;
-  return join(directory, `${access.cluster.name}-${(access.cluster.uid ?? access.holder).slice(0, 8)}.json`);
+  const suffix = uid ?? hash('sha256', access.authority);
+  return join(directory, `${access.cluster.name}-${suffix.slice(0, 8)}.json`);
 }
