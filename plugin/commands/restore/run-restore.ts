@@ -135,7 +135,11 @@ async function inspectAndPlan({
   const roles = nodesByRole(asked, { known: reach.nodes, nodeStates, unreached });
   const { apiServerNodes } = roles;
   const verdict = whoseSnapshot(identities);
-  const hints = memberHints(roles.nodeStates, verdict.whose === 'another' ? [] : (snapshot.members ?? []));
+  const hints = memberHints(
+    roles.nodeStates,
+    verdict.whose === 'another' ? [] : (snapshot.members ?? []),
+    snapshot.revision,
+  );
   const part = choosePart(roles.asked, { ...roles, live, hints });
   const { leftOut } = part;
   const nodes = readyNodes({

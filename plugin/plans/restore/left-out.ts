@@ -59,7 +59,7 @@ export interface KnownCluster {
   readonly nodeStates: readonly NodeState[];
   /** The member list with each member's status; empty if no member answered. */
   readonly live?: readonly MemberAnswer[];
-  /** Used only if no member has a complete list. */
+  /** Used only if no member has a complete list, or if they are newer than every member's data. */
   readonly hints?: readonly MemberHint[];
 }
 
@@ -205,12 +205,16 @@ function viewsOf({ known, nodeStates, hints = [] }: KnownCluster, placed: Return
     .flatMap(({ members }) =>
       members === undefined || members.length === 0 ? [] : [{ members: members.map(placed) }],
     );
-  if (views.length > 0) return views;
+  const larger = (among: readonly MemberHint[]) =>
+    among
+      .map(({ source, members }) => ({ source, members: members.map(placed) }))
+      .filter((view) => votersIn(view).length > known.length);
+  // kubeadm's first node founds a new cluster when its data is lost. Its list then says nothing about the old one.
+  const isNewer = ({ revision = 0 }: MemberHint) => nodeStates.every(({ raft }) => (raft?.revision ?? 0) < revision);
+  if (views.length > 0) return [...views, ...larger(hints.filter(isNewer))];
   return [
     { members: known.map(({ name }) => ({ id: name, name, on: name, isOnNode: true, votes: true, peerUrls: [] })) },
-    ...hints
-      .map(({ source, members }) => ({ source, members: members.map(placed) }))
-      .filter((view) => votersIn(view).length > known.length),
+    ...larger(hints),
   ];
 }
 

@@ -13,10 +13,19 @@ export interface MemberHint {
   /** Where the list comes from, as text for messages. */
   readonly source: string;
   readonly members: readonly HintedMember[];
+  /** The revision of the data that the list comes from, if it is known. */
+  readonly revision?: number | undefined;
 }
 
-/** @param inSnapshot the members in the snapshot being restored; empty if it is from another cluster. */
-export function memberHints(nodeStates: readonly NodeState[], inSnapshot: readonly HintedMember[]): MemberHint[] {
+/**
+ * @param inSnapshot the members in the snapshot being restored; empty if it is from another cluster.
+ * @param revision that snapshot's revision.
+ */
+export function memberHints(
+  nodeStates: readonly NodeState[],
+  inSnapshot: readonly HintedMember[],
+  revision?: number,
+): MemberHint[] {
   return [
     // A fenced node's files are from an earlier cluster.
     ...nodeStates
@@ -25,7 +34,7 @@ export function memberHints(nodeStates: readonly NodeState[], inSnapshot: readon
         { source: `the damaged data on ${node}`, members: partialMembers },
         { source: `--initial-cluster on ${node}`, members: initialMembers(etcd?.initial?.cluster ?? '') },
       ]),
-    { source: 'the snapshot', members: inSnapshot },
+    { source: 'the snapshot', members: inSnapshot, revision },
   ];
 }
 

@@ -23,11 +23,14 @@ function damaged(node: string, { cluster, ...more }: Partial<NodeState> & { read
 }
 
 /** Plans a restore to exactly these nodes. */
-function restoring(nodeStates: readonly NodeState[], { dead = [] as string[], inSnapshot = [] as Members } = {}) {
+function restoring(
+  nodeStates: readonly NodeState[],
+  { dead = [] as string[], inSnapshot = [] as Members, revision = 0 } = {},
+) {
   const known = nodeStates.map(({ node }) => ({ name: node, addresses: [`10.0.0.${node.slice(2)}`] }));
   const part = choosePart(
     { nodes: undefined, dead },
-    { known, nodeStates, hints: memberHints(nodeStates, inSnapshot) },
+    { known, nodeStates, hints: memberHints(nodeStates, inSnapshot, revision) },
   );
   const identities = { cluster: prod, snapshot: snapshotWith({}), differentCluster: undefined };
   readyNodes({ ...identities, nodeStates, unreached: new Map(), part });
@@ -109,4 +112,18 @@ describe('without a complete member list', () => {
 
 test('ignores the members in the snapshot if a member has a complete list', () => {
   expect(refusalOf(listing([member(1)], 'cp1'), { inSnapshot: three })).toBe('');
+});
+
+describe('a node that lists only itself, and a snapshot of three members', () => {
+  const raft = { clusterId: 'c1', memberId: 'a001', revision: 500, commitIndex: 1, appliedIndex: 1 } as const;
+  const alone = [nodeStateOf('cp1', { members: [member(1)], raft: { ...raft, source: 'disk' } })];
+
+  test('is refused if the snapshot is newer, because the node may have started empty', () => {
+    expect(refusalOf(alone, { inSnapshot: three, revision: 9000 })).toContain('--dead cp2,cp3');
+    expect(refusalOf(alone, { inSnapshot: three, revision: 9000, dead: ['cp2', 'cp3'] })).toBe('');
+  });
+
+  test('is accepted if the snapshot is older, because the others have been removed since', () => {
+    expect(refusalOf(alone, { inSnapshot: three, revision: 400 })).toBe('');
+  });
 });
