@@ -29,14 +29,18 @@ export function planRebuild(facts: RebuildFacts): Plan {
   const skipped = ['stop-control-plane', 'start-api-server', 'start-control-plane'];
   // etcd runs only on machines that an earlier version has set up.
   if (!facts.nodes.some(({ places }) => places.hasMember)) skipped.push('stop-etcd');
+  const unchanged = restored.phases.find(({ name }) => name === 'stop-etcd')?.assumes ?? [];
+  const adapted = (phase: Phase): Phase => {
+    if (phase.name === 'prepare') return withDrafts(phase, facts);
+    const isFirstToTouch = phase.name === 'exchange' && skipped.includes('stop-etcd');
+    return isFirstToTouch ? { ...phase, assumes: [...unchanged, ...(phase.assumes ?? [])] } : phase;
+  };
   const sorted = machines.toSorted((one, other) => (one.name < other.name ? -1 : 1));
   return {
     ...restored,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
     phases: [
-      ...restored.phases
-        .filter(({ name }) => !skipped.includes(name))
-        .map((phase) => (phase.name === 'prepare' ? withDrafts(phase, facts) : phase)),
+      ...restored.phases.filter(({ name }) => !skipped.includes(name)).map(adapted),
       ...controlPlanePhases(sorted, facts),
     ],
   };
