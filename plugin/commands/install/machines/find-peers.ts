@@ -93,7 +93,14 @@ async function openIfMachineOf(
   const { by, destination, login } = tried;
   if (login === undefined || login instanceof Failure) return whatAndWhy(login);
   // An old address, or a common name such as cp2, may lead to a machine of another cluster.
-  if (haveOtherCas(by.apiServer, await apiServerOn(login.root))) return `${destination} belongs to another cluster`;
+  const apiServer = await apiServerOn(login.root);
+  if (haveOtherCas(by.apiServer, apiServer)) return `${destination} belongs to another cluster`;
+  // Only from inside the cluster does a private address identify a machine.
+  if (
+    by.login.isLocal !== true &&
+    (by.apiServer?.caFingerprint === undefined || apiServer?.caFingerprint === undefined)
+  )
+    return `nothing shows that ${destination} belongs to this cluster; if it does, name it in --ssh`;
   const machine = await orFailure(search.machines.open(destination, login));
   if (machine instanceof Failure) return whatAndWhy(machine);
   const found = { machine, peers: await peersOf(machine, search) };

@@ -65,7 +65,9 @@ export async function startTemporaryAgent(login: LoggedIn, parts: TemporaryParts
       open: async () => {
         const stream = await (isLocal
           ? openSocketStream(socket, host, AbortSignal.timeout(endsWithinMs))
-          : root.open(['/usr/bin/env', '-u', 'HOME', `KUBECTL_ETCD_SOCKET=${socket}`, program, 'bridge']));
+          : root.open(
+              ifStillOurs(folder, ['/usr/bin/env', '-u', 'HOME', `KUBECTL_ETCD_SOCKET=${socket}`, program, 'bridge']),
+            ));
         streams.add(stream);
         return stream.once('close', () => streams.delete(stream));
       },
@@ -75,7 +77,7 @@ export async function startTemporaryAgent(login: LoggedIn, parts: TemporaryParts
           uploaded === undefined
             ? [copyNode, 'sh', join(await ownFolder(), 'node'), `${programs}/${(await parts.stock()).program.name}`]
             : [linkProgram, 'sh', uploaded, programs];
-        await root.run(['/bin/sh', '-c', ...words]);
+        await root.run(ifStillOurs(folder, ['/bin/sh', '-c', ...words]));
       },
       [Symbol.asyncDispose]: end,
     };
@@ -83,6 +85,13 @@ export async function startTemporaryAgent(login: LoggedIn, parts: TemporaryParts
     await end();
     throw thrown;
   }
+}
+
+/** If the agent has died, its folder is gone, and in /tmp any user could have made another with the same name. */
+function ifStillOurs(folder: string, argv: readonly string[]): string[] {
+  const check =
+    '[ ! -L "$1" ] && [ -O "$1" ] || { echo "the temporary agent has ended" >&2; exit 1; }; shift; exec "$@"';
+  return ['/bin/sh', '-c', check, 'sh', folder, ...argv];
 }
 
 const agentName = 'kubectl-etcd-agent';
