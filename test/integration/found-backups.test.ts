@@ -106,7 +106,7 @@ testAll(
 );
 
 testAll(
-  '--fix restores a data directory that was renamed by hand, unless any user can write to it',
+  '--fix restores a data directory that was renamed by hand, unless any user can write to it or it may be abandoned',
   async () => {
     await scene.write(5);
     await scene.powerCut();
@@ -118,6 +118,9 @@ testAll(
       remedies: [],
     });
     chmodSync(onNode('data.bak'), 0o700);
+    leave('var/backups/etcd/later.db', readFileSync(onNode('var/backups/etcd/night 3.db')), 0);
+    expect(findingIn(await scene.plugin('doctor', '-o', 'json'))).toMatchObject({ remedies: [] });
+    rmSync(onNode('var/backups/etcd/later.db'));
     await scene.plugin('doctor', '--fix', '--allow-data-loss', ...consent);
     expect(await keys()).toBe(55);
   },

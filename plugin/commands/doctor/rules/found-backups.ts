@@ -64,13 +64,32 @@ export function offersBackup(inspection: Inspection): boolean {
   return hasNoUsableData(inspection) && waysBack(inspection, []).length > 0;
 }
 
-/** The ways that `--fix` may take. It leaves a backup to the user if it could be forged, or is of unknown origin. */
+/**
+ * The ways that `--fix` may take. It leaves a backup to the user if it could be forged, is of unknown origin, or may be
+ * from a history that someone abandoned.
+ */
 export function remediesFromBackups(inspection: Inspection, dead: readonly string[]): Remedy[] {
   const isServing = reachedNodes(inspection).some(({ details }) => details.member !== undefined);
   if (isServing || silentNodes(inspection).some((node) => !dead.includes(node))) return [];
-  return waysBack(inspection, dead)
-    .filter(({ backup }) => !backup.isOpenToOthers && backup.whose !== 'unnamed')
-    .map(({ remedy }) => remedy);
+  const living = { ...inspection, nodes: reachedNodes(inspection) };
+  // While a node is silent, the salvage has no finding of its own.
+  const salvages = (living.nodes.length < inspection.nodes.length ? [salvageable(living)].flat() : [])
+    .flatMap(({ remedies = [] }) => remedies)
+    .map((remedy) => ({ ...remedy, args: [...remedy.args, ...dead.flatMap((node) => ['--dead', node])] }));
+  const ways = waysBack(inspection, dead, living).filter(
+    ({ backup }) => !backup.isOpenToOthers && backup.whose !== 'unnamed' && !mayBeAbandoned(backup, inspection),
+  );
+  return [...salvages, ...ways.map(({ remedy }) => remedy)];
+}
+
+/** After a restore by hand, the directory that was set aside can have a higher revision than later backups. */
+function mayBeAbandoned(backup: Backup, inspection: Inspection): boolean {
+  const isLaterButLower = (other: Backup) =>
+    other.whose === backup.whose &&
+    other.verdict.state === 'intact' &&
+    Date.parse(other.modifiedAt) > Date.parse(backup.modifiedAt) &&
+    revisionOf(other) < revisionOf(backup);
+  return backup.kind === 'data-directory' && backupsIn(inspection).some(isLaterButLower);
 }
 
 function silentNodes({ nodes }: Inspection): string[] {
@@ -91,14 +110,14 @@ function backupsIn({ foundBackups }: Inspection): Backup[] {
 }
 
 /** The ways back, with the one that keeps the most first. */
-function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
+function waysBack(inspection: Inspection, dead: readonly string[], living = inspection): Way[] {
   const backups = backupsIn(inspection).filter(({ whose }) => whose !== 'another');
   const best = bestOf(backups);
   // A cron job's file that is newer, but damaged, is usually just cut short. A data directory also has its log.
   const newer = backups.slice(0, best === undefined ? undefined : backups.indexOf(best));
   const damaged = newer.find(({ kind, verdict }) => kind === 'data-directory' && verdict.state === 'damaged');
   const unverified = newer.find(({ verdict }) => verdict.state === 'unverified');
-  const canSalvage = [salvageable(inspection)].flat().length > 0;
+  const canSalvage = [salvageable(living)].flat().length > 0;
   const way = (backup: Backup | undefined, remedy: (url: string, since: string) => Remedy): Way[] => {
     if (backup === undefined) return [];
     const since = `everything written after ${backup.modifiedAt.slice(0, 19)}Z`;
