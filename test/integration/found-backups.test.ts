@@ -154,3 +154,27 @@ exec unshare --mount sh -c 'mount --bind ${work}/var-lib /var/lib && exec sh -c 
   },
   caseMs,
 );
+
+testAll(
+  'with one machine dead and two damaged, --fix salvages their logs before it thinks of an old backup',
+  async () => {
+    const etcdDirectory = await directoryOfEtcd();
+    await cluster.stop();
+    cluster = await startLocalCluster({ directory: join(work, 'three'), etcdDirectory, members: 3, tls: true });
+    scene = new Scene(cluster, etcdDirectory);
+    const namespace = { apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'kube-system', uid } };
+    await scene.etcdctl('n1', ['put', '/registry/namespaces/kube-system'], JSON.stringify(namespace));
+    await scene.write(10);
+    leave('var/backups/etcd/old.db', await snapshot(), 500);
+    await scene.write(10);
+    for (const node of ['n1', 'n2']) await scene.flushed(node);
+    await scene.powerCut();
+    await cluster.powerOff('n3');
+    for (const node of ['n1', 'n2']) await scene.overwrite(scene.database(node), 0, Buffer.alloc(2 * 4096));
+    await scene.crash('n1', 'n2');
+    const { stdout, stderr } = await scene.plugin('doctor', '--fix', '--dead', 'n3', '--allow-data-loss', ...consent);
+    expect(stdout + stderr).toMatch(/Ran: kubectl etcd salvage --restore .*--dead n3/);
+    expect(await keys()).toBe(20);
+  },
+  caseMs,
+);
