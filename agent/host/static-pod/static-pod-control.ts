@@ -181,9 +181,10 @@ export class StaticPodControl implements WorkloadControl {
     const { root } = this.#parts;
     const [pid] = await processesOf('kubelet.service', root);
     const start = pid === undefined ? undefined : await processStart(root, pid);
-    const [own, all] = await Promise.all([this.#sandboxes(runtime), runtime.podSandboxes({})]).catch(() => []);
+    const sandboxes = await Promise.all([this.#sandboxes(runtime), runtime.podSandboxes({})]).catch(() => undefined);
     // A busy runtime says nothing about the kubelet.
-    if (own === undefined || all === undefined) return false;
+    if (sandboxes === undefined) return false;
+    const [own, all] = sandboxes;
     const since = (startedMs: number) => ({
       ageMs: Date.now() - startedMs,
       hasStartedPods: all.some(({ createdAt }) => Number(createdAt) / 1e6 > startedMs),
