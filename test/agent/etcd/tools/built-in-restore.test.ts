@@ -205,9 +205,13 @@ async function fill({ clientUrl, ctl }: RunningEtcd): Promise<void> {
 function zeroedPagesWith(text: string, sound: Buffer): Buffer {
   const damaged = Buffer.from(sound);
   for (let at = sound.indexOf(text); at >= 0; at = sound.indexOf(text, at + 1)) {
-    // A large value starts on its leaf's first page, or on the overflow page after it.
-    const page = at - (at % 4096);
-    damaged.fill(0, page - 4096, page + 4096);
+    // A large value starts on its leaf's first page, or on an overflow page after it.
+    const page = Math.floor(at / 4096);
+    const reaches = (first: number) =>
+      sound.readBigUInt64LE(first * 4096) === BigInt(first) && first + sound.readUInt32LE(first * 4096 + 12) >= page;
+    // Leave other pages alone: the one before may be any page, depending on when etcd committed.
+    const leaf = [page, page - 1, page - 2].find(reaches);
+    if (leaf !== undefined) damaged.fill(0, leaf * 4096, (leaf + 1) * 4096);
   }
   return damaged;
 }
