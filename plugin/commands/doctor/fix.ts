@@ -56,10 +56,10 @@ export async function fix(fixing: Fixing): Promise<Fixed> {
     const remedy = await nextRemedy(last.findings, ran, fixing);
     if (remedy === undefined) return { last, ran };
     const cluster = last.inspection.cluster.name;
-    checkCanConsent(flags, fixing.context.terminal, cluster);
     if (flags.yes === true) await consent(flags, { terminal, cluster, signal: fixing.context.signal });
     const { what = '' } = last.findings.find(({ remedies }) => remedies?.includes(remedy)) ?? {};
     terminal.note(`${what}\nRemedy: ${commandLine(remedy)}; it loses ${remedy.loses ?? 'no acknowledged write'}`);
+    checkCanConsent(flags, fixing.context.terminal, cluster);
     if (remedy.loses !== undefined && flags.yes === true && flags.allowDataLoss !== true)
       return { last, ran, stopped: wouldLose(remedy) };
     if (ran.length === 0) await saveWhatAnswers(last.inspection, fixing);
