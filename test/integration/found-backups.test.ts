@@ -127,6 +127,26 @@ testAll(
   caseMs,
 );
 
+testAll(
+  '--fix prefers an intact backup to salvaging a truncated one that someone copied into place',
+  async () => {
+    await scene.write(5);
+    const intact = await snapshot();
+    leave('var/backups/etcd/night 4.db', intact, 0);
+    await cluster.loseData('n1');
+    leave('data/member/snap/db', intact.subarray(0, 20_480), 0);
+    await scene.crash('n1');
+    const { stderr } = await scene.plugin('doctor', '--fix');
+    expect(stderr).toMatch(/Remedy: kubectl etcd .*night 4[^]*no terminal/);
+    expect((await scene.plugin('doctor', '--fix', ...consent)).stderr).toMatch(
+      /stopped before kubectl etcd restore .*night 4/,
+    );
+    done(await scene.plugin('restore', `node://n1${onNode('var/backups/etcd/night 4.db')}`, ...vouched, ...consent));
+    expect(await keys()).toBe(60);
+  },
+  caseMs,
+);
+
 // The node gets a /var/lib of its own, which takes a mount namespace. Installing needs systemd, so this ends at the plan.
 (process.getuid?.() === 0 ? testAll : test.skip)(
   "over SSH and without an agent, the command for kubeadm's copy leads to a plan",
@@ -150,7 +170,7 @@ exec unshare --mount sh -c 'mount --bind ${work}/var-lib /var/lib && exec sh -c 
     expect(stdout).toContain(`-> kubectl etcd restore node://n1${copy}/member\n`);
     expect(stderr).toContain('add --ssh root@n1');
     const plan = await overSsh('restore', `node://n1${copy}/member`, ...vouched, '--dry-run');
-    expect(done(plan).stdout).toContain('61 keys');
+    expect(done(plan).stdout).toContain('66 keys');
   },
   caseMs,
 );

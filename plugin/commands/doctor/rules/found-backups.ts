@@ -125,7 +125,8 @@ function waysBack(inspection: Inspection, dead: readonly string[], living = insp
     return [{ backup, remedy: { args: [...args, ...dead.flatMap((node) => ['--dead', node])], ...rest } }];
   };
   // Remedies without a revision keep their order, so a salvage of the member's own, newer files comes first.
-  const kept = best === undefined || canSalvage || damaged !== undefined ? {} : { keepsRevision: revisionOf(best) };
+  const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(living, revisionOf(best));
+  const kept = best === undefined || salvageFirst || damaged !== undefined ? {} : { keepsRevision: revisionOf(best) };
   return [
     ...way(canSalvage ? best : undefined, (url) => ({ args: ['salvage', '--restore', '--exact', '--fill-from', url] })),
     ...way(damaged, (url, since) => ({
@@ -135,6 +136,13 @@ function waysBack(inspection: Inspection, dead: readonly string[], living = insp
     ...way(unverified, (url, loses) => ({ args: ['restore', url], loses })),
     ...way(best, (url, loses) => ({ args: ['restore', url], loses, ...kept })),
   ];
+}
+
+/** Whether a member's damaged files may hold writes after this revision. They may be just a bad copy of a backup. */
+function mayHaveLaterWrites(inspection: Inspection, revision: number): boolean {
+  return reachedNodes(inspection).some(
+    ({ state }) => state?.remains?.log !== undefined || (state?.remains?.database?.revision ?? 0) > revision,
+  );
 }
 
 /**
