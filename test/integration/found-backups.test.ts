@@ -141,7 +141,7 @@ testAll(
     expect((await scene.plugin('doctor', '--fix', ...consent)).stderr).toMatch(
       /stopped before kubectl etcd restore .*night 4/,
     );
-    done(await scene.plugin('restore', `node://n1${onNode('var/backups/etcd/night 4.db')}`, ...vouched, ...consent));
+    done(await scene.plugin('restore', `node://n1${onNode('var/backups/etcd/night 4.db')}`, ...consent));
     expect(await keys()).toBe(60);
   },
   caseMs,
