@@ -25,7 +25,7 @@ export const install = defineCommand({
     ...noEncryptionFlag('Do not encrypt backups, although they contain every Secret'),
     '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
     '--metrics <address>':
-      'Where each agent serves metrics: :2382 for everyone, or none; default: 127.0.0.1:2382, or port 2388 on k3s, RKE2 and kOps',
+      'Where each agent serves metrics: :2382 for everyone, or none. k3s, RKE2 and kOps get port 2388; default: 127.0.0.1:2382',
     '--auto-enroll':
       'Enroll new control-plane nodes automatically if they can write to etcd; stays on until --no-auto-enroll',
     '--no-auto-enroll': 'Stop enrolling new nodes automatically',
