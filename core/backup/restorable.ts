@@ -12,7 +12,7 @@ export interface Restorable {
   readonly fullTickMs: number | undefined;
   /** Why newer backups cannot be restored. `node` is set where each node has a store of its own. */
   readonly broken: readonly BrokenChain[];
-  /** The size of the backups in the fullest store; 0 if it was not measured. */
+  /** The total size of the backups in the store that holds the most; 0 if it was not measured. */
   readonly storedBytes: number;
 }
 

@@ -33,7 +33,7 @@ const leastBytes = 100;
  */
 const hanging = new Set<string>();
 
-/** Searches the places in order, and returns what it has when the time is up. Ignores whatever is unreadable. */
+/** Searches the places in order, and returns partial results on a timeout. Skips unreadable files. */
 export async function searchPlaces(places: readonly Place[], options: SearchOptions): Promise<Searched> {
   const signal = AbortSignal.timeout(options.withinMs ?? 5_000);
   const walk = new Walk(options, signal);

@@ -83,7 +83,7 @@ function byOrigin({ cluster, snapshot: { manifest }, isFromNodes }: Origins): Ve
   return ours(`its manifest names ${cluster.name}; there is no UID to compare`);
 }
 
-/** Whether the snapshot has no UID and names no other cluster. Scripts have always been able to restore those. */
+/** Whether the snapshot has no UID and names no other cluster. `--yes` accepts such a snapshot. */
 function isAnonymous({ cluster, snapshot }: Origins): boolean {
   return uidOf(snapshot) === undefined && (snapshot.manifest?.cluster.name ?? cluster.name) === cluster.name;
 }

@@ -69,7 +69,7 @@ test('raises the revision above that of an earlier recovery that was rolled back
   expect(by).toBeGreaterThan(2000 * million);
 });
 
-test('does not overtake the clock, which a later restore to new machines goes by', () => {
+test('keeps the revision below the clock, so that a later restore to new machines ends higher', () => {
   const nowMs = Date.parse('2026-11-21T10:00:00Z');
   const byClock = (nowMs - Date.UTC(2026, 0, 1)) * 10;
   const raft = raftOf('cp1', '5000/7.5005', { revision: byClock - 6 * million });
