@@ -17,9 +17,9 @@ import type { Inspection } from '../../../inspect/inspection.ts';
 import { stuckBehind } from '../../../inspect/lag.ts';
 import { noSaferThanFewer } from '../../../report/even-count.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
+import { backBefore, safety } from '../first-steps.ts';
 import { whyDown } from '../why-down.ts';
 import { returnsWithData, type Stopped } from '../why-stopped.ts';
-import { backBefore, safety } from './quorum.ts';
 
 /** A member that has run before but doesn't respond. */
 export const memberDown: Rule = (inspection) => {

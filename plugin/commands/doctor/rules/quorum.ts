@@ -1,1 +1,0 @@
-export { backBefore, safety } from '../first-steps.ts';
