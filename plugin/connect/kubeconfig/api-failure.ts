@@ -102,7 +102,7 @@ export async function withApiServerRequiredHint<Result>(what: string, act: () =>
 /** Whether the API server is unreachable or unable to serve. A refusal or a bad certificate counts as an answer. */
 export function isNoResponseFailure(thrown: unknown): thrown is Failure {
   if (!(thrown instanceof Failure)) return false;
-  if (thrown.reason === 'api-unreachable' || thrown.reason === 'etcd-behind-api-silent') return true;
+  if (['api-unreachable', 'api-starting', 'etcd-behind-api-silent'].includes(thrown.reason)) return true;
   return thrown.reason === 'api-error' && thrown.cause instanceof ApiStatusError && thrown.cause.code >= 500;
 }
 

@@ -8,6 +8,7 @@ import type { ClusterNodeInfo } from '../agent/reach.ts';
 import { etcdUnresponsiveFailure, isEtcdFailing } from '../etcd-behind.ts';
 import { agentsDaemonSet, eventList, namespace, nodeList, podList, type Node, type Pod } from './api-objects.ts';
 import { KubernetesApi, ignoreNotFound } from './kubernetes-api.ts';
+import { stillStartingFailure } from './still-starting.ts';
 import { noControlPlaneRefusal, unsupportedClusterFailure } from './unsupported-cluster.ts';
 
 export const agentNamespace = 'kubectl-etcd';
@@ -82,12 +83,18 @@ export interface InstalledSettings {
 export class KubernetesClusterClient extends KubernetesApi {
   /**
    * Finds the cluster, its control-plane nodes and their agents. Fails early if the API server reports that etcd is
-   * down.
+   * down, and doesn't blame the user's permissions while the API server is starting.
    */
   async discover(): Promise<DiscoveredCluster> {
     const answered = new AbortController();
     try {
       return await Promise.race([this.#inspect(), this.#silenceOfEtcd(answered.signal)]);
+    } catch (thrown) {
+      if (!(thrown instanceof Failure) || thrown.reason !== 'forbidden') throw thrown;
+      const starting = await stillStartingFailure(this.config, answered.signal);
+      if (starting !== undefined) throw starting;
+      // It may have finished starting between the two requests.
+      return await this.#inspect();
     } finally {
       answered.abort();
     }
