@@ -112,10 +112,12 @@ const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']
 /**
  * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused command is
  * replaced by the reason for the refusal and the advice that came with it.
+ * @param isForCaller also counts the refusals that someone else would not get, to explain why `--fix` didn't act.
  */
 export async function filterRemediesByDryRun(
   findings: readonly ReportedFinding[],
   caller: RemedyCommandContext,
+  { isForCaller = false } = {},
 ): Promise<ReportedFinding[]> {
   const advised = findings.flatMap(({ severity, advice }) => (severity === 'info' ? [] : advice.flatMap(remedyIn)));
   const proposed = [...advised, ...runnableRemedies(findings)];
@@ -127,7 +129,7 @@ export async function filterRemediesByDryRun(
     [...distinct].map(async ([line, remedy]) => {
       const ask = () => dryRunRemedy(remedy, caller);
       const refusal = await (queue?.run(ask) ?? ask());
-      if (refusal !== undefined && !ofCaller.has(refusal.reason)) refusals.set(line, refusal);
+      if (refusal !== undefined && (isForCaller || !ofCaller.has(refusal.reason))) refusals.set(line, refusal);
     }),
   );
   return findings.map((finding) => {

@@ -20,6 +20,7 @@ import { formatFileTimestamp } from '../../report/units.ts';
 import {
   supportsDryRun,
   dryRunRemedy,
+  filterRemediesByDryRun,
   runCommand,
   runnableRemedies,
   type RemedyCommandContext,
@@ -43,6 +44,7 @@ export interface AttemptedRemedy extends Remedy {
 }
 
 export interface FixResult {
+  /** The last diagnosis, without the remedies that were tried or that their planners refuse. */
   readonly last: DiagnosisResult;
   readonly ran: readonly AttemptedRemedy[];
   /** Set if the next remedy loses writes, and the flags don't allow that. */
@@ -66,7 +68,8 @@ const leastLooks = 3;
 
 /** A remedy that fails after this long has waited for something in vain, and would do so again. */
 const longWaitMs = scaledDelayMs(60_000);
-const mostWithdrawn = 3;
+/** How often to diagnose again because the cluster changed under a remedy or its planner. */
+const mostRetries = 3;
 
 /**
  * Always terminates: never repeats a successful remedy, and retries a failed one only after another has succeeded.
@@ -77,30 +80,53 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
   const ran: AttemptedRemedy[] = [];
   const timedOut = new Set<AttemptedRemedy>();
   const repairs = new Set<string>();
-  for (let withdrawn = 0; ;) {
+  let hasSaved = false;
+  for (let retries = 0; ;) {
     const last = withUnfinishedRepairs(await onceSettled(fixing, ran.length > 0), repairs);
     const { remedy, refused } = await nextRemedy(last.findings, { ran, timedOut }, fixing);
-    if (remedy === undefined || withdrawn === mostWithdrawn) return { last, ran };
+    if (remedy === undefined || retries === mostRetries) {
+      const left = await whatIsLeft(last, ran, fixing);
+      // A planner may have refused only for a moment, for example while a component was restarting.
+      const isAcceptedNow = runnableRemedies(left.findings).some((each) => refused.has(formatRemedyCommand(each)));
+      if (remedy === undefined && !isAcceptedNow) return { last: left, ran };
+      if (retries++ < mostRetries) continue;
+      terminal.note('Stopped, because the cluster keeps changing. Once it has settled, run this again.');
+      return { last: left, ran };
+    }
     const cluster = last.inspection.cluster.name;
     if (flags.yes === true) await confirmDestructiveAction(flags, { terminal, cluster, signal: fixing.context.signal });
     const { what = '' } = last.findings.find(({ remedies }) => remedies?.includes(remedy)) ?? {};
     terminal.note(
       [
         what,
-        ...(remedy.loses === undefined ? [] : refused),
+        ...(remedy.loses === undefined ? [] : [...refused].map(([line, why]) => `Not possible: ${line}\n  ${why}`)),
         `Remedy: ${formatRemedyCommand(remedy)}; it loses ${remedy.loses ?? 'no acknowledged write'}`,
       ].join('\n'),
     );
     assertCanConfirm(flags, fixing.context.terminal, cluster);
     if (remedy.loses !== undefined && flags.yes === true && flags.allowDataLoss !== true)
-      return { last, ran, stopped: wouldLose(remedy) };
-    if (ran.length + withdrawn === 0) await saveWhatAnswers(last.inspection, fixing);
+      return { last: await whatIsLeft(last, ran, fixing), ran, stopped: wouldLose(remedy) };
+    if (!hasSaved) await saveWhatAnswers(last.inspection, fixing);
+    hasSaved = true;
     const begunMs = performance.now();
     const outcome = await runRemedy(remedy, last.inspection, fixing);
-    if (outcome === undefined) withdrawn += 1;
+    if (outcome === undefined) retries += 1;
     else ran.push(outcome);
     if (outcome?.failure !== undefined && performance.now() - begunMs > longWaitMs) timedOut.add(outcome);
   }
+}
+
+async function whatIsLeft(
+  { inspection, findings }: DiagnosisResult,
+  ran: readonly AttemptedRemedy[],
+  fixing: FixContext,
+): Promise<DiagnosisResult> {
+  const tried = new Set(ran.map(formatRemedyCommand));
+  const untried = findings.map(({ remedies = [], ...finding }) => ({
+    ...finding,
+    remedies: remedies.filter((remedy) => !tried.has(formatRemedyCommand(remedy))),
+  }));
+  return { inspection, findings: await filterRemediesByDryRun(untried, fixing, { isForCaller: true }) };
 }
 
 /**
@@ -150,7 +176,7 @@ async function oncePermitted({ inspectAndDiagnose, context: { signal } }: FixCon
   return await pollUntil({ timeoutMs: settlesWithinMs, intervalMs: 500, signal }, async (hasTimedOut) => {
     const diagnosed = await catchFailure(inspectAndDiagnose());
     if (!(diagnosed instanceof Failure)) return diagnosed;
-    if (diagnosed.reason !== 'forbidden' || hasTimedOut()) throw diagnosed;
+    if (!['forbidden', 'api-starting'].includes(diagnosed.reason) || hasTimedOut()) throw diagnosed;
     return keepPolling;
   });
 }
@@ -160,7 +186,7 @@ async function nextRemedy(
   findings: readonly Finding[],
   { ran, timedOut }: { readonly ran: readonly AttemptedRemedy[]; readonly timedOut: ReadonlySet<AttemptedRemedy> },
   caller: RemedyCommandContext,
-): Promise<{ readonly remedy?: Remedy; readonly refused: readonly string[] }> {
+): Promise<{ readonly remedy?: Remedy; readonly refused: ReadonlyMap<string, string> }> {
   // A remedy that failed gets another chance once a different one has changed something.
   const lastCure = ran.findLastIndex(({ args, failure }) => failure === undefined && args[0] !== 'operation');
   const tried = new Set(
@@ -172,13 +198,13 @@ async function nextRemedy(
   // Nothing else can run while an operation is open.
   const ofOperation = proposed.filter(({ args }) => args[0] === 'operation');
   const hasJustTimedOut = ran.slice(-1).some((each) => timedOut.has(each));
-  const refused: string[] = [];
+  const refused = new Map<string, string>();
   for (const remedy of sortByDataLoss(ofOperation.length > 0 ? ofOperation : proposed)) {
     if (tried.has(formatRemedyCommand(remedy)) || (hasJustTimedOut && stepRunsAnyCommand(remedy, 'operation resume')))
       continue;
     const why = await dryRunRemedy(remedy, caller);
     if (why === undefined) return { remedy, refused };
-    refused.push(`Not possible: ${formatRemedyCommand(remedy)}\n  ${why.message}`);
+    refused.set(formatRemedyCommand(remedy), why.message);
     tried.add(formatRemedyCommand(remedy));
   }
   return { refused };

@@ -5,7 +5,6 @@ import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { diagnose, needsBackupSearch } from '../../diagnosis/diagnose.ts';
 import { withRemedies } from '../../diagnosis/propose.ts';
-import { formatRemedyCommand } from '../../diagnosis/remedy.ts';
 import { fetchNodeData } from '../../inspect/ask-data.ts';
 import { addControlPlaneReports } from '../../inspect/control-plane.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
@@ -48,12 +47,7 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   const look = () => inspectAndDiagnose(input, isFirstLook).finally(() => (isFirstLook = false));
   const fixed = flags.fix === true ? await applyRemedies({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
   const last = fixed?.last ?? (await look());
-  const tried = new Set(fixed?.ran.map(formatRemedyCommand));
-  const untried = last.findings.map(({ remedies = [], ...finding }) => ({
-    ...finding,
-    remedies: remedies.filter((remedy) => !tried.has(formatRemedyCommand(remedy))),
-  }));
-  const findings = await filterRemediesByDryRun(untried, input);
+  const findings = fixed === undefined ? await filterRemediesByDryRun(last.findings, input) : last.findings;
   const { diagnosis, exit } = diagnose(last.inspection);
   const report = { ...diagnosis, findings, ...(fixed === undefined ? {} : { ran: fixed.ran }) };
   context.terminal.printAdvice(renderDiagnosis(report, { format, paint: context.terminal.paint }), format);

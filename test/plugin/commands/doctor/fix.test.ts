@@ -7,6 +7,15 @@ import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
 import { inspected, exits } from '../../diagnosis/inspections.ts';
 
+const finding = {
+  severity: 'critical',
+  rule: 'r',
+  what: '',
+  where: [],
+  evidence: [],
+  commands: [],
+  advice: [],
+} as const;
 const anyRemedy = fc.record({ isLossy: fc.boolean(), outcome: fc.constantFrom('refused', 'fails', 'succeeds') });
 
 test('doctor --fix always terminates, saves a snapshot first, never runs a refused remedy, and never loses data without permission', async () => {
@@ -15,15 +24,6 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
   await fc.assert(
     fc.asyncProperty(fc.array(anyRemedy, { maxLength: 5 }), fc.boolean(), async (kinds, allowDataLoss) => {
       const remedies = kinds.map(({ isLossy }, at) => ({ args: [String(at)], ...(isLossy ? { loses: 'some' } : {}) }));
-      const finding = {
-        severity: 'critical',
-        rule: 'r',
-        what: '',
-        where: [],
-        evidence: [],
-        commands: [],
-        advice: [],
-      } as const;
       const calls: string[] = [];
       const context: CommandContext = {
         terminal,
@@ -55,20 +55,12 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
 
 test.each([
   ['waits out a refusal after a remedy', ['broken', 'forbidden', 'healthy'], 'fixed'],
+  ['waits for an API server that a remedy has restarted', ['broken', 'api-starting', 'healthy'], 'fixed'],
   ['reports a refusal at once if no remedy has run', ['forbidden', 'healthy'], 'forbidden'],
   ['reports any other failure after a remedy', ['broken', 'unauthorized', 'healthy'], 'unauthorized'],
 ])('doctor --fix %s', async (_what, states, expected) => {
   const inspection = inspected();
   const terminal = capturingTerminal(() => undefined);
-  const finding = {
-    severity: 'critical',
-    rule: 'r',
-    what: '',
-    where: [],
-    evidence: [],
-    commands: [],
-    advice: [],
-  } as const;
   const coming = states.values();
   const outcome = await catchFailure(
     applyRemedies({
@@ -98,17 +90,7 @@ test('doctor --fix says why it cannot avoid a loss, and drops a restore once the
   let said = '';
   const terminal = capturingTerminal((text) => (said += text));
   const remedies = [{ args: ['recover'] }, { args: ['restore', 'latest'], loses: 'a day' }];
-  const finding = {
-    severity: 'critical',
-    rule: 'r',
-    what: '',
-    where: [],
-    evidence: [],
-    commands: [],
-    advice: [],
-    remedies,
-  } as const;
-  const looks = [{ inspection: inspected([exits('x'), exits('x'), exits('x')]), findings: [finding] }];
+  const looks = [{ inspection: inspected([exits('x'), exits('x'), exits('x')]), findings: [{ ...finding, remedies }] }];
   const assumed: unknown[] = [];
   const runCommand: CommandContext['runCommand'] = async ([name], { grounds }) => {
     if (name === 'recover') throw new Failure({ reason: 'no-survivor', what: 'no member has usable data' });
@@ -132,4 +114,47 @@ test('doctor --fix says why it cannot avoid a loss, and drops a restore once the
   expect(ran).toEqual([]);
   expect(said).toMatch(/no member has usable data\nRemedy: [^]*was not run: the cluster has changed/);
   expect(assumed).toMatchObject(['cp1', 'cp2', 'cp3'].map((node) => ({ node, assumes: { that: 'no-quorum' } })));
+});
+
+test.each([
+  [
+    'runs a remedy that was refused only for a moment',
+    (tries: number) => tries === 1,
+    'not-repairable',
+    true,
+    /Remedy:/,
+  ],
+  [
+    'says so if a planner keeps changing its answer',
+    (tries: number) => tries % 2 === 1,
+    'not-repairable',
+    false,
+    /keeps changing/,
+  ],
+  ['says that the caller may not run the remedy', () => true, 'role-forbids', false, /not possible now: .*: no/],
+])('doctor --fix %s', async (_what, isRefused, reason, hasRun, message) => {
+  let said = '';
+  let tries = 0;
+  const terminal = capturingTerminal((text) => (said += text));
+  const remedies = [{ args: ['config', 'repair', 'cp1'] }];
+  const findings = [{ ...finding, remedies }];
+  const runCommand: CommandContext['runCommand'] = (args) =>
+    args.includes('--dry-run') && isRefused((tries += 1))
+      ? Promise.reject(new Failure({ reason, what: 'no' }))
+      : Promise.resolve(exitCode.done);
+  const { ran, last } = await applyRemedies({
+    flags: { yes: true, clusterName: 'prod-eu1' },
+    context: {
+      terminal,
+      environment: {},
+      signal: new AbortController().signal,
+      run: () => Promise.resolve(),
+      runCommand,
+    },
+    open: () => Promise.reject(new Error('nothing connects')),
+    terminal,
+    inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings }),
+  });
+  expect(ran).toEqual(hasRun ? remedies : []);
+  expect(`${said}${last.findings[0]?.evidence.join()}`).toMatch(message);
 });
