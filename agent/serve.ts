@@ -92,7 +92,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       const watching = Promise.all([
         operations.keep(ended.signal),
         memory.keep(ended.signal),
-        runKnownGoodConfigLoop({ ...controlPlane, say }, ended.signal),
+        runKnownGoodConfigLoop({ ...controlPlane, say, outcomes: operations.outcomes }, ended.signal),
       ]);
       void coordinator.keep(ended.signal);
       void drills.sweep();

@@ -1,4 +1,5 @@
 /** Remembers each component's files while it works. */
+import type { EventEmitter } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { omitUndefined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
@@ -14,27 +15,37 @@ const checkEveryMs = 60_000;
 /** /proc gives the boot time in whole seconds, so a unit may seem to have started before its files were written. */
 const unitStartErrorMs = 1_000;
 
+interface Watcher extends ControlPlaneContext {
+  readonly say: (line: string) => void;
+  /** Emits `done` when an operation has succeeded. */
+  readonly outcomes: EventEmitter;
+}
+
 /** Runs until the signal aborts. Never throws. */
-export async function runKnownGoodConfigLoop(
-  host: ControlPlaneContext & { readonly say: (line: string) => void },
-  signal: AbortSignal,
-): Promise<void> {
+export async function runKnownGoodConfigLoop(host: Watcher, signal: AbortSignal): Promise<void> {
   let lastProblem = '';
+  // Look right after an operation, or its own edits would count against going back from the user's next one.
+  let operationDone = new AbortController();
+  host.outcomes.on('done', () => operationDone.abort());
   while (!signal.aborted) {
-    const isSettled = await rememberWorking(host).catch((thrown: unknown) => {
+    // The operation has already checked what it started.
+    const leastAgeMs = operationDone.signal.aborted ? 0 : provenAfterMs;
+    operationDone = new AbortController();
+    const isSettled = await rememberWorking(host, leastAgeMs).catch((thrown: unknown) => {
       const problem = `cannot remember the control plane's files: ${messageOf(thrown)}`;
       if (problem !== lastProblem) host.say(problem);
       lastProblem = problem;
       return true;
     });
-    await sleep(isSettled ? checkEveryMs : provenAfterMs, undefined, { signal, ref: false }).catch(() => undefined);
+    const woken = { signal: AbortSignal.any([signal, operationDone.signal]), ref: false };
+    await sleep(isSettled ? checkEveryMs : provenAfterMs, undefined, woken).catch(() => undefined);
   }
 }
 
 /** @returns false if a component has only just started. */
-async function rememberWorking(host: ControlPlaneContext): Promise<boolean> {
+async function rememberWorking(host: ControlPlaneContext, leastAgeMs: number): Promise<boolean> {
   const observed = await observeComponents(host);
-  const isYoung = ({ startedAt }: (typeof observed)[number]) => ageMs(startedAt) < provenAfterMs;
+  const isYoung = ({ startedAt }: (typeof observed)[number]) => ageMs(startedAt) < leastAgeMs;
   // A kubelet or runtime may stay up with a configuration under which no pod starts.
   const isServing = observed.every(
     (each) => !['etcd', 'kube-apiserver'].includes(each.role) || isComponentHealthy(each),

@@ -30,6 +30,7 @@ export async function closeOperation(
     assertMayEnd(plan, kept.journal, { outcome, node });
     await store.append(plan.id, { event: 'closed', at: new Date().toISOString(), outcome, by });
     await clear(operations, kept, outcome);
+    operations.outcomes.emit(outcome);
   });
 }
 

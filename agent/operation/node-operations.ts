@@ -1,3 +1,4 @@
+import type { EventEmitter } from 'node:events';
 import type { PreflightReply, PreflightRequest } from '../../core/operation/needs.ts';
 import type { FencedNodeRegistry } from '../access/fences.ts';
 import type { StreamingPeerRequestFn, ClusterUidBroadcaster } from '../access/open-access.ts';
@@ -26,5 +27,7 @@ export interface NodeOperationContext extends HostNode {
   readonly runner: StepRunner;
   readonly fenceKeeper: FenceEnforcer;
   readonly parts: OperationDependencies;
+  /** Emits an operation's outcome, such as `done`, once the operation is closed. */
+  readonly outcomes: EventEmitter;
   readonly checkNeeds: (request: PreflightRequest, signal: AbortSignal) => Promise<PreflightReply>;
 }

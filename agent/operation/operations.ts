@@ -1,3 +1,4 @@
+import { EventEmitter } from 'node:events';
 import { text } from 'node:stream/consumers';
 import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
@@ -67,6 +68,7 @@ export class NodeOperationService implements NodeOperationContext {
   readonly stoppedSnapshots: OfflineSnapshotter;
   readonly verifications: PhaseVerificationCache;
   readonly parts: OperationDependencies;
+  readonly outcomes = new EventEmitter();
   readonly arrivals = new ReceivedFileHashes();
   readonly forwarding = new UploadForwarder();
   /** Serializes changes, so that two requests can't both find that no operation is open. */
