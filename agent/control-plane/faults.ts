@@ -2,22 +2,25 @@
 import { posix } from 'node:path';
 import { filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { messageOf } from '../../core/failure.ts';
+import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import type { ComponentFault } from '../../core/protocol/control-plane.ts';
+import { hostAndPort, isLoopback } from '../../core/url.ts';
 import { findMissingImage } from '../control/static-pod-control.ts';
+import { connectionFault } from '../etcd/ask-peer.ts';
 import { hasMemberFolder, pathExists } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readProcStrings } from '../host/proc.ts';
 import { findListeningProcesses } from '../inspect/needs/port-holders.ts';
 import { defaultManifestFolder, manifestFolder } from '../runtime/manifest-directory.ts';
+import type { LocalEtcdAccessor } from '../serve/routes.ts';
 import type { ProcessState } from './component-state.ts';
 import type { ConfiguredComponent } from './components.ts';
 
 export async function findComponentFaults(
   component: ConfiguredComponent,
   { state, error = '' }: ProcessState,
-  root: HostFilesystem,
+  { root, etcd }: { readonly root: HostFilesystem; readonly etcd: Pick<LocalEtcdAccessor, 'find'> },
 ): Promise<ComponentFault[]> {
   const { fault, role, runsAs } = component;
   if (fault !== undefined) return [fault];
@@ -33,7 +36,9 @@ export async function findComponentFaults(
     ...(image === undefined ? [] : [{ kind: 'image-missing', image } as const]),
     ...(role === 'kubelet' ? await kubeletFaults(component, error, root) : []),
     ...(await unavailableFiles(component, error, root)),
-    ...(role === 'kube-apiserver' ? await takenPort(component, root) : []),
+    ...(role === 'kube-apiserver'
+      ? [...(await takenPort(component, root)), ...(await etcdElsewhere(component, etcd))]
+      : []),
   ];
 }
 
@@ -115,4 +120,20 @@ async function takenPort({ flags }: ConfiguredComponent, root: HostFilesystem): 
     if (!['', 'kube-apiserver', 'hyperkube'].includes(program)) return [{ kind: 'port-taken', port, pid, program }];
   }
   return [];
+}
+
+/** The API server looks for etcd on this node, at an address that refuses connections while etcd's own accepts them. */
+async function etcdElsewhere(
+  { flags }: ConfiguredComponent,
+  etcd: Pick<LocalEtcdAccessor, 'find'>,
+): Promise<ComponentFault[]> {
+  const servers = flags.get('etcd-servers') ?? '';
+  const urls = servers.split(',');
+  const found = await catchFailure(etcd.find());
+  if (!urls.every(isLoopback) || found instanceof Failure) return [];
+  const listensAt = found.etcd.clientUrl;
+  if (urls.map(hostAndPort).includes(hostAndPort(listensAt)) || (await connectionFault(listensAt)) !== undefined)
+    return [];
+  const attempts = await Promise.all(urls.map(connectionFault));
+  return attempts.every((each) => each?.result === 'closed') ? [{ kind: 'etcd-elsewhere', servers, listensAt }] : [];
 }

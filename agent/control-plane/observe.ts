@@ -60,7 +60,7 @@ export async function observeComponents(host: ControlPlaneContext): Promise<Comp
   const observed = await Promise.all(
     needed.map(async (each): Promise<ComponentObservation> => {
       const state = await withAnswer(each, await processStateOf(each, host), host);
-      return { ...each, ...state, faults: await findComponentFaults(each, state, host.root) };
+      return { ...each, ...state, faults: await findComponentFaults(each, state, host) };
     }),
   );
   const isKubeletNew = observed.some(({ role, startedAt }) => role === 'kubelet' && ageMs(startedAt) < readyWithinMs);

@@ -43,7 +43,8 @@ export async function probePeer(url: string, credentials: TlsCredentials): Promi
   }
 }
 
-async function connectionFault(url: string): Promise<PeerProbe | undefined> {
+/** Why no TCP connection can be made. Undefined if one can. Never rejects. */
+export async function connectionFault(url: string): Promise<PeerProbe | undefined> {
   const signal = AbortSignal.timeout(probeWithinMs);
   try {
     const socket = connect({ host: hostOf(url), port: Number(new URL(url).port), signal });

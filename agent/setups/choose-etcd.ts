@@ -24,6 +24,8 @@ export interface ChooseEtcdOptions {
   readonly candidates: readonly EtcdCandidate[];
   /** `--etcd-servers` of the node's API server. Empty if there is none, or it is stopped. */
   readonly servers: readonly string[];
+  /** The host path of the API server's `--etcd-cafile`. */
+  readonly caFile?: string | undefined;
   /** The source files of etcds that an earlier check of `--etcd-servers` showed not to be the cluster's. */
   readonly knownOthers: readonly string[];
   /** The user's choice: an address, a unit or a manifest. */
@@ -53,16 +55,19 @@ export function chooseEtcd(among: ChooseEtcdOptions): EtcdChoice | undefined {
   return { chosen, copies: rest, others: others.filter(({ isIdle }) => isIdle !== true) };
 }
 
-function clusterEtcds({ candidates, servers, knownOthers }: ChooseEtcdOptions): readonly EtcdCandidate[] {
+function clusterEtcds({ candidates, servers, caFile, knownOthers }: ChooseEtcdOptions): readonly EtcdCandidate[] {
   const asked = [servesAny, hasPortOf]
     .map((serves) => candidates.filter(({ found }) => !(found instanceof Failure) && serves(found, servers)))
     .find((each) => each.length > 0);
   if (asked !== undefined) return asked;
-  // If the API server uses a local etcd and no readable candidate matched, only the unreadable ones remain possible.
+  // The API server uses a local etcd, but no port matched. Either that etcd can't be read, or one of the ports is a
+  // mistake, and then only the usual name and the same CA show that the two belong together.
   const isHere = servers.length > 0 && servers.every(isLoopback);
-  const left = candidates.filter(
-    ({ source, found }) => !knownOthers.includes(source) && !(isHere && !(found instanceof Failure)),
-  );
+  const isPossible = ({ name, found }: EtcdCandidate) =>
+    !isHere ||
+    found instanceof Failure ||
+    (name === 'etcd' && caFile !== undefined && found.tls?.trustedCaFile === caFile);
+  const left = candidates.filter((each) => !knownOthers.includes(each.source) && isPossible(each));
   const named = left.filter(({ name }) => name === 'etcd');
   const usual = left.filter(({ name }) => !otherPurposes.test(name));
   return [named, usual, left].find((each) => each.length > 0) ?? [];

@@ -31,10 +31,11 @@ export async function detectEtcd(options: DetectOptions): Promise<EtcdRuntimeDri
   if (processDirectory !== undefined) return createPlainProcessDriver({ root, folder: processDirectory });
   const [manifests, units] = await Promise.all([readManifests(root), findSystemdEtcds({ root, node })]);
   const candidates = await candidatesOn(manifests, units, { root, node });
-  const servers = (await findApiServer(manifests, { root, node }))?.etcdServers.split(',').filter(Boolean) ?? [];
+  const apiServer = await findApiServer(manifests, { root, node });
+  const servers = apiServer?.etcdServers.split(',').filter(Boolean) ?? [];
   const knownOthers = (await otherEtcds?.all()) ?? [];
-  const choice = chooseEtcd({ candidates, servers, knownOthers, wanted, node });
-  if (choice === undefined) throw portMismatch(candidates, servers, node) ?? notFound(manifests, servers, node);
+  const choice = chooseEtcd({ candidates, servers, caFile: apiServer?.etcdTls?.caFile, knownOthers, wanted, node });
+  if (choice === undefined) throw notFound({ manifests, candidates, servers }, node);
   if (servers.length > 0 || wanted !== undefined) await otherEtcds?.set(choice.others.map(({ source }) => source));
   const { host } = choice.chosen;
   return {
@@ -120,31 +121,25 @@ function foundOf(
   };
 }
 
-/** The usual etcd pod is there, but the API server looks elsewhere. Only a person can tell which of them is wrong. */
-function portMismatch(
-  candidates: readonly EtcdCandidate[],
-  servers: readonly string[],
-  node: string,
-): Failure | undefined {
-  const { found } = candidates.find(({ name }) => name === 'etcd') ?? {};
-  if (found === undefined || found instanceof Failure || found.etcd.host !== 'static-pod') return undefined;
-  if (servers.length === 0 || !servers.every(isLoopback)) return undefined;
-  return new Failure({
-    reason: 'etcd-not-found',
-    what: 'no etcd on this node has the port that the API server uses',
-    node,
-    why: `its API server expects etcd at ${servers.join(', ')}, but ${found.etcd.source} listens at ${found.etcd.clientUrl}`,
-    next: "correct the API server's --etcd-servers, or etcd's --listen-client-urls",
-  });
+interface Searched {
+  readonly manifests: StaticPodManifests | undefined;
+  /** The etcds that were found, but aren't the cluster's. */
+  readonly candidates: readonly EtcdCandidate[];
+  readonly servers: readonly string[];
 }
 
-function notFound(manifests: StaticPodManifests | undefined, servers: readonly string[], node: string): Failure {
+function notFound({ manifests, candidates, servers }: Searched, node: string): Failure {
+  const others = candidates.flatMap(({ source, found }) =>
+    found instanceof Failure ? [] : `${source} listens at ${found.etcd.clientUrl}`,
+  );
+  const other = others.length > 0 ? 'other ' : '';
   const searched = [
+    ...others,
     manifests === undefined
       ? 'there is no static manifest directory'
-      : `no static manifest in ${manifests.folder} runs etcd`,
+      : `no ${other}static manifest in ${manifests.folder} runs etcd`,
     ...(manifests?.unreadable ?? []).map(({ message }) => message),
-    'there is no systemd unit etcd.service',
+    ...(others.length > 0 ? [] : ['there is no systemd unit etcd.service']),
   ].join('; ');
   if (!servers.every(isLoopback))
     return new Failure({
@@ -162,7 +157,7 @@ function notFound(manifests: StaticPodManifests | undefined, servers: readonly s
         }
       : {
           why: `its API server expects etcd at ${servers.join(', ')}, but ${searched}`,
-          next: "put the manifest back if it was moved; to read the last container's log: kubectl etcd logs",
+          next: `put the manifest back if it was moved${others.length > 0 ? ', or correct --etcd-servers' : ''}; to read the last container's log: kubectl etcd logs`,
         };
   return new Failure({ reason: 'etcd-not-found', what: 'there is no etcd on this node', node, ...told });
 }

@@ -48,6 +48,7 @@ const fault = v.variant('kind', [
   v.object({ kind: v.literal('data-not-mounted'), folder: v.string(), mountedData: v.optional(absolutePath) }),
   v.object({ kind: v.literal('image-missing'), image: v.string() }),
   v.object({ kind: v.literal('port-taken'), port: nonNegativeInt, pid: nonNegativeInt, program: v.string() }),
+  v.object({ kind: v.literal('etcd-elsewhere'), servers: v.string(), listensAt: v.string() }),
   v.object({ kind: v.literal('swap-on') }),
   v.object({ kind: v.literal('masked'), unit: v.string() }),
 ]);

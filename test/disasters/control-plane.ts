@@ -86,7 +86,7 @@ export const mishaps = {
     injure: `${edit(containerd, '1a disabled_plugins = ["io.containerd.grpc.v1.cri"]')}; systemctl restart containerd; ${killAll}`,
     named: /containerd on cp1 runs, but is not ready[^]*CRI plugin/,
     change: /\+ disabled_plugins/,
-    byHand: [/correct .*config.toml/, `${edit(containerd, '/disabled_plugins/d')}; systemctl restart containerd`],
+    byHand: [/fix the cause .*config.toml/, `${edit(containerd, '/disabled_plugins/d')}; systemctl restart containerd`],
   },
   dataDirNotMounted: {
     symptom: "etcd's --data-dir was changed, but not its volume",
@@ -113,7 +113,7 @@ export const mishaps = {
     named: /the kubelet on cp1 keeps exiting[^]*unknown flag: --network-plugin/,
     change: /\+ --network-plugin=cni/,
     byHand: [
-      /correct .*kubeadm-flags.env/,
+      /fix the cause .*kubeadm-flags.env/,
       `${edit(kubeletFlags, 's|--network-plugin=cni ||')}; systemctl restart kubelet`,
     ],
   },
@@ -156,6 +156,15 @@ export const mishaps = {
     named: /perl \(process \d+\) listens on port 6443/,
     byHand: [/perl's service, then stop it/, 'systemctl stop squatter'],
   },
+  etcdPort: {
+    symptom: "The API server's --etcd-servers has a wrong port",
+    error: 'Error creating leases: error creating storage factory: context deadline exceeded',
+    cure: `Names both addresses. ${putsBack}`,
+    injure: `${edit(apiServer, 's|127.0.0.1:2379|127.0.0.1:2397|')}; ${killApiServer}`,
+    named: /--etcd-servers is \S+:2397, but etcd listens at \S+:2379/,
+    change: /\+ --etcd-servers=\S+:2397/,
+    byHand: [/set --etcd-servers to https:\S+:2379/, edit(apiServer, 's|:2397|:2379|')],
+  },
   imageMissing: {
     symptom: "etcd's image is gone, and no registry can be reached",
     cure: 'Names the image, and how to pull or import it.',
@@ -184,7 +193,7 @@ export const mishaps = {
     injure: addFlag('kube-scheduler', '--port=0'),
     named: /WARNING +the scheduler on cp1 keeps exiting[^]*unknown flag: --port/,
     change: /\+ --port=0/,
-    byHand: [/correct .*kube-scheduler.yaml/, edit(`${manifests}/kube-scheduler.yaml`, '/--port=0/d')],
+    byHand: [/fix the cause .*kube-scheduler.yaml/, edit(`${manifests}/kube-scheduler.yaml`, '/--port=0/d')],
   },
 } as const satisfies Record<string, Mishap>;
 

@@ -26,6 +26,8 @@ export function faultText(fault: ComponentFault): string {
       return `the image ${fault.image} is not on the node`;
     case 'port-taken':
       return `${fault.program} (process ${fault.pid}) listens on port ${fault.port}`;
+    case 'etcd-elsewhere':
+      return `--etcd-servers is ${fault.servers}, but etcd listens at ${fault.listensAt}`;
     case 'swap-on':
       return 'swap is on, and the kubelet is not configured to allow that';
     case 'masked':

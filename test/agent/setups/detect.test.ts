@@ -8,11 +8,24 @@ const find = async (files: Readonly<Record<string, string>>, processDirectory?: 
   await using scratch = await scratchRoot(files);
   return await (await detectEtcd({ root: scratch.root, node: 'cp1', processDirectory })).find();
 };
-const apiServer = (servers: string) =>
+const apiServer = (servers: string, caFile = '/etc/kubernetes/pki/etcd/ca.crt') =>
   JSON.stringify({
     kind: 'Pod',
     metadata: { name: 'kube-apiserver' },
-    spec: { containers: [{ name: 'kube-apiserver', command: ['kube-apiserver', `--etcd-servers=${servers}`] }] },
+    spec: {
+      containers: [
+        {
+          name: 'kube-apiserver',
+          command: [
+            'kube-apiserver',
+            `--etcd-servers=${servers}`,
+            `--etcd-cafile=${caFile}`,
+            '--etcd-certfile=/c',
+            '--etcd-keyfile=/k',
+          ],
+        },
+      ],
+    },
   });
 
 describe('detecting etcd as a static pod', () => {
@@ -99,6 +112,11 @@ describe('detecting etcd as a static pod', () => {
     ).rejects.toMatchObject({ reason: 'two-etcd-manifests', why: expect.stringContaining(copy) });
   });
 
+  test("finds the etcd that has the API server's CA, although their ports differ", async () => {
+    const files = { [manifest]: kubeadm120, '/etc/kubernetes/manifests/a.yaml': apiServer('https://127.0.0.1:2397') };
+    expect((await find(files)).etcd.source).toBe(manifest);
+  });
+
   test("quotes a script that it can't analyse", async () => {
     await expect(
       find({ [manifest]: podWith({ command: ['sh', '-c', 'etcd --name=$(hostname)'] }) }),
@@ -116,8 +134,11 @@ test.each([
     'https://10.1.1.1:2379, https://10.1.1.2:2379',
   ],
   [
-    'the API server has another port for etcd',
-    { [manifest]: kubeadm120, '/etc/kubernetes/manifests/a.yaml': apiServer('https://127.0.0.1:2397') },
+    "the API server has neither etcd's port nor its CA",
+    {
+      [manifest]: kubeadm120,
+      '/etc/kubernetes/manifests/a.yaml': apiServer('https://127.0.0.1:2397', '/other/ca.crt'),
+    },
     'etcd-not-found',
     'etcd.yaml listens at https://127.0.0.1:2379',
   ],

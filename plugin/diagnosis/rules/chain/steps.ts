@@ -140,6 +140,13 @@ function stepsForFault(
           run: quotedCommand`systemctl status ${String(fault.pid)}`,
         },
       ];
+    case 'etcd-elsewhere':
+      return [
+        {
+          on,
+          note: `in ${source}, set --etcd-servers to ${fault.listensAt}, or else correct etcd's --listen-client-urls`,
+        },
+      ];
     case 'swap-on':
       return [{ on, note: 'turn swap off, and remove it from /etc/fstab', run: 'swapoff -a' }];
     case 'masked':
