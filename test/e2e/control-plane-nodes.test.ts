@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { clusterMishaps, edit, kill, mishaps } from '../disasters/control-plane.ts';
-import { run } from '../lab/command.ts';
+import { run, until } from '../lab/command.ts';
 import { down } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
@@ -66,6 +66,34 @@ describeEach(arrivals, [])('with agents installed %s', (arrival) => {
     },
     storyMs,
   );
+
+  // An agent that was there before would keep etcd from starting without its data.
+  if (arrival === 'afterwards')
+    testAll(
+      'doctor --fix starts no kubelet while another node serves a new, empty cluster',
+      async () => {
+        await using user = await meet();
+        for (const node of user.names) await user.shell(node, mishaps.kubeletStopped.injure);
+        await user.shell('cp1', 'rm -r /var/lib/etcd/member; systemctl start kubelet');
+        await until(
+          'cp1 to found a cluster',
+          async () => (await user.lab.on('cp1', ['test', '-d', '/var/lib/etcd/member/wal'])).code === 0 || 'no log yet',
+          { timeoutMs: 60_000, everyMs: 1_000 },
+        );
+        const said = await untilNamed(user, /cp1 serves a separate cluster/);
+        expect(await fix(user)).not.toContain('config repair cp2 kubelet; it loses');
+        await user.shell('cp1', commandIn(said, 'mv /etc/kubernetes/manifests/etcd.yaml'));
+        await untilNamed(user, /^(?![^]*serves a separate cluster)/);
+        await fix(user);
+        expect(
+          await user.shell(
+            'cp2',
+            'kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://10.99.0.12:6443 get configmap kept -o yaml',
+          ),
+        ).toContain('swordfish');
+      },
+      storyMs,
+    );
 
   testAll(
     clusterMishaps.nodeReset.symptom,

@@ -1,6 +1,6 @@
 /** Plays test/disasters/control-plane.ts on one kubeadm node. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
-import { mishaps, type Mishap } from '../disasters/control-plane.ts';
+import { edit, kill, mishaps, type Mishap } from '../disasters/control-plane.ts';
 import { down } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
@@ -8,6 +8,32 @@ import { up } from '../lab/up.ts';
 import { describeEach, everything, testAll } from '../local/tier.ts';
 import { arrivals, expectKubectlWorks, fix, prepare, type, untilNamed, type Arrival } from './bad-night.ts';
 import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
+
+const etcdManifest = '/etc/kubernetes/manifests/etcd.yaml';
+const stopAll = mishaps.kubeletStopped.injure;
+/** Reasons not to start a stopped kubelet: a script that creates the hazard, the refusal, and a script that ends it. */
+const hazards: readonly (readonly [create: string, refusal: RegExp, end: string])[] = [
+  [
+    `${stopAll}; mv /var/lib/etcd/member /root/`,
+    /there is no data in \/var\/lib\/etcd/,
+    'mv /root/member /var/lib/etcd/',
+  ],
+  [
+    `${stopAll}; mv /var/lib/etcd/member /root/; echo '/dev/sdz /var/lib/etcd ext4 nofail 0 2' >> /etc/fstab`,
+    /nothing is mounted at \/var\/lib\/etcd/,
+    'mv /root/member /var/lib/etcd/; sed -i /sdz/d /etc/fstab',
+  ],
+  [
+    `${stopAll}; ${edit(etcdManifest, 's|^    - etcd$|&\\n    - --force-new-cluster|')}`,
+    /it has --force-new-cluster/,
+    edit(etcdManifest, '/force-new-cluster/d'),
+  ],
+  [
+    `systemctl stop kubelet; ${edit(etcdManifest, 's|^    - etcd$|&\\n    - --log-level=warn|')}`,
+    /the kubelet would restart or stop the running etcd/,
+    `${edit(etcdManifest, '/log-level/d')}; ${kill('etcd kube-apiserver')}`,
+  ],
+];
 
 let shape: LabShape;
 
@@ -53,6 +79,41 @@ describeEach(arrivals, [])('with agents installed %s', (arrival) => {
       },
       storyMs,
     );
+
+  if (arrival === 'before')
+    testAll(
+      'doctor --fix undoes a bad edit that was made right after our own edit of the same file',
+      async () => {
+        user ??= await meetStranger({ ...shape, count: 1 });
+        await prepare(user, arrival);
+        expect(await type(user, 'snapshot', 'save', 'now.db')).toContain('exit code 0');
+        expect(await type(user, 'restore', 'now.db', ...confirmed)).toContain('exit code 0');
+        await user.shell('cp1', `sleep 2; ${mishaps.tab.injure}`);
+        expect(await untilNamed(user, mishaps.tab.named)).not.toContain('does not go back');
+        expect(await fix(user)).not.toContain('CRITICAL');
+        await expectKubectlWorks(user);
+      },
+      storyMs,
+    );
+
+  testAll(
+    'doctor --fix leaves the kubelet stopped while starting it could harm etcd',
+    async () => {
+      user ??= await meetStranger({ ...shape, count: 1 });
+      for (const [create, refusal, end] of hazards) {
+        await prepare(user, arrival);
+        await user.shell('cp1', create);
+        await untilNamed(user, refusal);
+        expect(await type(user, 'config', 'repair', 'cp1', 'kubelet', ...confirmed)).toContain('exit code 5');
+        expect(await fix(user)).not.toContain('exit code 0');
+        expect(await user.shell('cp1', 'systemctl is-active kubelet || true')).toContain('inactive');
+        await user.shell('cp1', end);
+        expect(await fix(user)).not.toContain('CRITICAL');
+        await expectKubectlWorks(user);
+      }
+    },
+    storyMs,
+  );
 
   for (const mishap of Object.values(mishaps))
     testAll(
