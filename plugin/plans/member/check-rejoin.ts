@@ -3,23 +3,23 @@ import type { UnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
+import { quorumSize } from '../../../core/quorum.ts';
 import { combineRefusals, isEtcd, openOperationRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { writesLostByJoining, deadPeerUrlRefusals, unreachableClusterRefusals } from '../data-guards.ts';
-import { canAddMember, shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
+import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
+import { memberExists, nameTaken, urlTaken } from './check-identity.ts';
+import { additionReasons, quorumReasons } from './check-others.ts';
 import type { JoiningNode } from './inspect-joining-node.ts';
 import {
   filterMembersByNode,
-  soleMemberAdvice,
   readMembership,
   type MembersInspection,
   type Membership,
   type MemberOnNode,
 } from './membership.ts';
 import type { RejoinPlanInput } from './plan-rejoin.ts';
-import { currentEtcdConfigPath, toRejoiningNode, type RejoiningNode } from './rejoining-node.ts';
-import { quorumLossRefusal } from './would-lose-quorum.ts';
+import { toRejoiningNode, type RejoiningNode } from './rejoining-node.ts';
 
 export interface RejoinCheckResult {
   readonly facts: Omit<RejoinPlanInput, 'id' | 'by'>;
@@ -70,14 +70,7 @@ export function checkRejoin(
     ...deadPeerUrlRefusals([target], inspection.nodeStates),
     ...unreachableClusterRefusals(others, inspection.nodeStates),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
-    ...others
-      .filter(({ learner }) => learner || !canAddMember(others, through.name))
-      .flatMap((member) =>
-        othersReason(
-          member,
-          stale.some(({ isWell }) => !isWell),
-        ),
-      ),
+    ...additionReasons({ others, stale, through, nodeStates: inspection.nodeStates }),
   ];
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
@@ -154,105 +147,11 @@ function ownCluster(target: string, { views }: MembersInspection, { clusterId }:
   return [`${target} has its own cluster, ${own}: what was written there is moved aside too`];
 }
 
-function memberExists(target: string, members: readonly MemberOnNode[]): Failure[] {
-  return filterMembersByNode(members, target).map((member) =>
-    refusalFailure({
-      reason: 'member-exists',
-      node: target,
-      what: `this node already has a member, ${nameOf(member)}`,
-      why: member.isWell ? 'it is healthy' : (member.error ?? 'it is unhealthy'),
-      next: `nothing was touched; to repair it: kubectl etcd member rejoin ${target}`,
-    }),
-  );
-}
-
-/** --initial-cluster identifies members by name, so names must be unique. */
-function nameTaken(rejoining: RejoiningNode, others: readonly MemberOnNode[]): Failure[] {
-  const { name: node, etcd } = rejoining;
-  return others
-    .filter(({ name }) => name !== '' && name === etcd.name)
-    .map((other) =>
-      refusalFailure({
-        reason: 'member-name-taken',
-        node,
-        what: `its etcd would be named ${etcd.name}, and a member already has that name`,
-        why: other.node === undefined ? undefined : `that member runs on ${other.node}`,
-        next: `nothing was touched; give the new member another name in ${currentEtcdConfigPath(rejoining)}`,
-      }),
-    );
-}
-
-/**
- * Two members can't share a peer URL.
- * @param isDrafted the node's configuration will be generated, so the command's flags can change the URL.
- */
-function urlTaken(rejoining: RejoiningNode, others: readonly MemberOnNode[], isDrafted: boolean): Failure[] {
-  const { name: node, etcd } = rejoining;
-  return others
-    .filter(({ peerUrls }) => peerUrls.some((url) => etcd.peerUrls.includes(url)))
-    .map((other) =>
-      refusalFailure({
-        reason: 'peer-url-taken',
-        node,
-        what: `its member would use ${etcd.peerUrls.join(', ')}, which ${nameOf(other)} already uses`,
-        next: isDrafted
-          ? 'nothing was touched; set its addresses: --peer-url https://ADDRESS:2380 --client-url https://ADDRESS:2379'
-          : `nothing was touched; give it its own addresses in ${currentEtcdConfigPath(rejoining)}`,
-      }),
-    );
-}
-
 /** Warns about an even number of voters: four tolerate no more failures than three. */
 function evenNumber(voters: readonly MemberOnNode[], stale: readonly MemberOnNode[], leavesLater: boolean): string[] {
   const after = voters.filter(({ id }) => !stale.some((gone) => gone.id === id)).length + (leavesLater ? 0 : 1);
   if (after % 2 === 1 || after === voters.length) return [];
   return [`the resulting ${evenMemberCountWarning(after)}`];
-}
-
-function quorumReasons(target: string, members: readonly MemberOnNode[], stale: readonly MemberOnNode[]): Failure[] {
-  const voters = members.filter(({ learner }) => !learner);
-  if (voters.every((voter) => stale.includes(voter)))
-    return [
-      refusalFailure({
-        reason: 'only-member',
-        node: target,
-        what: 'this node has the only member: there is no other member to copy data from',
-        next: soleMemberAdvice(target),
-      }),
-    ];
-  return stale
-    .filter(({ learner, id }) => !learner && !keepsQuorum(voters, id))
-    .map(({ name, id }) => {
-      const staying = voters.filter((voter) => voter.id !== id);
-      return quorumLossRefusal(name, staying, { node: target, way: 'bring back' });
-    });
-}
-
-/** etcd allows one learner at a time, and older versions refuse to add a member while a voter is disconnected. */
-function othersReason(member: MemberOnNode, isBothDown: boolean): Failure[] {
-  if (member.learner)
-    return [
-      refusalFailure({
-        reason: 'learner-left',
-        node: member.node,
-        what: `there is already a learner, ${nameOf(member)}, and etcd allows one at a time`,
-        why: member.name === '' ? 'it was added but never started: an earlier join was abandoned' : undefined,
-        next: `nothing was touched; remove the learner: kubectl etcd member remove ${member.id}`,
-      }),
-    ];
-  if (member.isWell) return [];
-  return [
-    refusalFailure({
-      reason: 'another-member-down',
-      node: member.node,
-      what: `member ${nameOf(member)} is unhealthy too, and etcd refuses to add another now`,
-      why: member.error ?? 'it does not serve consistent reads',
-      // If both members are down, each would block the other's rejoin.
-      next: isBothDown
-        ? `nothing was touched; remove that member first: kubectl etcd member remove ${member.id}; add it again after this join: kubectl etcd member add ${member.node ?? 'NODE'}`
-        : `nothing was touched; bring that member back first; if it is gone for good: kubectl etcd member remove ${member.id}`,
-    }),
-  ];
 }
 
 /** Whether etcd's flags are on a systemd unit's command line, where we can't rewrite them. */
@@ -295,8 +194,4 @@ function notReached(node: string, failure: Failure | undefined): Failure {
     why: failure?.message,
     next: failure?.next,
   });
-}
-
-function nameOf({ name, id }: MemberOnNode): string {
-  return name || id;
 }

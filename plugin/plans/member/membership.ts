@@ -114,6 +114,11 @@ export function filterMembersByNode(members: readonly MemberOnNode[], node: stri
   return members.filter((member) => member.node === node);
 }
 
+/** The member's name, or its ID if it has never started. */
+export function nameOf({ name, id }: MemberOnNode): string {
+  return name || id;
+}
+
 function isWell({ learner, status }: MemberWithStatus): boolean {
   return status !== undefined && status.leader !== '0' && (learner || status.readMs !== undefined);
 }

@@ -1,6 +1,6 @@
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import type { MemberOnNode } from './membership.ts';
+import { nameOf, type MemberOnNode } from './membership.ts';
 
 /**
  * The refusal for when too few healthy voters would remain. It says why each voter counts as unhealthy, because a voter
@@ -12,7 +12,6 @@ export function quorumLossRefusal(
   { node, way }: { readonly node: string | undefined; readonly way: 'bring back' | 'bring back or remove' },
 ): Failure {
   const ill = staying.filter(({ isWell }) => !isWell);
-  const nameOf = ({ name, id }: MemberOnNode) => name || id;
   return refusalFailure({
     reason: 'would-lose-quorum',
     node,

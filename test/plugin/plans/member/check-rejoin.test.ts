@@ -1,9 +1,12 @@
 /** Tests whether a node can rejoin, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { PeerProbe } from '../../../../core/protocol/node-data.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
 import { buildRejoinPhases } from '../../../../plugin/plans/member/plan-rejoin.ts';
-import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
+import { nodeStateOf, readyOf } from '../restore/facts.ts';
+import { inspectionOf, memberOf, raftOf, type Cluster } from './inspections.ts';
 
 const gib = 1024 ** 3;
 
@@ -113,6 +116,47 @@ describe('rejoining a node', () => {
 
   test('is refused for the only member', () => {
     expect(outcome({ nodes: 1 }, 'cp1')).toBe('only-member');
+  });
+});
+
+describe('a voter that serves, but whose listed peer URL is dead', () => {
+  const [listed, moved] = ['https://10.0.0.2:2380', 'https://10.0.9.2:2380'];
+  const refused = { url: listed, result: 'closed', why: 'the connection is refused' } as const;
+
+  /** cp3 is down, cp1 leads, and `from` can't dial cp2. */
+  function cutOff(from: string, { hasMoved = false, ...cluster }: Cluster & { hasMoved?: boolean } = {}): Cluster {
+    const members = Array.from({ length: cluster.nodes ?? 3 }, (_, at) => memberOf(`cp${at + 1}`));
+    const stateOf = (node: string, peers: PeerProbe[]): Partial<NodeState> => ({
+      members,
+      raft: raftOf(node),
+      data: { setAside: [], listenPeerUrls: [], peers },
+    });
+    const cp2 = {
+      ...stateOf('cp2', [{ url: hasMoved ? moved : listed, result: 'answers' }]),
+      etcd: { ...readyOf(nodeStateOf('cp2')).etcd, peerUrls: [hasMoved ? moved : listed] },
+    };
+    const nodeStates = { cp1: stateOf('cp1', []), cp2, [from]: stateOf(from, [refused]) };
+    return { standings: { cp3: 'down' }, nodeStates, ...cluster };
+  }
+
+  test.each<[what: string, cluster: Cluster, result: string]>([
+    ['blocks a rejoin', cutOff('cp1'), 'peer-unreachable'],
+    ['blocks a new member', cutOff('cp1', { standings: { cp3: 'unlisted' } }), 'peer-unreachable'],
+    ['blocks a rejoin among five on an older etcd', cutOff('cp1', { nodes: 5 }), 'peer-unreachable'],
+    ['blocks a newer etcd that would lack a quorum', cutOff('cp1', { version: '3.5.30' }), 'peer-unreachable'],
+    ["doesn't block a newer etcd that keeps a quorum", cutOff('cp1', { nodes: 5, version: '3.5.30' }), usual],
+    ["doesn't block a request through a member that reaches it", cutOff('cp4', { nodes: 5 }), usual],
+  ])('%s', (_, cluster, result) => {
+    expect(outcome(cluster)).toBe(result);
+  });
+
+  test.each([
+    ['readdress if it listens at a new address', true, 'kubectl etcd readdress'],
+    ['a look at the firewall otherwise', false, 'no firewall blocks it'],
+  ])('needs %s', (_, hasMoved, next) => {
+    expect(() => checkRejoin('cp3', inspectionOf(cutOff('cp1', { hasMoved })))).toThrow(
+      expect.objectContaining({ node: 'cp2', next: expect.stringContaining(next) as unknown }),
+    );
   });
 });
 

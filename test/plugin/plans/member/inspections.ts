@@ -62,6 +62,12 @@ export function memberOf(
   };
 }
 
+/** The raft state of the member that belongs on this node. */
+export function raftOf(name: string): NonNullable<NodeState['raft']> {
+  const memberId = `a00${name.slice(2)}`;
+  return { clusterId: 'c0ffee', memberId, commitIndex: 50, appliedIndex: 50, revision: 20, source: 'live' };
+}
+
 export function inspectionOf({
   standings = {},
   nodes = 3,
