@@ -12,8 +12,8 @@ export interface Report {
   readonly ran?: readonly { readonly args: readonly string[]; readonly loses?: string; readonly failure?: string }[];
 }
 
-/** A command of ours, by the words after `kubectl etcd`, or stopping etcd on a node. */
-export type Advised = { readonly args: readonly string[] } | { readonly stop: string };
+/** A command of ours, by the words after `kubectl etcd`, or stopping or restarting etcd on a node. */
+export type Advised = { readonly args: readonly string[] } | { readonly stop: string } | { readonly restart: string };
 
 const repairs =
   'member (?:start|rejoin|remove|add|promote)|operation (?:resume|rollback)|config set|certs renew|alarm disarm|' +
@@ -30,6 +30,8 @@ export function adviceIn({ findings }: Report, dead: ReadonlySet<string>): Advis
   const stepsIn = (line: string): Advised[] => {
     const stop = /^on (n\d): stop etcd/.exec(line)?.[1];
     if (stop !== undefined) return [{ stop }];
+    const restart = /^on (n\d): restart etcd/.exec(line)?.[1];
+    if (restart !== undefined) return [{ restart }];
     const words = command.exec(line)?.[1];
     // A snapshot matters only if a later step names its file.
     if (words === undefined || /^snapshot save(?!.*\.db)/.test(words) || / (?!SNAPSHOT\b)[A-Z]{3,}\b/.test(words))
@@ -41,6 +43,11 @@ export function adviceIn({ findings }: Report, dead: ReadonlySet<string>): Advis
     .filter(({ severity }) => severity !== 'info')
     .map(({ commands }) => commands.flatMap(stepsIn))
     .filter((steps) => steps.length > 0);
+}
+
+/** The flag with which a refused restore offers to go on. Empty if it offers none. */
+export function overrideIn(refusal: string): string[] {
+  return /to restore it.*: (--different-cluster \S+)$/m.exec(refusal)?.[1]?.split(' ') ?? [];
 }
 
 export function textOf({ findings }: Report): string {

@@ -1,6 +1,6 @@
 /** The user of a broken cluster, who runs `doctor --fix`, accepts the losses that it announces, and does as it says. */
 import { runPlugin, type Ran } from '../../local/run-plugin.ts';
-import { adviceIn, textOf, type Advised, type Report } from './advice.ts';
+import { adviceIn, overrideIn, textOf, type Advised, type Report } from './advice.ts';
 import { listed, whyNotWhole, type Observation, type Serving, type Visit } from './judge.ts';
 import type { World } from './world.ts';
 
@@ -104,8 +104,17 @@ export class User {
       });
       return true;
     }
+    if ('restart' in step) {
+      this.#say(`by hand: restart etcd on ${step.restart}`);
+      await supervisor.paused(() => scene.powerCut(step.restart));
+      await this.#world.settle();
+      return true;
+    }
     const args = step.args.map((word) => (word === 'SNAPSHOT' ? scene.ownSnapshot : word));
-    let { code } = await this.#plugin([...args, ...confirmed]);
+    const first = await this.#plugin([...args, ...confirmed]);
+    let { code } = first;
+    const override = code === exit.refused ? overrideIn(first.stderr) : [];
+    if (override.length > 0) ({ code } = await this.#plugin([...args, ...override, ...confirmed]));
     // A command that destroys nothing has no --yes.
     if (code === exit.wrongUsage) ({ code } = await this.#plugin(args));
     return code === exit.healthy || code === exit.warnings;
