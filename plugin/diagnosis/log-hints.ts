@@ -3,6 +3,7 @@
  * so it never chooses a remedy. Pure.
  */
 import type { Advice } from '../../core/advice.ts';
+import { correctSettingAdvice, rejectedSettingError, settingRejected } from '../../core/protocol/rejected-settings.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import type { ReachableNode } from '../inspect/facts.ts';
 
@@ -13,12 +14,9 @@ function otherVersion(instead: string): Hint {
   return ({ name }) => `on ${name}: ${instead}; its data is intact`;
 }
 
-const settingRejected =
-  /flag provided but not defined|(?:error verifying|failed to verify) flags|invalid value .* for (?:flag|ETCD_)|conflicting environment variable/i;
-
 /** Whether etcd exits before it even looks at its data. New data would not help then. */
 export function isConfigRejectedByEtcd({ details: { process } }: ReachableNode): boolean {
-  return process?.state === 'exited' && settingRejected.test(process.lastError ?? '');
+  return rejectedSettingError(process) !== undefined;
 }
 
 /** Error messages of etcd 3.4 to 3.7 and Go. The first match wins: an etcd with a full disk also blames its log. */
@@ -61,11 +59,7 @@ const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
     /out of memory|cannot allocate memory/i,
     ({ name }) => ({ on: name, note: 'find what uses the memory', run: 'free -m; journalctl -k | grep -i oom' }),
   ],
-  [
-    settingRejected,
-    ({ name, details: { etcd } }) =>
-      `on ${name}: correct that setting in ${etcd?.configFile ?? etcd?.environmentFile ?? etcd?.source ?? "etcd's configuration"}`,
-  ],
+  [settingRejected, ({ name, details }) => correctSettingAdvice(name, details.etcd)],
   [
     /permanently removed|not part of the cluster|member .* has already been bootstrapped|member count is unequal|error validating peerURLs|couldn't find local name|cluster ID mismatch|mismatch(?:ed)? (?:member|cluster)|cannot fetch cluster info from peer urls/i,
     replaceData,

@@ -1,6 +1,7 @@
 /** Rules that compare membership across member lists, manifests, nodes and API server flags. */
 import { staleAdvertisedUrls, listensAsAdvertised } from '../../../core/cluster-view/hazards.ts';
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
+import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';
 import { hostAndPort, isLoopback } from '../../../core/url.ts';
 import {
   reachableNodes,
@@ -74,6 +75,7 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
     if (isMember || member !== undefined || fencedBy !== undefined) return [];
     // The node may run etcd in a way that we couldn't parse.
     if (noEtcd !== undefined && noEtcd.reason !== 'etcd-not-found') return [];
+    const error = rejectedSettingError(details.process);
     return {
       severity: 'warning',
       rule: 'node-without-member',
@@ -83,9 +85,13 @@ export const nodeWithoutMemberRule: Rule = (inspection) => {
         etcd === undefined
           ? (noEtcd?.what ?? '')
           : `${etcd.source} runs etcd as ${etcd.name}, which is in no member list`,
+        ...(error === undefined ? [] : [`etcd exits: "${error}"`]),
         `members: ${facts.members.map(memberDisplayName).join(', ')}`,
       ],
-      commands: [{ note: 'unless you are retiring this node', args: ['member', 'add', name] }],
+      commands: [
+        ...(error === undefined ? [] : [correctSettingAdvice(name, etcd)]),
+        { note: 'unless you are retiring this node', args: ['member', 'add', name] },
+      ],
     };
   });
 };

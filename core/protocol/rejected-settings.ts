@@ -1,0 +1,15 @@
+/** Recognizes an etcd that exits because of its own settings. Pure. */
+import type { EtcdProcess, EtcdSetup } from './messages.ts';
+
+/** Error messages of etcd 3.4 to 3.7 and Go. */
+export const settingRejected =
+  /flag provided but not defined|(?:error verifying|failed to verify) flags|invalid value .* for (?:flag|ETCD_)|conflicting environment variable|unexpected TLS cipher suite/i;
+
+/** etcd's error, if it exits before it even looks at its data. New data would not help then. */
+export function rejectedSettingError(process: EtcdProcess | undefined): string | undefined {
+  return process?.state === 'exited' && settingRejected.test(process.lastError ?? '') ? process.lastError : undefined;
+}
+
+export function correctSettingAdvice(node: string, etcd: EtcdSetup | undefined): string {
+  return `on ${node}: correct that setting in ${etcd?.configFile ?? etcd?.environmentFile ?? etcd?.source ?? "etcd's configuration"}`;
+}
