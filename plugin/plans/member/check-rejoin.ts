@@ -2,7 +2,9 @@
 import type { UnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { combineRefusals, isEtcd, openOperationRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
@@ -10,6 +12,7 @@ import { writesLostByJoining, deadPeerUrlRefusals, unreachableClusterRefusals } 
 import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
 import { memberExists, nameTaken, urlTaken } from './check-identity.ts';
 import { additionReasons, quorumReasons } from './check-others.ts';
+import { findCopiedMember, staleNameRefusal, takeoverNotice } from './copied-member.ts';
 import type { JoiningNode } from './inspect-joining-node.ts';
 import {
   filterMembersByNode,
@@ -25,6 +28,8 @@ export interface RejoinCheckResult {
   readonly facts: Omit<RejoinPlanInput, 'id' | 'by'>;
   readonly membership: Membership;
   readonly warnings: readonly string[];
+  /** What is left to do on other nodes. */
+  readonly aftermath: NonNullable<Plan['aftermath']>;
   /** The writes that only the node's old data has. */
   readonly lost?: UnreplicatedWrites | undefined;
 }
@@ -36,8 +41,8 @@ export interface JoinReplacementOptions {
    * object: replaces the member on the named node.
    */
   readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
-  /** What the node lacks, and what an earlier operation set aside there. */
-  readonly host?: Pick<JoiningNode, 'furnishing' | 'parked'>;
+  /** What the node lacks, what an earlier operation set aside there, and how its etcd last exited. */
+  readonly host?: Pick<JoiningNode, 'furnishing' | 'parked' | 'process'>;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
@@ -55,7 +60,11 @@ export function checkRejoin(
   const { members, through } = membership;
   // A member that leaves only after the new one has joined still counts for now.
   const leavesLater = typeof replaces !== 'string' && replaces.whenAdded;
-  const stale = leavesLater ? [] : filterMembersByNode(members, leavingNode);
+  const copied = findCopiedMember(nodeState, members, inspection.nodeStates);
+  if (copied !== undefined && !(copied.isTakenOver && replaces === 'own')) throw staleNameRefusal(target, copied);
+  const listed = leavesLater ? [] : filterMembersByNode(members, leavingNode);
+  // A member that was taken over leaves last, because the other removal may need its vote.
+  const stale = copied === undefined ? listed : [...listed.filter((each) => each !== copied.member), copied.member];
   const others = members.filter((member) => !stale.includes(member));
   const node = toRejoiningNode(nodeState, host?.parked);
   const reasons = [
@@ -66,6 +75,7 @@ export function checkRejoin(
     ...inspection.nodeStates.flatMap(openOperationRefusals),
     ...nodeState.obstacles.map((record) => failureFromRecord({ ...record, exit: exitCode.refused }, target)),
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
+    ...rejectedSettingRefusals(node, host?.process),
     ...walMountPointRefusals(nodeState),
     ...deadPeerUrlRefusals([target], inspection.nodeStates),
     ...unreachableClusterRefusals(others, inspection.nodeStates),
@@ -82,11 +92,16 @@ export function checkRejoin(
     .concat(inspection.dropped ?? []);
   const lost = givenUp.includes(unique?.copy.clusterId ?? '') ? undefined : unique;
   const isDamaged = inspection.nodeStates.some((each) => each.node === leavingNode && each.damage !== undefined);
+  const aftermath = copied === undefined ? [] : [takeoverNotice(target, copied)];
   return {
     facts: {
       node,
       through,
-      stale: stale.map(({ id, name, peerUrls }) => ({ id, name, peerUrls })),
+      stale: stale.map(({ id, name, peerUrls }) => ({
+        id,
+        name: id === copied?.member.id ? copied.original.name : name,
+        peerUrls,
+      })),
       others,
       ...(host === undefined ? {} : { furnishing: host.furnishing }),
       asLearner: shouldJoinAsLearner(members.flatMap(({ status }) => status?.version ?? [])),
@@ -94,12 +109,14 @@ export function checkRejoin(
     },
     membership,
     lost,
+    aftermath,
     warnings: [
+      ...aftermath.map(({ what }) => what),
       ...(lost === undefined ? [] : [`this loses ${lost.text}`]),
       ...evenNumber(voters, stale, leavesLater),
       ...ownCluster(target, inspection, membership),
       ...(stale.length === 0 ? [] : learnerRestartBugWarnings(others)),
-      ...stale
+      ...listed
         .filter(({ isWell, learner, status }) => isWell && !isDamaged && !learner && status?.errors.length === 0)
         .map(({ name }) => `member ${name} seems healthy: its data is replaced anyway`),
     ],
@@ -152,6 +169,21 @@ function evenNumber(voters: readonly MemberOnNode[], stale: readonly MemberOnNod
   const after = voters.filter(({ id }) => !stale.some((gone) => gone.id === id)).length + (leavesLater ? 0 : 1);
   if (after % 2 === 1 || after === voters.length) return [];
   return [`the resulting ${evenMemberCountWarning(after)}`];
+}
+
+/** The new member would exit too, but only after it has been added. */
+function rejectedSettingRefusals({ name: node, etcd }: RejoiningNode, process: JoiningNode['process']): Failure[] {
+  const why = rejectedSettingError(process);
+  if (why === undefined) return [];
+  return [
+    refusalFailure({
+      reason: 'settings-rejected',
+      node,
+      what: 'etcd rejects one of its settings, so a new member would not start',
+      why,
+      next: `nothing was touched; ${correctSettingAdvice(node, etcd)}\nonce etcd on ${node} has tried to start with the corrected setting, try again`,
+    }),
+  ];
 }
 
 /** Whether etcd's flags are on a systemd unit's command line, where we can't rewrite them. */

@@ -3,7 +3,7 @@
  * nothing.
  */
 import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { catchFailure, exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import {
   memberHostReply,
@@ -15,9 +15,12 @@ import {
 } from '../../../core/operation/member-host.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import { agentReport, type EtcdProcess } from '../../../core/protocol/messages.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { isEtcd } from '../../operation/planning.ts';
 import { filterMembersByNode, readMembership, type MembersInspection } from './membership.ts';
 import { planJoiningNodeSetup, type NodeSetup } from './plan-setup.ts';
 import { currentEtcdConfigPath, etcdNotConfiguredFailure } from './rejoining-node.ts';
@@ -39,6 +42,8 @@ export interface JoiningNode {
   readonly inspection: MembersInspection;
   readonly parked: MemberHostState['parked'];
   readonly furnishing: NodeSetup;
+  /** The node's etcd process. Absent if unknown, or if its last run says nothing about the current configuration. */
+  readonly process?: EtcdProcess | undefined;
 }
 
 /** @throws {Failure} if the node can't be inspected; the errors of `planJoiningNodeSetup`. */
@@ -73,6 +78,7 @@ export async function inspectJoiningNode(
       ],
     },
     parked,
+    process: draft === undefined && mayRestart(found) ? await askProcess(reach, node, signal) : undefined,
     furnishing: planJoiningNodeSetup({
       node,
       template,
@@ -189,6 +195,22 @@ async function askHost(
 ): Promise<MemberHostState> {
   const request = { target: memberPath.host, schema: memberHostReply, send: { method: 'POST', json } as const };
   return await askAgent(reach, getNodeByName(reach, node), request, signal);
+}
+
+/** Whether we let etcd start. If we don't, its last error would stay even after the user has corrected the cause. */
+function mayRestart({ survey, parked }: MemberHostState): boolean {
+  return survey.fencedBy === undefined && !parked.some(isEtcd);
+}
+
+async function askProcess(
+  reach: ClusterConnection,
+  node: string,
+  signal: AbortSignal,
+): Promise<EtcdProcess | undefined> {
+  const request = { target: agentApiPath.agent, schema: agentReport };
+  const report = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
+  signal.throwIfAborted();
+  return report instanceof Failure || report.keptStopped !== undefined ? undefined : report.process;
 }
 
 function urlsFor(name: 'peerUrls' | 'clientUrls', urls: readonly string[] | undefined) {

@@ -69,6 +69,7 @@ export function planJoin(
     ),
     aftermath: [
       ...apart.map((what) => ({ what })),
+      ...may.aftermath,
       ...(leaving === undefined ? [] : aftermathOf(leaving, isExternal)),
       ...others.flatMap(({ aftermath }) => aftermath),
     ],

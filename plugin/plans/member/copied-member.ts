@@ -1,0 +1,64 @@
+/**
+ * Handles a node whose etcd has run on a copy of another member's data. At every start, etcd publishes its name and
+ * client URLs under the ID in its data, so the member list then shows the copy's name for the original. Pure.
+ */
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { MemberOnNode } from './membership.ts';
+
+export interface CopiedMember {
+  /** As listed, with the copy's name. */
+  readonly member: MemberOnNode;
+  /** The node that the member belongs on, and the name in that node's configuration. */
+  readonly original: { readonly node: string; readonly name: string };
+  /**
+   * Whether the copy serves in place of the original. The original can't simply come back then: the leader believes that
+   * it has the entries that the copy acknowledged, and etcd exits when it is told so.
+   */
+  readonly isTakenOver: boolean;
+}
+
+/** The member of another node that is listed under this node's name, if there is one. */
+export function findCopiedMember(
+  copy: NodeState,
+  members: readonly MemberOnNode[],
+  nodeStates: readonly NodeState[],
+): CopiedMember | undefined {
+  for (const { node, etcd, raft, status } of nodeStates) {
+    const member = members.find(({ id, name }) => id === raft?.memberId && name === copy.etcd?.name);
+    if (member === undefined || etcd === undefined || node === copy.node || etcd.name === member.name) continue;
+    // Otherwise this node is the copy, and the name is right.
+    if (member.node !== node && !member.peerUrls.some((url) => etcd.peerUrls.includes(url))) continue;
+    const copyServes = member.isWell && copy.raft?.memberId === member.id && hasLeader(copy.status);
+    return { member, original: { node, name: etcd.name }, isTakenOver: copyServes && !hasLeader(status) };
+  }
+  return undefined;
+}
+
+function hasLeader(status: NodeState['status']): boolean {
+  return status !== undefined && status.leader !== '0';
+}
+
+/** What a rejoin does to the original's node when it removes a member that was taken over. */
+export function takeoverNotice(copy: string, { original: { node } }: CopiedMember) {
+  return {
+    what: `${node} is left without a member: ${copy} had taken over that member with a copy of its data`,
+    next: quotedCommand`kubectl etcd member add ${node}`,
+  };
+}
+
+/** The stale client URLs would make the original look dead to every step that checks the quorum. */
+export function staleNameRefusal(copy: string, { member, original: { node, name } }: CopiedMember): Failure {
+  return refusalFailure({
+    reason: 'member-name-taken',
+    node: copy,
+    what: `the member on ${node} is listed as ${member.name}, but its configuration calls it ${name}`,
+    why: `etcd on ${copy} has published its own name from a copy of that member's data`,
+    next: [
+      `nothing was touched; on ${copy}: stop etcd, so that it can't publish its name again`,
+      `on ${node}: restart etcd to correct the name; if quorum depends on this member, the cluster pauses until it is back`,
+      quotedCommand`kubectl etcd member rejoin ${copy}`,
+    ].join('\n'),
+  });
+}
