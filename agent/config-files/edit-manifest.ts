@@ -16,8 +16,8 @@ export type EtcdFlagChanges = ReadonlyMap<string, string | undefined>;
 /**
  * Sets etcd's flags in a static pod manifest, YAML or JSON, and leaves every other character unchanged. An existing
  * flag is updated in place (its last occurrence, which wins). A new flag is appended in the style of its neighbour. If
- * an environment variable such as ETCD_INITIAL_CLUSTER holds the value, the variable is changed, because etcd refuses
- * to start with both (pkg/flags/flag.go, verifyEnv).
+ * an environment variable such as ETCD_INITIAL_CLUSTER holds the value, the variable is changed or removed, because
+ * etcd refuses to start with both (pkg/flags/flag.go, verifyEnv).
  *
  * Idempotent, and removing an added flag restores the original text. The result is parsed again to verify that nothing
  * else changed.
@@ -49,6 +49,10 @@ function editsFor(
     const last = found.at(-1);
     if (value === undefined) {
       for (const word of found.flatMap((flag) => manifestArgumentsForFlag(command, flag))) remove(removed, word);
+      for (const variable of variablesFor(command, name)) {
+        remove(removed, variable);
+        mayChange.push(`${containerPath}/env`);
+      }
     } else if (last !== undefined) {
       if (last.value !== value) edits.push(flagEdit(command, last, value));
     } else if (command.options.get(name) !== value) {
@@ -67,13 +71,25 @@ function editsFor(
     added.length === 0 ? [] : lastList && appendYamlStrings(text, lastList, added),
   ];
   for (const found of listEdits) {
-    if (found === undefined) throw notEditableRefusal(file, 'its list of etcd flags has an unusual layout');
+    if (found === undefined)
+      throw notEditableRefusal(file, 'its list of etcd flags or variables has an unusual layout');
     edits.push(...found);
   }
   return { edits, mayChange };
 }
 
-function remove(removed: Map<YAMLSeq, Set<number>>, { list, index }: ManifestArgument): void {
+type ListItem = Pick<ManifestArgument, 'list' | 'index'>;
+
+/** The items of the container's `env` that set the flag. */
+function variablesFor({ manifest }: ManifestCommand, flag: string): ListItem[] {
+  const list = manifest.valueOf(manifest.containerNode, 'env');
+  if (!isSeq(list)) return [];
+  return manifest.variables.flatMap(({ name }, index) =>
+    name === environmentVariableOf(flag) ? [{ list, index }] : [],
+  );
+}
+
+function remove(removed: Map<YAMLSeq, Set<number>>, { list, index }: ListItem): void {
   removed.set(list, (removed.get(list) ?? new Set()).add(index));
 }
 

@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
-import type { DataDirectories, Phase, NodeStep, Step } from '../../core/operation/plan.ts';
+import type { DataDirectories, EtcdFlags, Phase, NodeStep, Step } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 
 /**
@@ -39,6 +39,21 @@ export const isControlPlane = (workload: Workload) => !isEtcd(workload);
 export function hasEditableEtcdFlags(workload: Workload): boolean {
   if (!isEtcd(workload) || workload.by === 'process') return false;
   return workload.by === 'static-pod' || workload.configuration !== undefined;
+}
+
+/**
+ * The flags with which etcd starts on a new cluster's data, as far as we can edit them. The member list makes etcd fail
+ * on an empty directory; with kubeadm's flags, it would start a new cluster there. A leftover --force-new-cluster is
+ * removed, because the member would expel all the others.
+ */
+export function newClusterFlags({ workloads, etcd }: NodeState, initialCluster: string): { etcdFlags?: EtcdFlags } {
+  const etcdFlags = {
+    ...(workloads.some(hasEditableEtcdFlags)
+      ? { 'initial-cluster': initialCluster, 'initial-cluster-state': 'existing' }
+      : {}),
+    ...(etcd?.initial?.forcesNewCluster === true ? { 'force-new-cluster': null } : {}),
+  };
+  return Object.keys(etcdFlags).length === 0 ? {} : { etcdFlags };
 }
 
 /** Gives the workload's set-aside manifest or unit configuration a path specific to this operation. */

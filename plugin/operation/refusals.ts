@@ -93,3 +93,17 @@ export function forceNewClusterRefusals({ node, etcd, members }: NodeState): Fai
     }),
   ];
 }
+
+/** Refuses to give a node new data if its etcd has --force-new-cluster in a configuration that we can't edit. */
+export function unremovableForceFlagRefusals({ node, etcd, etcdFlagsFixed: why }: NodeState): Failure[] {
+  if (etcd?.initial?.forcesNewCluster !== true || why === undefined) return [];
+  return [
+    refusalFailure({
+      reason: 'setting-not-editable',
+      node,
+      what: 'etcd still has --force-new-cluster, which would expel the other members, and must be removed by hand',
+      why,
+      next: `on ${node}, remove that flag from ${etcd.configFile ?? etcd.source}`,
+    }),
+  ];
+}

@@ -1,9 +1,11 @@
 import { open, rename, rm, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
+import { Failure, catchFailure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
+import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { dryRunFlagEdit } from '../../control/etcd-configuration.ts';
+import { createEtcdFlagEditor, dryRunFlagEdit } from '../../control/etcd-configuration.ts';
 import { findWorkloadStopBlockers } from '../../control/stop-obstacles.ts';
 import { makeFolderWithParentOwner } from '../../data-dir/copy-ownership.ts';
 import { makeFolders } from '../../host/fs/durable.ts';
@@ -29,6 +31,8 @@ export const dryRunDataSwapStep: StepDriver<'rehearse'> = {
     for (const [from, to] of plannedMoves(step)) await tryRename(from, to, context);
     if (step.etcdFlags === undefined) return;
     for (const each of step.workloads) await dryRunFlagEdit(each, step.etcdFlags, context.root);
+    if (step.etcdFlags['force-new-cluster'] === null)
+      for (const each of workloads) await assertForceFlagRemovable(each, context);
   },
 
   undo: async (step, context) => {
@@ -40,6 +44,30 @@ export const dryRunDataSwapStep: StepDriver<'rehearse'> = {
     }
   },
 };
+
+/**
+ * Refuses if etcd gets --force-new-cluster from somewhere other than the file that we edit, such as its unit's command
+ * line or a second environment file. The edit would succeed, and leave the flag in effect. A static pod has only one
+ * source of options.
+ */
+async function assertForceFlagRemovable(workload: Workload, { findEtcd, root, node }: StepContext): Promise<void> {
+  if (workload.component !== 'etcd' || workload.by === 'static-pod') return;
+  // A node that is being added has no etcd yet.
+  const etcd = await catchFailure(findEtcd());
+  if (etcd instanceof Failure || etcd.initial?.forcesNewCluster !== true) return;
+  const editor = createEtcdFlagEditor(workload);
+  if (editor !== undefined) {
+    const text = await root.readYaml(editor.file ?? etcd.source, yamlLimitBytes);
+    if (editor.withFlags(text, { 'force-new-cluster': null }) !== editor.withFlags(text, {})) return;
+  }
+  throw refusalFailure({
+    reason: 'setting-not-editable',
+    node,
+    what: 'etcd still has --force-new-cluster, which would expel the other members, and must be removed by hand',
+    why: 'it is set in a place that kubectl etcd does not edit',
+    next: `nothing was stopped; on ${node}, remove that flag or ETCD_FORCE_NEW_CLUSTER from ${etcd.source} and the files that it reads`,
+  });
+}
 
 /** The source and destination directory of each move. */
 function plannedMoves({ places, workloads }: StepOfKind<'rehearse'>): [from: string, to: string][] {

@@ -10,7 +10,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step } from '../../../core/operation/plan.ts';
 import {
   withPreconditions,
-  hasEditableEtcdFlags,
+  newClusterFlags,
   isEtcd,
   nodeUnchangedAssumptions,
   createPhase,
@@ -176,13 +176,7 @@ function forceNewCluster(facts: RecoverPlanInput): Step {
   };
 }
 
-/**
- * Flags that make etcd fail on an empty data directory. With kubeadm's original flags, it would start a new cluster
- * there.
- */
 function flagsOf(facts: RecoverPlanInput) {
-  const { nodeState } = facts.survivor;
-  if (!nodeState.workloads.some(hasEditableEtcdFlags)) return {};
   const [member] = oldIdentity(facts).members;
   // Include the members that will rejoin. etcd ignores this list while it has data, and needs the full list if it loses
   // its data.
@@ -190,9 +184,7 @@ function flagsOf(facts: RecoverPlanInput) {
     ...(member === undefined ? [] : [member]),
     ...broughtBack(facts).map(({ etcd }) => etcd),
   ]);
-  // Also remove any force-new-cluster flag left from a manual repair.
-  const flags = { 'initial-cluster': initialCluster, 'initial-cluster-state': 'existing', 'force-new-cluster': null };
-  return { etcdFlags: flags };
+  return newClusterFlags(facts.survivor.nodeState, initialCluster);
 }
 
 function startEtcd(facts: RecoverPlanInput): Step {

@@ -13,6 +13,7 @@ import {
   etcdAuthRefusal,
   cannotFenceRefusals,
   unknownVersionRefusal,
+  unremovableForceFlagRefusals,
   type PresumedDeadNode,
 } from '../../operation/planning.ts';
 import { walMountPointRefusals, hasUneditableFlags, uneditableFlagsRefusal } from '../member/check-rejoin.ts';
@@ -171,7 +172,10 @@ export function quorumExistsRefusals(
 /** Obstacles on the survivor, the one node where nothing may fail. */
 function survivorRefusals({ nodeState }: SurvivorCandidate, ready: RestorableNode | undefined): Failure[] {
   const { node, noEtcdProgram, obstacles } = nodeState;
-  const found = obstaclesToRefusals(node, [noEtcdProgram, ...obstacles]);
+  const found = [
+    ...obstaclesToRefusals(node, [noEtcdProgram, ...obstacles]),
+    ...unremovableForceFlagRefusals(nodeState),
+  ];
   return ready === undefined ? [...found, unknownVersionRefusal(node)] : found;
 }
 

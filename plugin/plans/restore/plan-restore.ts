@@ -11,7 +11,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
 import {
   withPreconditions,
-  hasEditableEtcdFlags,
+  newClusterFlags,
   isEtcd,
   nodeUnchangedAssumptions,
   createPhase,
@@ -283,15 +283,8 @@ function startEtcd({ id }: RestorePlanInput, nodes: readonly RestorableNode[], i
   });
 }
 
-/**
- * Flags for etcd's manifest or unit environment that make it fail on an empty data directory. With kubeadm's original
- * flags, it would start a new one-member cluster there.
- */
-function flagsOf({ workloads }: NodeState, identity: ClusterIdentity) {
-  if (!workloads.some(hasEditableEtcdFlags)) return {};
-  return {
-    etcdFlags: { 'initial-cluster': formatInitialClusterFlag(identity.members), 'initial-cluster-state': 'existing' },
-  };
+function flagsOf(nodeState: NodeState, { members }: ClusterIdentity) {
+  return newClusterFlags(nodeState, formatInitialClusterFlag(members));
 }
 
 /** Checks all members, from the first node. */

@@ -12,6 +12,7 @@ import {
   cannotFenceRefusals,
   obstaclesToRefusals,
   unknownVersionRefusal,
+  unremovableForceFlagRefusals,
 } from '../../operation/planning.ts';
 import { deadPeerUrlRefusals } from '../data-guards.ts';
 import type { NodesByRole } from './api-server-nodes.ts';
@@ -124,6 +125,7 @@ function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[
   return [
     ...obstaclesToRefusals(node, [noEtcd, noTool, ...obstacles]),
     ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersionRefusal(node)] : []),
+    ...unremovableForceFlagRefusals(nodeState),
     ...openOperationRefusals(nodeState),
   ];
 }

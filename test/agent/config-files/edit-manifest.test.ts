@@ -195,6 +195,30 @@ describe("a minimal edit of etcd's manifest", () => {
       { 'force-new-cluster': undefined },
       ['-    - --force-new-cluster'],
     ],
+    [
+      'removes the variable that sets an option',
+      around(
+        '    command: [etcd]',
+        '    env:',
+        '    - name: ETCD_FORCE_NEW_CLUSTER',
+        '      value: "true"',
+        '    - {name: A, value: b}',
+      ),
+      { 'force-new-cluster': undefined },
+      ['-    - name: ETCD_FORCE_NEW_CLUSTER', '-      value: "true"'],
+    ],
+    [
+      'removes the only variable',
+      around(
+        '    command: [etcd]',
+        '    env:',
+        '    - name: ETCD_FORCE_NEW_CLUSTER',
+        '      value: "true"',
+        '    image: x',
+      ),
+      { 'force-new-cluster': undefined },
+      ['-    - name: ETCD_FORCE_NEW_CLUSTER', '-      value: "true"'],
+    ],
   ])('%s', (_, text, flags, changes) => {
     const after = set(text, flags);
     expect(difference(text, after)).toEqual(changes);
@@ -268,8 +292,8 @@ describe('refuses to edit', () => {
       /ETCD_NAME in its environment has no plain value/,
     ],
     [
-      'a variable that would keep a removed option set',
-      podWith({ command: ['etcd'], env: [{ name: 'ETCD_FORCE_NEW_CLUSTER', value: 'true' }] }),
+      'an inherited variable that would keep a removed option set',
+      around('    command: [etcd]', '    <<: {env: [{name: ETCD_FORCE_NEW_CLUSTER, value: "true"}]}'),
       { 'force-new-cluster': undefined },
       /ETCD_FORCE_NEW_CLUSTER in its environment/,
     ],

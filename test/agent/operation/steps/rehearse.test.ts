@@ -4,6 +4,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { dryRunDataSwapStep } from '../../../../agent/operation/steps/rehearse.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import { catchFailure } from '../../../../core/failure.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
 import { kubelet, manifests, pod, runtimeSocket } from '../../control/pod-host.ts';
 import { fakeRuntime, type FakeRuntime } from '../../runtime/fake-runtime.ts';
@@ -105,4 +106,25 @@ test('reports a move across file systems before anything is stopped', async () =
   } finally {
     rmSync(other, { recursive: true });
   }
+});
+
+test.each([
+  ['accepts --force-new-cluster in the environment file that it edits', 'ETCD_FORCE_NEW_CLUSTER=true\n', undefined],
+  ['refuses --force-new-cluster that is set elsewhere in the unit', 'ETCD_NAME=n1\n', 'setting-not-editable'],
+])('the rehearsal %s', async (_, text, reason) => {
+  put('/etc/etcd.env', text);
+  const configuration = { file: '/etc/etcd.env', aside: '/etc/kubectl-etcd/r-2345/etcd.env' };
+  const rehearsal: StepOfKind<'rehearse'> = {
+    ...step('/etcd-kubectl-etcd/r-2345'),
+    workloads: [{ by: 'systemd', component: 'etcd', unit: 'etcd.service', configuration }],
+    etcdFlags: { 'force-new-cluster': null },
+  };
+  const forced = {
+    ...context(),
+    run: () => Promise.resolve('LoadState=loaded\nCanStart=yes\nCanStop=yes\n'),
+    findEtcd: () =>
+      Promise.resolve({ source: '/etc/systemd/system/etcd.service', initial: { forcesNewCluster: true } }),
+  } as unknown as StepContext;
+  const refusal = await catchFailure(dryRunDataSwapStep.apply(rehearsal, forced).then(() => undefined));
+  expect(refusal?.reason).toBe(reason);
 });

@@ -1,0 +1,61 @@
+/** A plan that gives a node new data removes a leftover --force-new-cluster there, or is refused. */
+import { describe, expect, test } from '@jest/globals';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { planRecover } from '../../../plugin/plans/recover/plan-recover.ts';
+import { checkRecoverable } from '../../../plugin/plans/recover/refusals.ts';
+import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
+import { requireRestorableNodes, selectNodes } from '../../../plugin/plans/restore/refusals.ts';
+import { known, leftOver, wiped } from './recover/facts.ts';
+import { factsOf, podOf, prod, snapshotWith } from './restore/facts.ts';
+
+function restore(nodeStates: readonly NodeState[]): Plan {
+  const part = selectNodes({ nodes: undefined, dead: [] }, { known, nodeStates });
+  const snapshot = snapshotWith();
+  requireRestorableNodes({
+    cluster: prod,
+    snapshot,
+    nodeStates,
+    part,
+    unreached: new Map(),
+    differentCluster: undefined,
+  });
+  return planRestore(factsOf(nodeStates));
+}
+
+function recover(nodeStates: readonly NodeState[]): Plan {
+  const now = new Date();
+  const inspection = { known, nodeStates, now, unreached: new Map(), live: [], snapshots: [] };
+  const may = checkRecoverable({ from: undefined, dead: [] }, inspection);
+  return planRecover({ ...may, now, id: 'v-7kq2m', by: 'anna', cluster: prod });
+}
+
+function withFlagOnFirst(workload: Workload, more: Partial<NodeState> = {}): NodeState[] {
+  const { etcd, ...first } = leftOver('cp1', '5000/7.5000', { workloads: [workload], ...more });
+  const forced = etcd && { etcd: { ...etcd, initial: { forcesNewCluster: true } } };
+  return [{ ...first, ...forced }, wiped('cp2'), wiped('cp3')];
+}
+
+const unit = { by: 'systemd', component: 'etcd', unit: 'etcd.service' } as const;
+
+describe.each([
+  ['restore', restore],
+  ['recover', recover],
+])('%s', (_name, plan) => {
+  test.each<[string, Workload]>([
+    ['a static pod', podOf('etcd', 'cp1')],
+    ['a unit', { ...unit, configuration: { file: '/etc/etcd.env', aside: '/etc/kubectl-etcd/etcd.env' } }],
+    ['a plain process', { by: 'process', component: 'etcd' }],
+  ])('rehearses removing the flag from %s, and starts etcd without it', (_, workload) => {
+    const removing = allSteps(plan(withFlagOnFirst(workload))).filter(
+      ({ node, does }) => node === 'cp1' && 'etcdFlags' in does && does.etcdFlags?.['force-new-cluster'] === null,
+    );
+    expect(removing.map(({ does }) => does.kind)).toEqual(['rehearse', 'start']);
+  });
+
+  test('is refused if the flag cannot be edited', () => {
+    const nodeStates = withFlagOnFirst(unit, { etcdFlagsFixed: 'etcd.service has its flags on its command line' });
+    expect(() => plan(nodeStates)).toThrow(/still has --force-new-cluster/);
+  });
+});
