@@ -65,7 +65,13 @@ const exchangeFiles = v.object({
   files: v.array(v.object({ file: absolutePath, had: v.boolean() })),
 });
 /** Puts the extended Kubernetes CA into the ConfigMap cluster-info. */
-const publishAuthority = v.object({ kind: v.literal('publish-authority'), apiServer: apiServerEndpoint, certificate });
+const publishAuthority = v.object({
+  kind: v.literal('publish-authority'),
+  apiServer: apiServerEndpoint,
+  certificate,
+  /** Do nothing if this node's member doesn't serve, since its API server may not answer. */
+  unlessMemberIsOut: v.optional(v.boolean()),
+});
 
 export const certificateSteps = [
   issueCertificates,

@@ -73,6 +73,11 @@ export const plan = v.object({
   nodes: v.pipe(v.array(shortText), v.minLength(1)),
   /** The cluster's nodes that don't participate, if any. */
   leftOut: v.optional(v.array(v.object({ node: shortText, declaredDead: v.boolean() }))),
+  /**
+   * Set if the plan revives a cluster that has no quorum, on the data that it has. A rollback restores the cause of the
+   * outage, so it is refused once there is a quorum again.
+   */
+  beganWithoutQuorum: v.optional(v.boolean()),
   phases: v.array(phase),
   /** Manual follow-up work after the operation: a sentence for each item, with the command that fixes it. */
   aftermath: v.optional(

@@ -113,6 +113,8 @@ const start = v.object({
   servesAt: v.optional(v.string()),
   /** Wait until this API server is ready. */
   apiServer: v.optional(apiServerEndpoint),
+  /** Don't wait for the API server if this node's member doesn't serve: it may have no other etcd. */
+  unlessMemberIsOut: v.optional(v.boolean()),
 });
 /** Restarts this node's etcd with an --initial-cluster that also lists the members that joined later. */
 const listMembers = v.object({
@@ -258,6 +260,11 @@ const settle = v.object({
   whenUndone: v.optional(v.boolean()),
   /** Undo fails unless these members are serving, because undoing the earlier steps stops another member. */
   neededToUndo: v.optional(v.array(endpoint)),
+  /**
+   * Set if the cluster was down, so some members may be broken for other reasons. It is then enough that `size` members
+   * of one cluster serve, among them all those in `including`. The step's result names the others.
+   */
+  quorum: v.optional(v.object({ size: nonNegativeInt, including: v.array(v.string()) })),
 });
 /** Waits until this node's restarted etcd serves, and checks that it has these flags. */
 const awaitSettings = v.object({ kind: v.literal('await-settings'), etcdFlags });

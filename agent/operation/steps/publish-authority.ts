@@ -2,6 +2,7 @@ import * as v from 'valibot';
 import { withRenewedCa } from '../../../core/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
 import { createStepKubernetesClient, restartKubeProxy, restartSystemPods } from './cluster-records.ts';
+import { isOwnMemberOut } from './settle.ts';
 import type { StepDriverWithoutUndo } from './step.ts';
 
 const clusterInfoPath = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
@@ -15,6 +16,7 @@ const rootCa = v.object({ data: v.object({ 'ca.crt': v.string() }) });
  */
 export const publishRenewedCaStep: StepDriverWithoutUndo<'publish-authority'> = {
   apply: async (step, context) => {
+    if (step.unlessMemberIsOut === true && (await isOwnMemberOut(context))) return;
     const api = createStepKubernetesClient(step, context);
     await updateClusterInfo(api, step.certificate);
     // The controller-manager updates this ConfigMap in every namespace, but possibly only after the pods have

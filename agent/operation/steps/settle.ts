@@ -1,7 +1,8 @@
 import { Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
+import { scaledDelayMs } from '../../../core/time-scale.ts';
+import { isReadConfirmedByQuorum, MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
 import { createPeerMemberClient, whyNotServing } from '../../etcd/other-member.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
@@ -10,6 +11,10 @@ const settledWithinMs = 90_000;
  * How long a rollback waits for the members. It then continues anyway, so a dead member delays it by at most this long.
  */
 const undoneWithinMs = 30_000;
+/** How long the remaining members get once a quorum serves. */
+const othersWithinMs = scaledDelayMs(20_000);
+/** Long enough for an election. */
+const ownWithinMs = 5_000;
 const pollEveryMs = 150;
 const answerWithinMs = 2_000;
 
@@ -18,9 +23,10 @@ const answerWithinMs = 2_000;
  * healthy before the next stop.
  */
 export const waitForMembersStep: StepDriver<'settle'> = {
-  apply: async ({ endpoints }, context) => {
+  apply: async ({ endpoints, quorum }, context) => {
+    if (quorum !== undefined) return await waitForQuorum(endpoints, quorum, context);
     const why = await waitUntilMembersServe(endpoints, context, settledWithinMs);
-    if (why === undefined) return;
+    if (why === undefined) return undefined;
     throw new Failure({
       reason: 'members-not-healthy',
       what: `the members are not all ready within ${settledWithinMs / 1000} s`,
@@ -49,6 +55,62 @@ export const waitForMembersStep: StepDriver<'settle'> = {
     }
   },
 };
+
+/** Waits for a quorum, and briefly for the other members. @returns a warning that names those that stay out. */
+async function waitForQuorum(
+  endpoints: StepOfKind<'settle'>['endpoints'],
+  { size, including }: NonNullable<StepOfKind<'settle'>['quorum']>,
+  { etcd, node, progress, signal }: StepContext,
+): Promise<{ readonly warning: string } | undefined> {
+  let enoughSinceMs: number | undefined;
+  return await pollUntil({ timeoutMs: settledWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
+    const out = await findMembersOut(endpoints, await etcd());
+    if (out.length === 0) return undefined;
+    const why = out.map((each) => `${each.name} ${each.why}`).join('; ');
+    const isEnough = endpoints.length - out.length >= size && !out.some(({ name }) => including.includes(name));
+    enoughSinceMs = isEnough ? (enoughSinceMs ?? performance.now()) : undefined;
+    if (enoughSinceMs !== undefined && (hasTimedOut() || performance.now() - enoughSinceMs > othersWithinMs))
+      return { warning: `quorum is back, but ${why}; to repair the rest: kubectl etcd doctor` };
+    if (hasTimedOut())
+      throw new Failure({
+        reason: 'members-not-healthy',
+        what: `too few members are ready within ${settledWithinMs / 1000} s`,
+        node,
+        why,
+        next: 'see how to bring them back: kubectl etcd doctor',
+      });
+    progress(`waiting for the members: ${why}`);
+    return keepPolling;
+  });
+}
+
+/** The members that don't serve, or that aren't in the largest group of serving members with the same member list. */
+async function findMembersOut(endpoints: StepOfKind<'settle'>['endpoints'], own: MemberEndpoint) {
+  const asked = await Promise.all(
+    endpoints.map(async ({ name, url }) => {
+      const why = await whyNotServing(url, own);
+      const ids = why === undefined ? await idsListed(createPeerMemberClient(url, own)) : undefined;
+      return { name, why: why ?? (ids === undefined ? 'does not list its members' : undefined), list: ids?.join() };
+    }),
+  );
+  const groups = Map.groupBy(
+    asked.filter(({ why }) => why === undefined),
+    ({ list }) => list,
+  );
+  const [largest = []] = [...groups.values()].sort((one, other) => other.length - one.length);
+  return asked
+    .filter((each) => !largest.includes(each))
+    .map(({ name, why = 'has a different member list: it may have its own cluster' }) => ({ name, why }));
+}
+
+/** Whether this node's member fails to confirm a read for several seconds. */
+export async function isOwnMemberOut({ etcd, signal }: Pick<StepContext, 'etcd' | 'signal'>): Promise<boolean> {
+  return await pollUntil({ timeoutMs: ownWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
+    using client = new MemberClient(await etcd());
+    if (await client.confirmRead(answerWithinMs).then(isReadConfirmedByQuorum, () => false)) return false;
+    return hasTimedOut() ? true : keepPolling;
+  });
+}
 
 /** @returns undefined as soon as all members serve; on timeout, which member doesn't and why. */
 export async function waitUntilMembersServe(

@@ -4,6 +4,7 @@ import { waitForApiServerReady } from '../../api-server/ask-api-server.ts';
 import { withEtcdServers } from '../../api-server/etcd-servers.ts';
 import { withLongerStartupProbe } from '../../config-files/edit-probe.ts';
 import { createEtcdFlagEditor } from '../../control/etcd-configuration.ts';
+import { isOwnMemberOut } from './settle.ts';
 import type { StepDriver } from './step.ts';
 import { waitForHttp } from './until-serves.ts';
 
@@ -22,6 +23,7 @@ export const startWorkloadsStep: StepDriver<'start'> = {
     const { workloads, apiServer, servesAt } = step;
     await Promise.all(workloads.map((each) => context.control(each).start({ ...context, edit: editOf(each, step) })));
     if (servesAt !== undefined) await waitForHttp(servesAt, context);
+    if (step.unlessMemberIsOut === true && (await isOwnMemberOut(context))) return;
     if (apiServer !== undefined) await waitForApiServerReady(apiServer, context);
   },
 

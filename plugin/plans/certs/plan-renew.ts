@@ -52,6 +52,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
     createdAt: now.toISOString(),
     by,
     nodes: takesPart,
+    ...(rolling ? {} : { beganWithoutQuorum: true }),
     phases: [
       ...preparePhases(nodes),
       ...(rolling ? stillSpare(nodes, seen) : []),
@@ -62,7 +63,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
         mutatingPhaseOptions,
       ),
       ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen)),
-      ...(rolling || willServe(facts, nodes, seen) ? publish(nodes) : []),
+      ...(rolling || willServe(facts, nodes, seen) ? publish(nodes, rolling) : []),
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
       ...renewalFollowUps(facts, nodes),
@@ -102,18 +103,29 @@ function onEach(nodes: readonly NodeRenewal[], stepsOf: (renewed: NodeRenewal) =
   return nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
 }
 
-function publish(nodes: readonly NodeRenewal[]): Phase[] {
+/** Uses the first API server. If the cluster was down, any node's member may stay out, so every node tries. */
+function publish(nodes: readonly NodeRenewal[], rolling: boolean): Phase[] {
   const certificate = extendedKubernetesCa(nodes);
-  const { node, apiServer } = nodes.find(({ nodeState }) => nodeState.apiServer !== undefined)?.nodeState ?? {};
-  if (certificate === undefined || node === undefined || apiServer === undefined) return [];
-  const does = { kind: 'publish-authority', apiServer, certificate } as const;
-  return [createPhase('publish', 'put the extended CA into cluster-info', [{ node, does }], mutatingPhaseOptions)];
+  if (certificate === undefined) return [];
+  const steps = onEach(nodes, (renewed) => {
+    const { apiServer } = renewed.nodeState;
+    const mayBeOut = !rolling && hasEtcd(renewed) ? { unlessMemberIsOut: true } : {};
+    return apiServer === undefined ? [] : [{ kind: 'publish-authority', apiServer, certificate, ...mayBeOut }];
+  });
+  const options = { ...mutatingPhaseOptions, ...(rolling ? {} : { inTurn: true }) };
+  return [
+    createPhase('publish', 'put the extended CA into cluster-info', rolling ? steps.slice(0, 1) : steps, options),
+  ];
 }
 
 /** Whether enough members are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
-function willServe({ inspection }: RenewPlanInput, nodes: readonly NodeRenewal[], seen: ClusterFacts): boolean {
+function willServe(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: ClusterFacts): boolean {
+  return nodes.filter(hasEtcd).length >= votersNeeded(facts, seen);
+}
+
+function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {
   const withEtcd = inspection.nodes.length - apiServerNodes(inspection).length;
-  return nodes.filter(hasEtcd).length >= (seen.main === undefined ? Math.floor(withEtcd / 2) + 1 : seen.needed);
+  return seen.main === undefined ? Math.floor(withEtcd / 2) + 1 : seen.needed;
 }
 
 /**
@@ -182,7 +194,10 @@ function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: C
   const { id, all } = facts;
   const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(nodes, stepsOf);
   const serves = willServe(facts, nodes, seen);
-  const endpoints = endpointsOf(nodes, seen);
+  // A member may be down for another reason too. That must not fail a renewal that brings the cluster back.
+  const including = seen.members.filter(({ standing }) => standing === 'voting').map(({ name }) => name);
+  const quorum = { size: votersNeeded(facts, seen), including };
+  const settle: Step = { kind: 'settle', endpoints: endpointsOf(nodes, seen), quorum };
   return [
     createPhase(
       'exchange',
@@ -200,8 +215,8 @@ function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: C
       ? [
           createPhase(
             'settle',
-            'wait until the members are ready',
-            nodes.slice(0, 1).map(({ node }) => ({ node: node.name, does: { kind: 'settle', endpoints } })),
+            'wait until a quorum is ready, and briefly for the other members',
+            nodes.slice(0, 1).map(({ node }) => ({ node: node.name, does: settle })),
             mutatingPhaseOptions,
           ),
         ]
@@ -209,7 +224,9 @@ function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: C
     createPhase(
       'start-api-server',
       'API servers',
-      each((renewed) => workloadStartSteps(id, renewed, isApiServer, serves ? 'wait' : undefined)),
+      each((renewed) =>
+        workloadStartSteps(id, renewed, isApiServer, serves ? 'wait unless its member is out' : undefined),
+      ),
       mutatingPhaseOptions,
     ),
     createPhase(

@@ -44,12 +44,14 @@ export function workloadStartSteps(
   id: string,
   renewed: NodeRenewal,
   which: (workload: Workload) => boolean,
-  wait?: 'wait',
+  wait?: 'wait' | 'wait unless its member is out',
 ): Step[] {
   const workloads = restarted(id, renewed).filter(which);
   if (workloads.length === 0) return [];
-  const { apiServer } = renewed.nodeState;
-  return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
+  const { apiServer, etcd } = renewed.nodeState;
+  if (wait === undefined || apiServer === undefined) return [{ kind: 'start', workloads }];
+  const mayBeOut = wait !== 'wait' && etcd !== undefined;
+  return [{ kind: 'start', workloads, apiServer, ...(mayBeOut ? { unlessMemberIsOut: true } : {}) }];
 }
 
 /** The workloads to restart. The controller-manager and scheduler read their kubeconfigs only at startup. */

@@ -4,9 +4,12 @@
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { waitForMembersStep } from '../../../../agent/operation/steps/settle.ts';
+import { isOwnMemberOut, waitForMembersStep } from '../../../../agent/operation/steps/settle.ts';
+import { startWorkloadsStep } from '../../../../agent/operation/steps/start.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
+import { scaledDelayMs } from '../../../../core/time-scale.ts';
+import { testAll } from '../../../local/tier.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
 
 let cluster: ThreeEtcds;
@@ -71,4 +74,30 @@ test('keeps waiting for a wiped member that serves its own cluster at the same a
   await cluster.kill('n3');
   cluster.launch('n3');
   expect(await ended).toBe('ended');
+}, 60_000);
+
+testAll(
+  'with a quorum as its goal, waits for a member that served before',
+  async () => {
+    await cluster.kill('n3');
+    const ended = waitForMembersStep.apply(step({ quorum: { size: 2, including: ['n3'] } }), context());
+    const afterGraceMs = scaledDelayMs(20_000) + 4_000;
+    expect(await Promise.race([ended, sleep(afterGraceMs, 'waits')])).toBe('waits');
+    cluster.launch('n3');
+    expect(await ended).toBeUndefined();
+  },
+  60_000,
+);
+
+test('with a quorum as its goal, names the member that stays out, and skips the API server on its node', async () => {
+  await cluster.kill('n1');
+  const apiServer = { url: cluster.place('n1').clientUrl };
+  const [settled] = await Promise.all([
+    waitForMembersStep.apply(step({ quorum: { size: 2, including: [] } }), context()),
+    startWorkloadsStep.apply({ kind: 'start', workloads: [], apiServer, unlessMemberIsOut: true }, context()),
+  ]);
+  expect(settled).toEqual({ warning: expect.stringMatching(/^quorum is back, but n1 does not answer/) });
+  cluster.launch('n1');
+  await cluster.untilHealthy('n1');
+  expect(await isOwnMemberOut(context())).toBe(false);
 }, 60_000);

@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
-import { plan as planSchema, type Plan } from '../../../../core/operation/plan.ts';
+import { allSteps, plan as planSchema, type Plan } from '../../../../core/operation/plan.ts';
 import * as v from 'valibot';
 import type { Inspection } from '../../../../plugin/inspect/inspection.ts';
 import { planRenew } from '../../../../plugin/plans/certs/plan-renew.ts';
@@ -149,6 +149,20 @@ describe('without a quorum', () => {
     expect(made.aftermath).toEqual([
       expect.objectContaining({ next: 'when it is back: kubectl etcd certs renew cp3' }),
     ]);
+  });
+
+  test.each([
+    ['three members', 3, 2],
+    ['five members', 5, 3],
+  ])('needs only a quorum of %s, and no API server whose member stays out', (_, count, size) => {
+    const steps = allSteps(plan(Array.from({ length: count }, () => exits('x509')))).map(({ does }) => does);
+    expect(steps.filter(({ kind }) => kind === 'settle')).toMatchObject([{ quorum: { size, including: [] } }]);
+    const waits = steps.flatMap((does) => (does.kind === 'start' && does.apiServer !== undefined ? [does] : []));
+    expect(waits.map(({ unlessMemberIsOut }) => unlessMemberIsOut)).toEqual(Array(count).fill(true));
+  });
+
+  test('records that it began without a quorum, unlike a rolling renewal', () => {
+    expect([plan(expired), plan()].map(({ beganWithoutQuorum }) => beganWithoutQuorum)).toEqual([true, undefined]);
   });
 
   test("doesn't wait for etcd if too few nodes are renewed to form a quorum", () => {
