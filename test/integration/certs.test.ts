@@ -160,6 +160,29 @@ testAll(
   120_000,
 );
 
+testAll(
+  'refuses to roll back an interrupted renewal that has brought the cluster back',
+  async () => {
+    for (const name of names) await cluster.killEtcd(name);
+    for (const name of names) renewIn(join(cluster.member(name).directory, 'pki'), Date.now() - yearMs - 60_000);
+    const ran = await runPlugin(['certs', 'renew', ...agreed], {
+      environment: { ...cluster.environment, ...pluginCoordinates },
+      meanwhile: (child) =>
+        child.stderr?.on('data', (chunk: Buffer) => /settle on/.test(chunk.toString()) && child.kill('SIGKILL')),
+    });
+    expect(ran.signal).toBe('SIGKILL');
+    etcdctl('put', '/back', 'v');
+    const doctor = (await plugin('doctor')).stdout;
+    expect(doctor).toMatch(/not possible now: kubectl etcd operation rollback/);
+    const [id = ''] = /\bc-\w{5}\b/.exec(doctor) ?? [];
+    const refused = await plugin('operation', 'rollback', id, ...agreed);
+    expect(refused).toMatchObject({ code: 5, stderr: expect.stringContaining('would take the cluster down again') });
+    expectCode(await plugin('operation', 'rollback', id, '--force', '--dry-run'), 0);
+    expectCode(await plugin('operation', 'resume', id), 0);
+  },
+  120_000,
+);
+
 test('changes nothing if one node lacks the CA key', async () => {
   const before = names.map((node) => ({ serial: serial(node), mode: statSync(file(node, 'server.crt')).mode }));
   // Delete the key no later than when the plan is shown.

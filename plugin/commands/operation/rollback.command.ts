@@ -14,12 +14,12 @@ export const rollback = defineCommand({
     '--dry-run': 'Only check that this is possible',
     ...consentFlags,
     ...deadNodesFlag('Roll back without these nodes, which are powered off for good'),
-    '--force': 'Roll back although an API server has served the new data; its writes are lost',
+    '--force': 'Roll back even if that loses writes, or takes the cluster down again',
   },
   examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
   exits: {
     done: 'rolled back',
-    refused: 'refused, because it is closed, a node does not answer, or the new data was served',
+    refused: 'refused, because it is closed, a node does not answer, the new data was served, or quorum would be lost',
     resumable: 'interrupted half-way; run it again to continue',
   },
   run: async (

@@ -4,6 +4,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { fetchCoordinatorCandidates, chooseCoordinator } from '../coordination/candidates.ts';
 import type { PlanFlags } from '../confirm-and-run.ts';
+import { inspectForOperation } from '../inspect-for-operation.ts';
 import { getOperationKindMessages } from '../kinds.ts';
 import { rollBackAndCloseOperation } from '../run-operation.ts';
 import { openOperationOnAgents, startRollback } from '../session.ts';
@@ -18,6 +19,7 @@ import {
 import type { MergedOperation } from './gather.ts';
 import { nodesLeftStopped } from './left-stopped.ts';
 import { skippableUnreachableNodes, nodesNeededToRollBack } from './needed-nodes.ts';
+import { assertRollbackKeepsQuorum } from './revived.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
 
 /** `operation rollback`: restores the previous state, unless an API server may have served the new data. Nodes in `--dead` can be rolled back later. */
@@ -31,6 +33,7 @@ export async function runRollback(
   const { reach } = before;
   const { plan } = before.found;
   const silent = assertCanRollBack(before.found, flags, dead);
+  if (flags.force !== true) await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(reach, signal));
   if (flags.dryRun === true) {
     terminal.print(`${id} can be rolled back.\n`);
     return exitCode.done;

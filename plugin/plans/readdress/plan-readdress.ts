@@ -45,6 +45,7 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
     by,
     nodes: changes.map(({ node }) => node.name).sort(),
     ...omitUndefined({ leftOut: recovered?.leftOut }),
+    ...(recovery === undefined && facts.serving.length === 0 ? { beganWithoutQuorum: true } : {}),
     phases: phases.filter(({ steps }) => steps.length > 0),
     aftermath: [...(recovered?.aftermath ?? []), ...aftermathOf(facts)],
   };
