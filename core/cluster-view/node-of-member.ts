@@ -1,7 +1,18 @@
 /** Finds the node that runs a listed member. Pure. */
-import type { KnownMember, NodeObservation } from './account.ts';
+import type { EtcdObservation, KnownMember, NodeObservation } from './account.ts';
 
-type NodeIdentity = Omit<NodeObservation, 'etcd'>;
+type MemberList = readonly Pick<KnownMember, 'id' | 'name'>[];
+
+/** The parts of an account that tie a member to a node. */
+export interface NodeIdentity extends Pick<NodeObservation, 'node' | 'name' | 'peerUrls' | 'addresses'> {
+  readonly etcd?: { readonly state: EtcdObservation['state']; readonly members?: MemberList } | undefined;
+  readonly data?: { readonly own?: StoredIdentity | undefined } | undefined;
+}
+
+interface StoredIdentity {
+  readonly memberId?: string | undefined;
+  readonly members?: readonly KnownMember[] | undefined;
+}
 
 export interface NodeAddresses {
   readonly name: string;
@@ -10,28 +21,89 @@ export interface NodeAddresses {
 }
 
 /**
- * The node that matches the member, trying the most reliable criterion first: peer URL, etcd name, node name, address,
- * the member ID in a node's data.
- * Undefined if no node or several nodes match.
+ * The node that matches the member. Undefined if no node or several nodes match.
+ * @param options.mayGuess set to false if a wrong match is worse than none. A restore that wrongly places a member on a
+ * restored node overlooks a voter of the old cluster.
  */
-export function nodeOfMember(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
-  const fitting = (fits: (account: NodeIdentity) => boolean) =>
-    singleOrUndefined(accounts.filter(fits).map(({ node }) => node));
+export function nodeOfMember(
+  member: KnownMember,
+  accounts: readonly NodeIdentity[],
+  { mayGuess = true }: { readonly mayGuess?: boolean } = {},
+): string | undefined {
+  const node = member.name === '' ? nodeOfNamelessMember(member, accounts) : nodeOfNamedMember(member, accounts);
+  return node ?? (mayGuess ? guessNode(member, accounts) : undefined);
+}
+
+/** Names come before URLs, because a machine that has moved may have taken over another member's address. */
+function nodeOfNamedMember(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  const configured = accounts.filter(({ name }) => name === member.name);
+  const byName = onlyNode(configured) ?? onlyNode(accounts.filter(({ node }) => node === member.name));
+  const byLocation = nodeWithPeerUrl(member, accounts) ?? nodeAtAddress(member, accounts);
+  // A running copy publishes its own name under the original's ID, so a name that is listed twice is weak evidence.
+  return configured.length > 0 && isNameListedTwice(member, accounts) ? (byLocation ?? byName) : (byName ?? byLocation);
+}
+
+/** A member has no name before its first start, and a stored list may also lack the names of members that joined. */
+function nodeOfNamelessMember(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  const [byAddress, byData] = [nodeAtAddress(member, accounts), nodeWithData(member, accounts)];
+  const withoutId = accounts.filter(({ data }) => data?.own?.memberId === undefined);
+  // Data may be a copy, so the address normally wins. After a swap of addresses, one node has the member's data and
+  // peer URL, and the node at its address has other data.
+  const hasMoved =
+    byData !== undefined &&
+    byData === nodeWithPeerUrl(member, accounts) &&
+    withoutId.every(({ node }) => node !== byAddress);
+  return hasMoved ? byData : (byAddress ?? byData ?? nodeWithPeerUrl(member, withoutId));
+}
+
+/**
+ * Accepts weaker evidence: the peer URL of a node that has another member's data, a client URL, an address that is
+ * shared or has an etcd on another port, or data on a node with another name.
+ */
+function guessNode(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  // The node of a member that has never started may not be configured for it yet.
+  const possible = accounts.filter((account) => member.name === '' || !usesOtherPort(member, account));
   return (
-    fitting(({ peerUrls = [] }) => peerUrls.some((url) => member.peerUrls.includes(url))) ??
-    (member.name === '' ? undefined : fitting(({ name }) => name === member.name)) ??
-    fitting(({ node }) => node === member.name) ??
-    nodeByAddress(
-      member,
-      accounts
-        .filter(({ peerUrls }) => !isMemberOfOtherEtcd(member, peerUrls))
-        .map(({ node: name, addresses = [] }) => ({ name, addresses })),
-    ) ??
-    fitting(
-      ({ data, name }) =>
-        data?.own?.memberId === member.id && data.own.members?.some((each) => each.name === name) !== true,
-    )
+    nodeWithPeerUrl(member, accounts) ??
+    nodeByAddress(member, possible.map(addressesOf)) ??
+    nodeWithData(member, accounts)
   );
+}
+
+function isNameListedTwice({ id, name }: KnownMember, accounts: readonly NodeIdentity[]): boolean {
+  return accounts
+    .flatMap(({ etcd, data }): MemberList[] => [etcd?.members ?? [], data?.own?.members ?? []])
+    .map((members) => members.filter((each) => each.name === name))
+    .some((namesakes) => namesakes.length > 1 && namesakes.some((each) => each.id === id));
+}
+
+function nodeWithPeerUrl(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  return onlyNode(accounts.filter(({ peerUrls = [] }) => peerUrls.some((url) => member.peerUrls.includes(url))));
+}
+
+function nodeAtAddress(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  const found = nodeByAddress({ peerUrls: member.peerUrls }, accounts.map(addressesOf));
+  return onlyNode(accounts.filter((account) => account.node === found && !usesOtherPort(member, account)));
+}
+
+/** The node that holds this member's data, unless it is a copy: the node is fenced, or listed under its own name. */
+function nodeWithData({ id }: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  return onlyNode(
+    accounts.filter(
+      ({ data, etcd, name }) =>
+        data?.own?.memberId === id &&
+        etcd?.state !== 'left-out' &&
+        data.own.members?.some((each) => each.name === name) !== true,
+    ),
+  );
+}
+
+/** Whether the node's etcd has another peer port than the member. They are then two members, even on one machine. */
+function usesOtherPort(member: KnownMember, { peerUrls = [] }: NodeIdentity): boolean {
+  const pairs = peerUrls.flatMap((own) => member.peerUrls.map((listed) => [URL.parse(own), URL.parse(listed)]));
+  const onOneHost = pairs.filter(([own, listed]) => own?.hostname === listed?.hostname);
+  const compared = onOneHost.length > 0 ? onOneHost : pairs;
+  return peerUrls.length > 0 && compared.every(([own, listed]) => own?.port !== listed?.port);
 }
 
 /** The node whose member's data this node has, as on a cloned machine. Two voters with one ID can elect two leaders. */
@@ -45,20 +117,9 @@ export function findCloneSourceNode(
   const hasOwnEntry = members.some((each) => each !== listed && each.name === name);
   // A running copy publishes its own name under the other's ID, so a matching name proves nothing if it is there twice.
   if (listed.name === name && !hasOwnEntry) return undefined;
-  const owner = nodeOfMember(listed, accounts);
+  // This node's name and data are in question, so the peer URL comes first.
+  const owner = nodeWithPeerUrl(listed, accounts) ?? nodeOfMember(listed, accounts);
   return owner === node ? undefined : (owner ?? (hasOwnEntry ? listed.id : undefined));
-}
-
-/**
- * Whether a member that has run is a different etcd from the one with these peer URLs, even if they share an address.
- * A node's etcd says nothing about a member that listens on another port.
- */
-export function isMemberOfOtherEtcd(
-  member: Pick<KnownMember, 'name' | 'peerUrls'>,
-  peerUrls: readonly string[] = [],
-): boolean {
-  const ports = peerUrls.map((url) => URL.parse(url)?.port);
-  return member.name !== '' && ports.length > 0 && !member.peerUrls.some((url) => ports.includes(URL.parse(url)?.port));
 }
 
 /** The only node whose name or address appears in the member's URLs. */
@@ -70,11 +131,15 @@ export function nodeByAddress(
   const fitting = nodes.filter(({ name, addresses }) =>
     [name, ...addresses].some((one) => hosts.has(normalHost(one) ?? '')),
   );
-  return singleOrUndefined(fitting.map(({ name }) => name));
+  return fitting.length === 1 ? fitting[0]?.name : undefined;
 }
 
-export function singleOrUndefined(found: readonly string[]): string | undefined {
-  return found.length === 1 ? found[0] : undefined;
+function onlyNode(accounts: readonly NodeIdentity[]): string | undefined {
+  return accounts.length === 1 ? accounts[0]?.node : undefined;
+}
+
+function addressesOf({ node, addresses = [] }: NodeIdentity): NodeAddresses {
+  return { name: node, addresses };
 }
 
 function hostOfUrl(url: string): string | undefined {

@@ -1,7 +1,7 @@
-import { nodeByAddress, type NodeAddresses, nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
+import { type NodeAddresses, nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 
-export { nodeByAddress, type NodeAddresses };
+export type { NodeAddresses };
 
 /** Maps member IDs to nodes. The agent that answered knows its own member. */
 export function mapMembersToNodes(
@@ -12,7 +12,8 @@ export function mapMembersToNodes(
   const joined = new Map<string, string>();
   const known = nodes.map(({ name: node, addresses }) => {
     const { name, peerUrls } = agentReports.get(node)?.etcd ?? {};
-    return { node, addresses, name, peerUrls };
+    const etcd = node === reply.node ? ({ state: 'answering', members: reply.members } as const) : undefined;
+    return { node, addresses, name, peerUrls, etcd };
   });
   const isLocal = reply.isRemote !== true && nodes.some(({ name }) => name === reply.node);
   for (const member of reply.members) {

@@ -2,16 +2,21 @@
  * Chooses the nodes to restore. Other nodes may be left out only if they can't form a quorum of the old cluster, or if
  * the user declares them dead. Pure.
  */
-import { singleOrUndefined } from '../../../core/cluster-view/node-of-member.ts';
 import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { hostAndPort, hostOf } from '../../../core/url.ts';
-import { nodeByAddress, type NodeAddresses } from '../../inspect/join-nodes.ts';
 import type { PresumedDeadNode } from '../../operation/planning.ts';
-import type { UnverifiedMember, UnverifiedMemberList } from './member-hints.ts';
+import {
+  membersElsewhere,
+  oldMemberLists,
+  placeMember,
+  votersIn,
+  type OldMember,
+  type OldMemberList,
+  type OldMembersInput,
+} from './old-members.ts';
 
 /** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead are restored. */
 export interface NodeSelectionFlags {
@@ -36,32 +41,10 @@ export interface NodeSelection {
   readonly refusals: readonly Failure[];
 }
 
-/** A member of the old cluster. `on` is the name of its node; if it has none, its own name or else its ID. */
-interface OldMember {
-  readonly id: string;
-  readonly name: string;
-  readonly on: string;
-  readonly isOnNode: boolean;
-  readonly votes: boolean;
-  readonly peerUrls: readonly string[];
-}
-
-/** One account of the old cluster's members. `source` is set if it is only a hint. */
-interface View {
-  readonly members: readonly OldMember[];
-  readonly source?: string;
-}
-
 /** The results of the inspection. */
-export interface NodeSelectionInput {
-  /** The nodes of the installation. */
-  readonly known: readonly NodeAddresses[];
-  /** The states of the nodes whose agents answer. */
-  readonly nodeStates: readonly NodeState[];
+export interface NodeSelectionInput extends OldMembersInput {
   /** The member list with each member's status; empty if no member answered. */
   readonly live?: readonly MemberWithStatus[];
-  /** Used only if no member has a complete list, or if they are newer than every member's data. */
-  readonly hints?: readonly UnverifiedMemberList[];
 }
 
 /** @throws {Failure} `wrong-usage`, exit code 2. */
@@ -78,8 +61,7 @@ export function selectNodes(
   { known, nodeStates, live = [], hints = [] }: NodeSelectionInput,
 ): NodeSelection {
   const names = known.map(({ name }) => name);
-  const placed = placing(known, nodeStates);
-  const views = viewsOf({ known, nodeStates, hints }, placed);
+  const views = oldMemberLists({ known, nodeStates, hints });
   const listed = views.flatMap(({ members }) => members);
   const withoutNode = listed.flatMap(({ on, isOnNode }) => (isOnNode ? [] : [on]));
   assertKnown(asked.nodes ?? [], names);
@@ -106,32 +88,11 @@ export function selectNodes(
       ...left.flatMap((node) => answeringRefusal(answering.get(node), dead.has(node)) ?? []),
       ...live
         .filter(({ status, otherCluster }) => status !== undefined || otherCluster !== undefined)
-        .map((member) => ({ member, ...placed(member) }))
+        .map((member) => ({ member, ...placeMember(member, { known, nodeStates }) }))
         .filter(({ on }) => !nodes.has(on) && !answering.has(on))
         .map(({ member, on }) => etcdAnswersRefusal(member, on, dead.has(on))),
     ],
   };
-}
-
-/**
- * Hints may be outdated, so they count only towards a quorum. A member without a name or a matching address may be on a
- * node that was wiped and moved, so those count only if they outnumber the nodes without a member.
- */
-function membersElsewhere(
-  views: readonly View[],
-  { names, dead }: { readonly names: readonly string[]; readonly dead: ReadonlySet<string> },
-): OldMember[] {
-  const lists = views.filter(({ source }) => source === undefined).map(({ members }) => members);
-  const accounted = new Set(lists.flat().flatMap(({ id, on, isOnNode }) => (isOnNode || dead.has(on) ? [id] : [])));
-  const found = lists.flatMap((members) => {
-    const unplaced = members.filter(({ id }) => !accounted.has(id));
-    const nameless = unplaced.filter(({ name, votes }) => name === '' && votes);
-    const vacant = names.filter((node) => members.every(({ on }) => on !== node));
-    return [...(nameless.length > vacant.length ? nameless : []), ...unplaced.filter(({ name }) => name !== '')];
-  });
-  // If only some lists have a member's name, keep an entry that has it.
-  const namedLast = found.toSorted((one, other) => Number(one.name !== '') - Number(other.name !== ''));
-  return [...new Map(namedLast.map((member) => [member.id, member])).values()];
 }
 
 function silentNodes(names: readonly string[], members: readonly OldMember[]): PresumedDeadNode[] {
@@ -152,85 +113,8 @@ function mayFormQuorum(
   return left.length >= quorumSize(members.length);
 }
 
-/**
- * Finds a member's node from the agents' reports, else by name, else by address, else by the ID in a node's data. A
- * stored member list may lack names, and its addresses are out of date if the machines have moved.
- */
-function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState[]) {
-  const nodeOfName = new Map(
-    nodeStates.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
-  );
-  const names = new Set(known.map(({ name }) => name));
-  const withoutId = nodeStates.filter(({ raft }) => raft === undefined);
-  const byUrl = (urls: readonly string[], among = nodeStates) =>
-    singleOrUndefined(
-      among.filter(({ etcd }) => etcd?.peerUrls.some((url) => urls.includes(url))).map(({ node }) => node),
-    );
-  const byAddress = (peerUrls: readonly string[]) => {
-    const node = nodeByAddress({ clientUrls: [], peerUrls }, known);
-    const own = nodeStates.find((each) => each.node === node)?.etcd?.peerUrls ?? [];
-    return isOtherPort(own, peerUrls) ? undefined : node;
-  };
-  return ({ id, name, peerUrls, learner }: UnverifiedMember): OldMember => {
-    const node =
-      (name === '' ? undefined : nodeOfName.get(name)) ??
-      (names.has(name) ? name : undefined) ??
-      // Without a name, the ID in a node's data is better evidence than a URL in its configuration.
-      (name === '' ? undefined : byUrl(peerUrls)) ??
-      byAddress(peerUrls) ??
-      (name === '' ? (nodeWithData(id, nodeStates) ?? byUrl(peerUrls, withoutId)) : undefined);
-    return { id, name, on: node ?? (name || id), isOnNode: node !== undefined, votes: learner !== true, peerUrls };
-  };
-}
-
-/** Whether the URLs share a host but no port, and so belong to two members on one machine. */
-function isOtherPort(one: readonly string[], other: readonly string[]): boolean {
-  const share = (part: (url: string) => string) =>
-    one.some((url) => other.some((each) => URL.canParse(url) && URL.canParse(each) && part(url) === part(each)));
-  return share(hostOf) && !share(hostAndPort);
-}
-
-/** The node that holds this member's data, unless it is a copy: the node is fenced, or listed as another member. */
-function nodeWithData(id: string, nodeStates: readonly NodeState[]): string | undefined {
-  const holders = nodeStates.filter(
-    ({ raft, fencedBy, members = [], etcd }) =>
-      raft?.memberId === id && fencedBy === undefined && members.every(({ name }) => name !== etcd?.name),
-  );
-  return singleOrUndefined(holders.map(({ node }) => node));
-}
-
-/**
- * The old cluster's member list according to each member. The lists may differ, and the left-out members must not form
- * a quorum in any of them. If there is no list, every node counts as a member, and so do the members in any hint that
- * has more voters than there are nodes. A smaller hint may just have the old names of the same nodes.
- */
-function viewsOf({ known, nodeStates, hints = [] }: NodeSelectionInput, placed: ReturnType<typeof placing>): View[] {
-  const views = nodeStates
-    // A fenced node's member list is from an earlier cluster.
-    .filter(({ fencedBy }) => fencedBy === undefined)
-    .flatMap(({ members }) =>
-      members === undefined || members.length === 0 ? [] : [{ members: members.map(placed) }],
-    );
-  const larger = (among: readonly UnverifiedMemberList[]) =>
-    among
-      .map(({ source, members }) => ({ source, members: members.map(placed) }))
-      .filter((view) => votersIn(view).length > known.length);
-  // kubeadm's first node founds a new cluster when its data is lost. Its list then says nothing about the old one.
-  const isNewer = ({ revision = 0 }: UnverifiedMemberList) =>
-    nodeStates.every(({ raft }) => (raft?.revision ?? 0) < revision);
-  if (views.length > 0) return [...views, ...larger(hints.filter(isNewer))];
-  return [
-    { members: known.map(({ name }) => ({ id: name, name, on: name, isOnNode: true, votes: true, peerUrls: [] })) },
-    ...larger(hints),
-  ];
-}
-
-function votersIn({ members }: View): string[] {
-  return members.filter(({ votes }) => votes).map(({ on }) => on);
-}
-
 function quorumRefusals(
-  views: readonly View[],
+  views: readonly OldMemberList[],
   part: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
 ): Failure[] {
   const view = views.find((each) => mayFormQuorum(votersIn(each), part));

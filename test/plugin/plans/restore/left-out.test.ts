@@ -271,3 +271,62 @@ test('finds the nodes of nameless members by their peer URLs, if their data is d
   const nodeStates = all.map((name) => ({ ...nodeStateOf(name, { members }), raft: undefined }));
   expect(selectNodes({ nodes: undefined, dead: [] }, { known, nodeStates }).refusals).toEqual([]);
 });
+
+describe('restoring on cp1 alone, while cp2 and cp3 may still have a quorum', () => {
+  const url = (host: number, port = 2380) => `https://10.0.0.${host}:${port}`;
+  const raftOf = (memberId: string) =>
+    ({ clusterId: 'c1', memberId, revision: 1, source: 'disk', commitIndex: 1, appliedIndex: 1 }) as const;
+  interface Story {
+    /** The names in the member list. */
+    readonly listed: readonly [string, string, string];
+    /** The peer URL of the second member, if it isn't at cp2's address. */
+    readonly secondUrl?: string;
+    readonly cp1?: { readonly name?: string; readonly peerUrls?: string[]; readonly memberId?: string };
+    /** A fenced node, cp4, has the second member's data and peer URL. */
+    readonly hasFencedCopy?: boolean;
+  }
+
+  test.each<[what: string, story: Story]>([
+    ["cp1 has taken over cp2's peer URL", { listed: ['cp1', 'cp2', 'cp3'], cp1: { peerUrls: [url(2)] } }],
+    ['cp1 has the peer URL of a nameless member', { listed: ['cp1', '', ''], cp1: { peerUrls: [url(2)] } }],
+    [
+      "cp1 has a nameless member's old peer URL, but other data",
+      { listed: ['cp1', '', ''], secondUrl: url(9), cp1: { peerUrls: [url(9)], memberId: 'a001' } },
+    ],
+    ["a nameless member is on another port of cp1's address", { listed: ['cp1', '', ''], secondUrl: url(1, 2480) }],
+    ["cp1 has a copy of a nameless member's data", { listed: ['', '', ''], cp1: { memberId: 'a002' } }],
+    [
+      'cp1 has a copy of the data of a member on an unknown node',
+      { listed: ['a', 'b', 'c'], secondUrl: url(9), cp1: { memberId: 'a002' } },
+    ],
+    [
+      "a fenced node has a copy of a nameless member's data",
+      { listed: ['cp1', '', ''], secondUrl: url(9), hasFencedCopy: true },
+    ],
+    ['all members have the same name', { listed: ['default', 'default', 'default'], cp1: { name: 'default' } }],
+  ])('is refused if %s', (_, { listed, secondUrl = url(2), cp1 = {}, hasFencedCopy = false }) => {
+    const members = listed.map((name, at) => ({
+      id: `a00${at + 1}`,
+      name,
+      peerUrls: [at === 1 ? secondUrl : url(at + 1)],
+    }));
+    const stateOf = (node: string, { memberId, ...setup }: NonNullable<Story['cp1']>): NodeState => {
+      const state = nodeStateOf(node, { members, raft: memberId === undefined ? undefined : raftOf(memberId) });
+      return { ...state, etcd: state.etcd && { ...state.etcd, ...setup } };
+    };
+    const fenced = { ...stateOf('cp4', { memberId: 'a002', peerUrls: [secondUrl] }), fencedBy: 'r-2345' };
+    const nodeStates = [stateOf('cp1', cp1), ...(hasFencedCopy ? [fenced] : [])];
+    const { refusals } = selectNodes({ nodes: ['cp1'], dead: [] }, { known: knownNodes(names(4)), nodeStates });
+    expect(refusals.map(({ reason }) => reason)).toEqual(['left-out-quorum']);
+  });
+});
+
+test("doesn't count a member on a fenced node that only its etcd name identifies", () => {
+  const members = listOf(names(3)).map((each) => ({ ...each, name: `infra-${each.name}`, peerUrls: [] }));
+  const nodeStates = names(3).map((node): NodeState => {
+    const state = nodeStateOf(node, { members, fencedBy: node === 'cp1' ? undefined : 'r-2345' });
+    return { ...state, etcd: state.etcd && { ...state.etcd, name: `infra-${node}` } };
+  });
+  const part = selectNodes({ nodes: ['cp1'], dead: [] }, { known: knownNodes(names(3)), nodeStates });
+  expect(part).toMatchObject({ refusals: [], elsewhere: [] });
+});
