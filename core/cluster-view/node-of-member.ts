@@ -30,8 +30,9 @@ export function nodeOfMember(
   accounts: readonly NodeIdentity[],
   { mayGuess = true }: { readonly mayGuess?: boolean } = {},
 ): string | undefined {
+  const moved = mayGuess && member.name === '' ? guessMovedNode(member, accounts) : undefined;
   const node = member.name === '' ? nodeOfNamelessMember(member, accounts) : nodeOfNamedMember(member, accounts);
-  return node ?? (mayGuess ? guessNode(member, accounts) : undefined);
+  return moved ?? node ?? (mayGuess ? guessNode(member, accounts) : undefined);
 }
 
 /** Names come before URLs, because a machine that has moved may have taken over another member's address. */
@@ -45,15 +46,16 @@ function nodeOfNamedMember(member: KnownMember, accounts: readonly NodeIdentity[
 
 /** A member has no name before its first start, and a stored list may also lack the names of members that joined. */
 function nodeOfNamelessMember(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
-  const [byAddress, byData] = [nodeAtAddress(member, accounts), nodeWithData(member, accounts)];
   const withoutId = accounts.filter(({ data }) => data?.own?.memberId === undefined);
-  // Data may be a copy, so the address normally wins. After a swap of addresses, one node has the member's data and
-  // peer URL, and the node at its address has other data.
-  const hasMoved =
-    byData !== undefined &&
-    byData === nodeWithPeerUrl(member, accounts) &&
-    withoutId.every(({ node }) => node !== byAddress);
-  return hasMoved ? byData : (byAddress ?? byData ?? nodeWithPeerUrl(member, withoutId));
+  // The address comes first, because the data and the configuration may be copies.
+  return nodeAtAddress(member, accounts) ?? nodeWithData(member, accounts) ?? nodeWithPeerUrl(member, withoutId);
+}
+
+/** Guesses that a nameless member has moved: one node has its data and peer URL, and its address has other data. */
+function guessMovedNode(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+  const [byAddress, byData] = [nodeAtAddress(member, accounts), nodeWithData(member, accounts)];
+  const hasOtherData = accounts.some(({ node, data }) => node === byAddress && data?.own?.memberId !== undefined);
+  return hasOtherData && byData === nodeWithPeerUrl(member, accounts) ? byData : undefined;
 }
 
 /**

@@ -64,12 +64,6 @@ test.each<Row>([
     'cp2',
   ],
   [
-    'finds a nameless member by its ID if two nodes have swapped addresses',
-    member(''),
-    [node(1, { addresses: ['10.0.0.2'], ...holding('a1') }), node(2, { addresses: ['10.0.0.1'], ...holding('a2') })],
-    'cp2',
-  ],
-  [
     "prefers a silent node at a nameless member's address to data that may be a copy",
     member(''),
     [node(1, holding('a2')), silent(2)],
@@ -139,4 +133,13 @@ test('finds the source of a running copy that has published its own name', () =>
 test('finds the source of a copy by its peer URL if the member list has no names', () => {
   const copy = node(3, holding('a2', [member('')]));
   expect(findCloneSourceNode(copy, [node(2, moved), copy])).toBe('cp2');
+});
+
+test('only guesses that a nameless member has moved if two nodes have swapped addresses', () => {
+  const accounts = [
+    node(1, { addresses: ['10.0.0.2'], ...holding('a1') }),
+    node(2, { addresses: ['10.0.0.1'], ...holding('a2') }),
+  ];
+  expect(nodeOfMember(member(''), accounts)).toBe('cp2');
+  expect(nodeOfMember(member(''), accounts, { mayGuess: false })).toBe('cp1');
 });
