@@ -27,12 +27,12 @@ const replacedWithinMs = 45_000;
 
 /** `working` means only that the process stays up. */
 export async function processStateOf(
-  { runsAs, role }: ConfiguredComponent,
+  { runsAs, role, definition }: ConfiguredComponent,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
   const errorIn = role === 'etcd' ? lastErrorInLog : exitReasonFromLog;
   if (runsAs.by === 'static-pod') return await podState(runsAs, errorIn, host);
-  const found = await unitState(runsAs.unit, errorIn, host);
+  const found = await unitState({ unit: runsAs.unit, definition }, errorIn, host);
   // The unit may be a leftover, while something else runs the kubelet.
   const runsElsewhere =
     role === 'kubelet' && found.state === 'stopped' && (await findKubeletCommandLine(host.root)) !== undefined;
@@ -44,7 +44,7 @@ export function ageMs(time: string | undefined): number {
 }
 
 async function unitState(
-  unit: string,
+  { unit, definition }: { readonly unit: string; readonly definition: readonly string[] },
   errorIn: typeof exitReasonFromLog,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
@@ -59,8 +59,17 @@ async function unitState(
   if (isUp && ageMs(startedAt) > steadyAfterMs) return { ...common, state: 'working' };
   if (valueOf('Result') === 'success' && Number(valueOf('NRestarts') ?? 0) === 0)
     return { ...common, state: 'starting' };
-  const error = errorIn(await journalOf(unit, host, isUp ? Date.now() - 20_000 : 0));
+  const sinceMs = isUp ? Date.now() - 20_000 : 0;
+  const error = errorIn(await journalOf(unit, host, sinceMs));
+  // An error from before the last edit may have been corrected by it.
+  const editedMs = Math.max(...(await Promise.all(definition.map(async (file) => (await changedMs(file, host)) ?? 0))));
+  if (error !== undefined && editedMs > sinceMs && errorIn(await journalOf(unit, host, editedMs)) === undefined)
+    return { ...common, state: valueOf('ActiveState') === 'failed' ? 'stopped' : 'starting' };
   return { ...common, state: isUp && error === undefined ? 'starting' : 'exiting', ...omitUndefined({ error }) };
+}
+
+async function changedMs(file: string, { root }: HostNode): Promise<number | undefined> {
+  return (await stat(await root.here(file)).catch(() => undefined))?.ctimeMs;
 }
 
 async function journalOf(unit: string, { run }: HostWithCommandRunner, sinceMs: number): Promise<string[]> {
@@ -78,7 +87,7 @@ async function podState(
 ): Promise<ProcessState> {
   const { state, startedAt, lastError, exitCode } = await readContainerState(host.root, pod, errorIn);
   if (state === 'unknown') return { state };
-  const editedMs = (await stat(await host.root.here(pod.file)).catch(() => undefined))?.ctimeMs;
+  const editedMs = await changedMs(pod.file, host);
   if (state === 'running') {
     const hasPendingEdit = editedMs === undefined || editedMs > Date.parse(startedAt ?? '');
     return {

@@ -1,0 +1,29 @@
+import { expect, test } from '@jest/globals';
+import { processStateOf } from '../../../agent/control-plane/component-state.ts';
+import type { ConfiguredComponent } from '../../../agent/control-plane/components.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
+
+const config = '/var/lib/kubelet/config.yaml';
+const kubelet: ConfiguredComponent = {
+  name: 'kubelet',
+  role: 'kubelet',
+  runsAs: { by: 'systemd', unit: 'kubelet.service' },
+  definition: [config],
+  reads: [],
+  flags: new Map(),
+};
+
+test.each([
+  ['after its last edit', 'activating', 5, { state: 'exiting', error: 'bad setting' }],
+  ['before its last edit, and that systemd will restart', 'activating', -5, { state: 'starting' }],
+  ['before its last edit, and that systemd has given up on', 'failed', -5, { state: 'stopped' }],
+])('reports the state of a unit that exited %s', async (_, activeState, secondsAfterEdit, expected) => {
+  await using scratch = await scratchRoot({ [config]: 'maxPods: 200' });
+  const journal = `${Date.now() / 1000 + secondsAfterEdit} cp1 kubelet[7]: Error: bad setting`;
+  const shown = `ActiveState=${activeState}\nResult=exit-code\nUnitFileState=enabled\nMainPID=0\nNRestarts=3`;
+  const run = ([program]: readonly string[]) => Promise.resolve(program === 'systemctl' ? shown : journal);
+  expect(await processStateOf(kubelet, { node: 'cp1', root: scratch.root, run })).toEqual({
+    isDisabled: false,
+    ...expected,
+  });
+});
