@@ -105,3 +105,11 @@ export function memberGroupOfNode(node: string, { cluster, others, stopped }: Cl
 export function isClusterAmbiguous({ verdict, others }: ClusterView): boolean {
   return verdict === 'divided' || (verdict === 'unknown' && others.length > 0);
 }
+
+/** If it is unclear which members form the cluster, any member with a leader counts, because it may belong to it. */
+export function hasQuorumNow(nodeStates: readonly NodeState[], unreached?: ReadonlyMap<string, Failure>): boolean {
+  const { quorum } = clusterViewFromStates(nodeStates, unreached);
+  return quorum === undefined
+    ? nodeStates.some(({ status }) => status !== undefined && status.leader !== '0')
+    : quorum.state === 'kept';
+}

@@ -1,5 +1,5 @@
 /** Keeps a rollback from taking down a cluster that its operation has brought back. */
-import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import type { OperationInspection } from '../inspect-for-operation.ts';
 import type { MergedOperation } from './gather.ts';
@@ -15,13 +15,7 @@ export async function assertRollbackKeepsQuorum(
 ): Promise<void> {
   if (plan.beganWithoutQuorum !== true || !state.touched || state.undoing) return;
   const { nodeStates, unreached } = await inspect();
-  const { quorum } = clusterViewFromStates(nodeStates, unreached);
-  // If it is unclear which members form the cluster, any member with a leader may belong to it.
-  const isServing =
-    quorum === undefined
-      ? nodeStates.some(({ status }) => status !== undefined && status.leader !== '0')
-      : quorum.state === 'kept';
-  if (!isServing) return;
+  if (!hasQuorumNow(nodeStates, unreached)) return;
   throw refusalFailure({
     reason: 'would-lose-quorum',
     what: `rolling back ${plan.id} would take the cluster down again`,

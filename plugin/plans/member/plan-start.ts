@@ -1,6 +1,6 @@
 /** Plans the start of a member that is down but has its data. Pure. */
 import { whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
-import { clusterViewFromStates, type ClusterView } from '../../../core/cluster-view/view.ts';
+import { clusterViewFromStates, hasQuorumNow, type ClusterView } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -81,6 +81,7 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
     createdAt: now.toISOString(),
     by,
     nodes: nodeStates.flatMap((each) => (each.fencedBy === undefined ? [each.node] : [])).sort(),
+    ...(hasQuorumNow(nodeStates, unreached) ? {} : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? nodeUnchangedAssumptions(own) : [])),
   };
 }

@@ -1,5 +1,6 @@
 /** Plans putting one component's earlier files back, and starting it. Pure. */
 import { posix } from 'node:path';
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
@@ -101,6 +102,9 @@ export function planRepair(facts: RepairPlanInput): Plan {
     nodes: nodeStates
       .flatMap((each) => (each === own || (each.fencedBy === undefined && each.data !== undefined) ? [each.node] : []))
       .sort(),
+    ...(etcdToStart(facts) === undefined || hasQuorumNow(nodeStates, facts.unreached)
+      ? {}
+      : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? [...unchanged, ...sameData] : [])),
     aftermath: [
       ...edited.map(({ path, aside }) => ({ what: `your edit of ${path} is kept on ${node} as ${aside}` })),

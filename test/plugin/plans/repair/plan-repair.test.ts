@@ -33,6 +33,7 @@ function planOf(
 test('puts files back before it starts the component, and says where the edit is', () => {
   const plan = planOf('kube-apiserver', { state: 'exiting', earlier: edited });
   expect(allSteps(plan).map(({ does }) => does.kind)).toEqual(['put-back-files', 'start-component']);
+  expect(plan.beganWithoutQuorum).toBeUndefined();
   expect(plan.aftermath?.[0]?.what).toContain('/.kubectl-etcd/f-7kq2m/some.yaml.edited');
 });
 
@@ -58,6 +59,10 @@ describe.each(['runtime', 'kubelet', 'etcd'] as const)('a repair of the %s start
     const plan = planOf(role, { state: 'stopped', earlier: edited });
     const guarded = { does: { startsEtcdOn: '/var/lib/etcd' } };
     expect(allSteps(plan)).toMatchObject([guarded, guarded]);
+  });
+
+  test('records that there was no quorum, which guards its rollback', () => {
+    expect(planOf(role, { state: 'stopped', earlier: edited }).beganWithoutQuorum).toBe(true);
   });
 
   test('is refused on forced data while other nodes are unreachable', () => {
