@@ -85,12 +85,14 @@ export function checkRejoin(
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
   const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
-  const unique = writesLostByJoining(target, through.node, inspection.nodeStates);
   // The user has already given up the data of a cluster that was dropped, or replaced by one of our operations.
   const givenUp = [...ancestorClusterIds(membership.clusterId, inspection.nodeStates)]
     .slice(1)
     .concat(inspection.dropped ?? []);
-  const lost = givenUp.includes(unique?.copy.clusterId ?? '') ? undefined : unique;
+  // The original of a member that was taken over loses its membership too.
+  const lost = [target, ...(copied === undefined ? [] : [copied.original.node])]
+    .flatMap((each) => writesLostByJoining(each, through.node, inspection.nodeStates) ?? [])
+    .find(({ copy }) => !givenUp.includes(copy.clusterId ?? ''));
   const isDamaged = inspection.nodeStates.some((each) => each.node === leavingNode && each.damage !== undefined);
   const aftermath = copied === undefined ? [] : [takeoverNotice(target, copied)];
   return {
@@ -174,7 +176,8 @@ function evenNumber(voters: readonly MemberOnNode[], stale: readonly MemberOnNod
 /** The new member would exit too, but only after it has been added. */
 function rejectedSettingRefusals({ name: node, etcd }: RejoiningNode, process: JoiningNode['process']): Failure[] {
   const why = rejectedSettingError(process);
-  if (why === undefined) return [];
+  // The join rewrites --initial-cluster and --initial-cluster-state.
+  if (why === undefined || /initial.cluster(?!.token)/i.test(why)) return [];
   return [
     refusalFailure({
       reason: 'settings-rejected',

@@ -49,16 +49,19 @@ export function takeoverNotice(copy: string, { original: { node } }: CopiedMembe
 }
 
 /** The stale client URLs would make the original look dead to every step that checks the quorum. */
-export function staleNameRefusal(copy: string, { member, original: { node, name } }: CopiedMember): Failure {
+export function staleNameRefusal(
+  copy: string,
+  { member, original: { node, name }, isTakenOver }: CopiedMember,
+): Failure {
+  const restartOriginal = [
+    `on ${copy}: stop etcd, so that it can't publish its name again`,
+    `on ${node}: restart etcd to correct the name; if quorum depends on this member, the cluster pauses until it is back`,
+  ];
   return refusalFailure({
     reason: 'member-name-taken',
     node: copy,
     what: `the member on ${node} is listed as ${member.name}, but its configuration calls it ${name}`,
     why: `etcd on ${copy} has published its own name from a copy of that member's data`,
-    next: [
-      `nothing was touched; on ${copy}: stop etcd, so that it can't publish its name again`,
-      `on ${node}: restart etcd to correct the name; if quorum depends on this member, the cluster pauses until it is back`,
-      quotedCommand`kubectl etcd member rejoin ${copy}`,
-    ].join('\n'),
+    next: `nothing was touched; ${[...(isTakenOver ? [] : restartOriginal), quotedCommand`kubectl etcd member rejoin ${copy}`].join('\n')}`,
   });
 }

@@ -83,3 +83,18 @@ test("doesn't take the original for the copy", () => {
   const inspection = inspectionOf({ nodeStates: { cp2: { raft: raftOf('cp3') }, cp3: { raft: raftOf('cp3') } } });
   expect(checkRejoin('cp3', inspection).facts.stale).toMatchObject([{ id: 'a003', name: 'cp3' }]);
 });
+
+test('reports the writes that only the original has', () => {
+  const inspection = twins({ serving: ['cp3'] });
+  const nodeStates = inspection.nodeStates.map((each) =>
+    each.node === 'cp2' ? { ...each, raft: { ...raftOf('cp2'), revision: 99_000_000 } } : each,
+  );
+  expect(checkRejoin('cp3', inspection).lost).toBeUndefined();
+  expect(checkRejoin('cp3', { ...inspection, nodeStates }).lost?.copy.node).toBe('cp2');
+});
+
+test("member add doesn't advise stopping a copy that serves", () => {
+  expect(() => checkRejoin('cp3', twins({ serving: ['cp3'] }), { replaces: 'none' })).toThrow(
+    expect.objectContaining({ next: 'nothing was touched; kubectl etcd member rejoin cp3' }),
+  );
+});

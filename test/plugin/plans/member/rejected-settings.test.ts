@@ -22,6 +22,10 @@ test.each([
 });
 
 test.each<[what: string, process: EtcdProcess | undefined]>([
+  [
+    'rejects a flag that the join rewrites',
+    { state: 'exited', lastError: 'invalid value "exisiting" for flag -initial-cluster-state' },
+  ],
   ['exits because of its data', { state: 'exited', lastError: 'the member has been permanently removed' }],
   ['has started since the error', { state: 'running', lastError: cipher }],
   ['is in an unknown state', undefined],
