@@ -31,17 +31,23 @@ export function nodeOfMember(
   { mayGuess = true }: { readonly mayGuess?: boolean } = {},
 ): string | undefined {
   const moved = mayGuess && member.name === '' ? guessMovedNode(member, accounts) : undefined;
-  const node = member.name === '' ? nodeOfNamelessMember(member, accounts) : nodeOfNamedMember(member, accounts);
+  const node =
+    member.name === '' ? nodeOfNamelessMember(member, accounts) : nodeOfNamedMember(member, accounts, mayGuess);
   return moved ?? node ?? (mayGuess ? guessNode(member, accounts) : undefined);
 }
 
 /** Names come before URLs, because a machine that has moved may have taken over another member's address. */
-function nodeOfNamedMember(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+function nodeOfNamedMember(
+  member: KnownMember,
+  accounts: readonly NodeIdentity[],
+  mayGuess: boolean,
+): string | undefined {
   const configured = accounts.filter(({ name }) => name === member.name);
   const byName = onlyNode(configured) ?? onlyNode(accounts.filter(({ node }) => node === member.name));
   const byLocation = nodeWithPeerUrl(member, accounts) ?? nodeAtAddress(member, accounts);
   // A running copy publishes its own name under the original's ID, so a name that is listed twice is weak evidence.
-  return configured.length > 0 && isNameListedTwice(member, accounts) ? (byLocation ?? byName) : (byName ?? byLocation);
+  if (configured.length === 0 || !isNameListedTwice(member, accounts)) return byName ?? byLocation;
+  return byLocation ?? (mayGuess ? byName : undefined);
 }
 
 /** A member has no name before its first start, and a stored list may also lack the names of members that joined. */

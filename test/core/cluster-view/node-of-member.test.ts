@@ -120,6 +120,12 @@ test.each<Row>([
     [node(1, { addresses: ['10.0.0.2'], peerUrls: [url(2, 2480)] }), silent(2)],
     'cp2',
   ],
+  [
+    'a member whose name is listed twice, at an unknown address',
+    member('cp3'),
+    [node(3, { etcd: { state: 'answering', members: withCopy } })],
+    'cp3',
+  ],
 ])('only guesses the node of %s', (_, listed, accounts, expected) => {
   expect(nodeOfMember(listed, accounts)).toBe(expected);
   expect(nodeOfMember(listed, accounts, { mayGuess: false })).toBeUndefined();
