@@ -83,7 +83,7 @@ function hasPortOf({ etcd }: DetectedEtcdConfig, servers: readonly string[]): bo
   return servers.some((url) => portOf(url) === portOf(etcd.clientUrl));
 }
 
-function portOf(url: string): string {
+export function portOf(url: string): string {
   return URL.canParse(url) ? new URL(url).port : url;
 }
 

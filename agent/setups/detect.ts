@@ -3,10 +3,11 @@ import type { Installer } from '../../core/protocol/messages.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { isLoopback } from '../../core/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
+import { connectionFault } from '../etcd/ask-peer.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests, type StaticPodManifests } from '../runtime/manifest-directory.ts';
 import { findInstalledRancherServers } from '../runtime/rancher-folder.ts';
-import { chooseEtcd, type EtcdCandidate, type EtcdChoice } from './choose-etcd.ts';
+import { chooseEtcd, portOf, type EtcdCandidate, type EtcdChoice } from './choose-etcd.ts';
 import { installerOfPod } from './distributions/installer-of.ts';
 import { findK0sEtcds } from './distributions/k0s.ts';
 import { findK3sEtcds } from './distributions/k3s.ts';
@@ -34,7 +35,12 @@ export async function detectEtcd(options: DetectOptions): Promise<EtcdRuntimeDri
   const apiServer = await findApiServer(manifests, { root, node });
   const servers = apiServer?.etcdServers.split(',').filter(Boolean) ?? [];
   const knownOthers = (await otherEtcds?.all()) ?? [];
-  const choice = chooseEtcd({ candidates, servers, caFile: apiServer?.etcdTls?.caFile, knownOthers, wanted, node });
+  const among = { candidates, servers, knownOthers, wanted, node };
+  const choice =
+    chooseEtcd(among) ??
+    ((await mayBeProxied(servers, candidates))
+      ? undefined
+      : chooseEtcd({ ...among, caFile: apiServer?.etcdTls?.caFile }));
   if (choice === undefined) throw notFound({ manifests, candidates, servers }, node);
   if (servers.length > 0 || wanted !== undefined) await otherEtcds?.set(choice.others.map(({ source }) => source));
   const { host } = choice.chosen;
@@ -43,6 +49,18 @@ export async function detectEtcd(options: DetectOptions): Promise<EtcdRuntimeDri
     state: () => host.state(),
     logs: (wish) => host.logs(wish),
   };
+}
+
+/**
+ * Whether another program listens where the API server looks for etcd. It may be a proxy for an external etcd, and the
+ * node's own etcd a leftover with the same CA.
+ */
+async function mayBeProxied(servers: readonly string[], candidates: readonly EtcdCandidate[]): Promise<boolean> {
+  const ownPorts = candidates
+    .flatMap(({ found }) => (found instanceof Failure ? [] : [...found.etcd.peerUrls, found.etcd.metricsUrl ?? '']))
+    .map(portOf);
+  const foreign = servers.filter((url) => isLoopback(url) && !ownPorts.includes(portOf(url)));
+  return candidates.length > 0 && (await Promise.all(foreign.map(connectionFault))).includes(undefined);
 }
 
 export interface NodeEtcdInventory {

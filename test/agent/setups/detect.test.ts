@@ -1,4 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer, type AddressInfo } from 'node:net';
 import { detectEtcd } from '../../../agent/setups/detect.ts';
 import { kubeadm120, podWith } from '../config-files/manifests.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
@@ -115,6 +117,15 @@ describe('detecting etcd as a static pod', () => {
   test("finds the etcd that has the API server's CA, although their ports differ", async () => {
     const files = { [manifest]: kubeadm120, '/etc/kubernetes/manifests/a.yaml': apiServer('https://127.0.0.1:2397') };
     expect((await find(files)).etcd.source).toBe(manifest);
+  });
+
+  test("doesn't go by the CA if the API server's port may belong to a proxy", async () => {
+    await using proxy = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
+    await once(proxy, 'listening');
+    const url = `https://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    await expect(
+      find({ [manifest]: kubeadm120, '/etc/kubernetes/manifests/a.yaml': apiServer(url) }),
+    ).rejects.toMatchObject({ reason: 'etcd-not-found' });
   });
 
   test("quotes a script that it can't analyse", async () => {

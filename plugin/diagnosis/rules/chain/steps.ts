@@ -143,6 +143,7 @@ function stepsForFault(
     case 'etcd-elsewhere':
       return [
         {
+          when: "if this node's etcd has the cluster's current data",
           on,
           note: `in ${source}, set --etcd-servers to ${fault.listensAt}, or else correct etcd's --listen-client-urls`,
         },
