@@ -7,7 +7,7 @@ import { isComponentHealthy } from '../../core/protocol/control-plane.ts';
 import { secretKindOf } from './barriers.ts';
 import { ageMs } from './component-state.ts';
 import type { ConfiguredComponent } from './components.ts';
-import { observeComponents, type ControlPlaneContext } from './observe.ts';
+import { observeComponents, type ComponentObservation, type ControlPlaneContext } from './observe.ts';
 import { executableFingerprint, readHostFile, KnownGoodConfigStore, type HostFile } from './working-versions.ts';
 
 const provenAfterMs = 15_000;
@@ -28,10 +28,9 @@ export async function runKnownGoodConfigLoop(host: Watcher, signal: AbortSignal)
   let operationDone = new AbortController();
   host.outcomes.on('done', () => operationDone.abort());
   while (!signal.aborted) {
-    // The operation has already checked what it started.
-    const leastAgeMs = operationDone.signal.aborted ? 0 : provenAfterMs;
+    const isAfterOperation = operationDone.signal.aborted;
     operationDone = new AbortController();
-    const isSettled = await rememberWorking(host, leastAgeMs).catch((thrown: unknown) => {
+    const isSettled = await rememberWorking(host, isAfterOperation).catch((thrown: unknown) => {
       const problem = `cannot remember the control plane's files: ${messageOf(thrown)}`;
       if (problem !== lastProblem) host.say(problem);
       lastProblem = problem;
@@ -43,19 +42,23 @@ export async function runKnownGoodConfigLoop(host: Watcher, signal: AbortSignal)
 }
 
 /** @returns false if a component has only just started. */
-async function rememberWorking(host: ControlPlaneContext, leastAgeMs: number): Promise<boolean> {
+async function rememberWorking(host: ControlPlaneContext, isAfterOperation: boolean): Promise<boolean> {
   const observed = await observeComponents(host);
-  const isYoung = ({ startedAt }: (typeof observed)[number]) => ageMs(startedAt) < leastAgeMs;
+  // An operation has already checked etcd and the API server.
+  const isYoung = (each: ComponentObservation) =>
+    ageMs(each.startedAt) < provenAfterMs && !(isAfterOperation && servesKubectl(each));
   // A kubelet or runtime may stay up with a configuration under which no pod starts.
-  const isServing = observed.every(
-    (each) => !['etcd', 'kube-apiserver'].includes(each.role) || isComponentHealthy(each),
-  );
+  const isServing = observed.filter(servesKubectl).every(isComponentHealthy);
   for (const each of isServing ? observed : []) {
     if (!isComponentHealthy(each) || each.startedAt === undefined || isYoung(each) || (await needsReload(each, host)))
       continue;
     await saveKnownGoodConfig(each, Date.parse(each.startedAt), host);
   }
   return !observed.some((each) => ageMs(each.startedAt) < checkEveryMs);
+}
+
+function servesKubectl({ role }: ConfiguredComponent): boolean {
+  return role === 'etcd' || role === 'kube-apiserver';
 }
 
 /** Whether systemd still uses an older version of the unit than the one on disk. */
