@@ -21,6 +21,7 @@ testRows<[string, RegExp]>({
     ['3 late-agents: zero-page n3 + wipe n1', /ran: recover/],
     ['3 late-agents: restore-as-member n1', /ran: member rejoin n1/],
     ['3: restore-as-member n3; expire-certificates n1 n2 n3', /quorum is back, but n3 [^]*ran: member rejoin n3/],
+    ['3: force n3; expire-certificates n1 n2 n3', /n1 stay stopped/],
     ['3: force n3; delete-database n1 n2 n3', /ran: (?:salvage|restore)/],
   ],
 })(

@@ -56,7 +56,11 @@ export const waitForMembersStep: StepDriver<'settle'> = {
   },
 };
 
-/** Waits for a quorum, and briefly for the other members. @returns a warning that names those that stay out. */
+/**
+ * Waits for a quorum, and briefly for the other members. Only members that don't serve may stay out: a member that
+ * serves with another member list is a second cluster.
+ * @returns a warning that names the members that stay out.
+ */
 async function waitForQuorum(
   endpoints: StepOfKind<'settle'>['endpoints'],
   { size, including }: NonNullable<StepOfKind<'settle'>['quorum']>,
@@ -69,12 +73,15 @@ async function waitForQuorum(
     const why = out.map((each) => `${each.name} ${each.why}`).join('; ');
     const isEnough = endpoints.length - out.length >= size && !out.some(({ name }) => including.includes(name));
     enoughSinceMs = isEnough ? (enoughSinceMs ?? performance.now()) : undefined;
-    if (enoughSinceMs !== undefined && (hasTimedOut() || performance.now() - enoughSinceMs > othersWithinMs))
+    const isOver = hasTimedOut() || (enoughSinceMs !== undefined && performance.now() - enoughSinceMs > othersWithinMs);
+    if (isOver && isEnough && !out.some(({ serves }) => serves))
       return { warning: `quorum is back, but ${why}; to repair the rest: kubectl etcd doctor` };
-    if (hasTimedOut())
+    if (isOver)
       throw new Failure({
         reason: 'members-not-healthy',
-        what: `too few members are ready within ${settledWithinMs / 1000} s`,
+        what: isEnough
+          ? 'two clusters may be accepting writes'
+          : `too few members are ready within ${settledWithinMs / 1000} s`,
         node,
         why,
         next: 'see how to bring them back: kubectl etcd doctor',
@@ -90,7 +97,12 @@ async function findMembersOut(endpoints: StepOfKind<'settle'>['endpoints'], own:
     endpoints.map(async ({ name, url }) => {
       const why = await whyNotServing(url, own);
       const ids = why === undefined ? await idsListed(createPeerMemberClient(url, own)) : undefined;
-      return { name, why: why ?? (ids === undefined ? 'does not list its members' : undefined), list: ids?.join() };
+      return {
+        name,
+        serves: why === undefined,
+        why: why ?? (ids === undefined ? 'does not list its members' : undefined),
+        list: ids?.join(),
+      };
     }),
   );
   const groups = Map.groupBy(
@@ -100,7 +112,11 @@ async function findMembersOut(endpoints: StepOfKind<'settle'>['endpoints'], own:
   const [largest = []] = [...groups.values()].sort((one, other) => other.length - one.length);
   return asked
     .filter((each) => !largest.includes(each))
-    .map(({ name, why = 'has a different member list: it may have its own cluster' }) => ({ name, why }));
+    .map(({ name, serves, why = 'has a different member list: it may have its own cluster' }) => ({
+      name,
+      serves,
+      why,
+    }));
 }
 
 /** Whether this node's member fails to confirm a read for several seconds. */

@@ -7,8 +7,9 @@ import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
+import { fetchNodeData } from '../../inspect/ask-data.ts';
 import type { RenewScope } from '../../inspect/certificates.ts';
-import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { inspectForOperation, type OperationInspection } from '../../operation/inspect-for-operation.ts';
@@ -72,7 +73,11 @@ export async function inspectForRenewal(
     inspectNodes(reach, signal, { reachWithinMs: busyAgentTimeoutMs }),
     inspectForOperation(reach, signal),
   ]);
-  return { ...inspected, reach, inspection };
+  if (deriveClusterFacts(inspection).quorum === 'kept') return { ...inspected, reach, inspection };
+  // Only the disks can show whether the members of a down cluster still belong together.
+  const data = await fetchNodeData(reach, signal);
+  const nodeStates = inspected.nodeStates.map((state) => ({ ...state, data: data.get(state.node) }));
+  return { ...inspected, nodeStates, reach, inspection };
 }
 
 /** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */

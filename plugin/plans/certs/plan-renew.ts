@@ -1,6 +1,7 @@
 /** Plans a certificate renewal from the inspection, or explains why it is refused. Pure. */
 import { omitUndefined } from '../../../core/defined.ts';
 import type { Phase, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, type ClusterFacts } from '../../inspect/facts.ts';
 import {
   withPreconditions,
@@ -22,6 +23,7 @@ import {
   stopAndReplaceCertsSteps,
 } from './renew-steps.ts';
 import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPlanInput } from './renewed-nodes.ts';
+import { findSecondCluster } from './second-cluster.ts';
 
 export {
   planCaValidityExtensions,
@@ -42,6 +44,10 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const names = nodes.map(({ node }) => node.name);
   const rolling = seen.quorum === 'kept';
   if (rolling) assertFaultTolerance(nodes, seen);
+  const second = rolling ? undefined : findSecondCluster(facts);
+  const leftStopped = names.filter((node) => second?.nodes.includes(node));
+  const started = nodes.filter(({ node }) => !leftStopped.includes(node.name));
+  const restart = { started, needed: second?.needed ?? votersNeeded(facts, seen) };
   const { name, uid } = inspection.cluster;
   return {
     format: 1,
@@ -62,10 +68,14 @@ export function planRenew(facts: RenewPlanInput): Plan {
         onEach(nodes, kubeletRenewalSteps),
         mutatingPhaseOptions,
       ),
-      ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen)),
-      ...(rolling || willServe(facts, nodes, seen) ? publish(nodes, rolling) : []),
+      ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen, restart)),
+      ...(rolling || willServe(restart) ? publish(started, rolling) : []),
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
+      ...leftStopped.map((node) => ({
+        what: `etcd and the API server on ${node} stay stopped, because the data there would serve a separate cluster`,
+        next: quotedCommand`kubectl etcd member rejoin ${node}`,
+      })),
       ...renewalFollowUps(facts, nodes),
       ...nodes
         .filter((each) => !hasEtcd(each) && each.pairs.length === 0 && each.node.details.certificates.length > 0)
@@ -118,9 +128,15 @@ function publish(nodes: readonly NodeRenewal[], rolling: boolean): Phase[] {
   ];
 }
 
+/** The nodes that a renewal without a quorum starts again, and the number of voters that make a quorum. */
+interface Restart {
+  readonly started: readonly NodeRenewal[];
+  readonly needed: number;
+}
+
 /** Whether enough members are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
-function willServe(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: ClusterFacts): boolean {
-  return nodes.filter(hasEtcd).length >= votersNeeded(facts, seen);
+function willServe({ started, needed }: Restart): boolean {
+  return started.filter(hasEtcd).length >= needed;
 }
 
 function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {
@@ -190,24 +206,30 @@ function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeR
   return withPreconditions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
 }
 
-function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: ClusterFacts): Phase[] {
+function allAtOnce(
+  facts: RenewPlanInput,
+  nodes: readonly NodeRenewal[],
+  seen: ClusterFacts,
+  restart: Restart,
+): Phase[] {
   const { id, all } = facts;
-  const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(nodes, stepsOf);
-  const serves = willServe(facts, nodes, seen);
+  const { started, needed } = restart;
+  const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(started, stepsOf);
+  const serves = willServe(restart);
   // A member may be down for another reason too. That must not fail a renewal that brings the cluster back.
   const including = seen.members.filter(({ standing }) => standing === 'voting').map(({ name }) => name);
-  const quorum = { size: votersNeeded(facts, seen), including };
-  const settle: Step = { kind: 'settle', endpoints: endpointsOf(nodes, seen), quorum };
+  const quorum = { size: needed, including };
+  const settle: Step = { kind: 'settle', endpoints: endpointsOf(started, seen), quorum };
   return [
     createPhase(
       'exchange',
       `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates`,
-      each((renewed) => stopAndReplaceCertsSteps(id, renewed)),
+      onEach(nodes, (renewed) => stopAndReplaceCertsSteps(id, renewed)),
       mutatingPhaseOptions,
     ),
     createPhase(
       'start-etcd',
-      'etcd, on all of them',
+      started.length === nodes.length ? 'etcd, on all of them' : 'etcd, except where it would serve a separate cluster',
       each((renewed) => workloadStartSteps(id, renewed, isEtcd)),
       mutatingPhaseOptions,
     ),
@@ -216,7 +238,7 @@ function allAtOnce(facts: RenewPlanInput, nodes: readonly NodeRenewal[], seen: C
           createPhase(
             'settle',
             'wait until a quorum is ready, and briefly for the other members',
-            nodes.slice(0, 1).map(({ node }) => ({ node: node.name, does: settle })),
+            started.slice(0, 1).map(({ node }) => ({ node: node.name, does: settle })),
             mutatingPhaseOptions,
           ),
         ]

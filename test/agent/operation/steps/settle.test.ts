@@ -61,7 +61,7 @@ test.each([
   60_000,
 );
 
-test('keeps waiting for a wiped member that serves its own cluster at the same address', async () => {
+test('never accepts a wiped member that serves its own cluster at the same address', async () => {
   await cluster.kill('n3');
   const { peerUrl } = cluster.place('n3');
   // Start it with the flags of kubeadm's manifest, on an empty disk.
@@ -71,6 +71,9 @@ test('keeps waiting for a wiped member that serves its own cluster at the same a
   const ended = waitForMembersStep.apply(step(), context()).then(() => 'ended');
   expect(await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 3_000, 'waits'))])).toBe('waits');
   expect(waiting.at(-1)).toMatch(/n3 has a different member list from /);
+  await expect(waitForMembersStep.apply(step({ quorum: { size: 2, including: [] } }), context())).rejects.toMatchObject(
+    { what: 'two clusters may be accepting writes', why: expect.stringMatching(/^n3 has a different member list/) },
+  );
   await cluster.kill('n3');
   cluster.launch('n3');
   expect(await ended).toBe('ended');

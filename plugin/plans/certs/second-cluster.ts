@@ -1,0 +1,54 @@
+/** Keeps a renewal of a down cluster from starting a second cluster beside it. Pure. */
+import { hasMajority, votersOf, type MemberGroup } from '../../../core/cluster-view/sides.ts';
+import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import { refusalFailure } from '../../../core/failure.ts';
+import { quorumSize } from '../../../core/quorum.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { RenewPlanInput } from './renewed-nodes.ts';
+
+export interface SecondCluster {
+  /** The nodes whose data would serve a separate cluster. Their etcd and API server must stay stopped. */
+  readonly nodes: readonly string[];
+  /** The quorum size of the real cluster. */
+  readonly needed: number;
+}
+
+/**
+ * kubeadm's first node founds a new cluster when it loses its data, and --force-new-cluster splits one off. Expired
+ * certificates hide both, but the disks show them.
+ * @throws {Failure} exit code 5 if the separate cluster serves now, or if only the user can say which one is real.
+ */
+export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInput): SecondCluster | undefined {
+  const { verdict, cluster, others, stopped } = clusterViewFromStates(nodeStates, unreached);
+  const rivals = [...others, ...stopped].filter(canServe);
+  const real = cluster ?? rivals.find(({ holders }) => only !== undefined && holders.includes(only));
+  if (real === undefined) {
+    if (verdict !== 'divided' || rivals.length < 2 || only !== undefined) return undefined;
+    throw refusalFailure({
+      reason: 'two-clusters',
+      what: 'the renewal would start separate clusters, and each could accept writes',
+      why: `the data on ${rivals.map(({ holders }) => holders.join(', ')).join(' is from another cluster than that on ')}`,
+      next: rivals.map((side) => `to keep the cluster on ${side.holders.join(', ')}: ${renewEach(side)}`).join('\n'),
+    });
+  }
+  const separate = rivals.filter((side) => side !== real);
+  const serving = separate.filter(hasMajority).flatMap(({ nodes }) => nodes);
+  // A renewal has no consent to stop a cluster that serves.
+  if (serving.length > 0)
+    throw refusalFailure({
+      reason: 'two-clusters',
+      what: 'after the renewal, two clusters could accept writes',
+      why: `a separate cluster serves on ${serving.join(', ')}`,
+      next: `stop etcd on ${serving.join(', ')}, and then renew the others: ${renewEach(real)}`,
+    });
+  const nodes = separate.flatMap(({ holders }) => holders);
+  return nodes.length === 0 ? undefined : { nodes, needed: quorumSize(votersOf(real).length) };
+}
+
+function canServe(side: MemberGroup): boolean {
+  return side.members.length > 0 && side.holders.length >= quorumSize(votersOf(side).length);
+}
+
+function renewEach({ holders }: MemberGroup): string {
+  return holders.map((node) => quotedCommand`kubectl etcd certs renew ${node}`).join('; ');
+}
