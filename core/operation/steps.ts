@@ -82,7 +82,8 @@ const stop = v.object({
   workloads: v.array(workload),
   graceSeconds: nonNegativeInt,
   /**
-   * Whether undo restarts the workloads. False if there was no data, because etcd would create a new, empty cluster.
+   * Whether undo restarts the workloads. False if there was no data, because etcd would create a new, empty cluster,
+   * or if etcd has --force-new-cluster, because it would expel the other members.
    */
   startsAgain: v.boolean(),
   /** As in `start`; used when undo restarts etcd. */

@@ -1,8 +1,11 @@
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { StepState } from '../../../core/operation/state.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { isEtcd } from '../planning.ts';
 
 /**
- * Nodes that a rollback leaves stopped: they had no data, so starting etcd there would create a new cluster. Pure.
+ * Nodes that a rollback leaves stopped: they had no data, or have --force-new-cluster, so starting etcd there would
+ * create a new cluster. Pure.
  * @param states the step states before the rollback.
  */
 export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepState>): string[] {
@@ -16,4 +19,20 @@ export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepSta
     does.kind === 'stop' && !does.startsAgain && (states.get(id) ?? 'open') !== 'open' ? [node] : [],
   );
   return [...new Set(stopped)].filter((node) => !stoodStill.has(node)).sort();
+}
+
+/** Tells the user why a node of `nodesLeftStopped` stays stopped, and how to bring it back. */
+export function leftStoppedNote(plan: Plan, node: string): string {
+  const own = allSteps(plan).flatMap((step) => (step.node === node ? [step.does] : []));
+  const hadNoData = own.some((does) => 'hadMember' in does && !does.hadMember);
+  const isForced = own.some((does) => does.kind === 'start' && does.etcdFlags?.['force-new-cluster'] === null);
+  if (!isForced || hadNoData)
+    return `${node} had no data before ${plan.id}, so nothing was started there, and its manifests stay outside the kubelet's folder. To copy the others' data to it: kubectl etcd member rejoin ${node}`;
+  const etcd = own.flatMap((does) => (does.kind === 'stop' ? does.workloads : [])).find(isEtcd);
+  // `member start` can't find a manifest that is outside the kubelet's folder.
+  const next =
+    etcd?.by === 'static-pod'
+      ? `On ${node}, remove that flag from ${etcd.aside}, and put the manifest back: ${quotedCommand`mv ${etcd.aside} ${etcd.file}`}`
+      : `To start it without that flag: ${quotedCommand`kubectl etcd member start ${node}`}`;
+  return `etcd on ${node} stays stopped: it has --force-new-cluster, and would expel the other members. ${next}`;
 }

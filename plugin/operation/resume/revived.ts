@@ -1,8 +1,13 @@
 /** Keeps a rollback from taking down a cluster that its operation has brought back. */
-import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
+import { clusterViewFromStates, hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { OperationInspection } from '../inspect-for-operation.ts';
 import type { MergedOperation } from './gather.ts';
+
+/** Long enough for an election. */
+const electedWithinMs = 5_000;
+const pollEveryMs = 250;
 
 /**
  * Refuses if the operation began without a quorum, and there is one now. `doctor` tries every remedy with `--dry-run`,
@@ -12,10 +17,18 @@ import type { MergedOperation } from './gather.ts';
 export async function assertRollbackKeepsQuorum(
   { plan, state }: Pick<MergedOperation, 'plan' | 'state'>,
   inspect: () => Promise<OperationInspection>,
+  signal: AbortSignal,
 ): Promise<void> {
   if (plan.beganWithoutQuorum !== true || !state.touched || state.undoing) return;
-  const { nodeStates, unreached } = await inspect();
-  if (!hasQuorumNow(nodeStates, unreached)) return;
+  const polling = { timeoutMs: electedWithinMs, intervalMs: pollEveryMs, signal };
+  const hasQuorum = await pollUntil(polling, async (hasTimedOut) => {
+    // Decide before looking, so that a slow inspection is still followed by another.
+    const isLast = hasTimedOut();
+    const inspection = await inspect();
+    if (hasQuorumNow(inspection.nodeStates, inspection.unreached)) return true;
+    return mayBeElecting(inspection) && !isLast ? keepPolling : false;
+  });
+  if (!hasQuorum) return;
   throw refusalFailure({
     reason: 'would-lose-quorum',
     what: `rolling back ${plan.id} would take the cluster down again`,
@@ -25,4 +38,10 @@ export async function assertRollbackKeepsQuorum(
       `roll it back anyway: kubectl etcd operation rollback ${plan.id} --force`,
     ].join('\n'),
   });
+}
+
+/** Whether enough members may be running to elect a leader. */
+function mayBeElecting({ nodeStates, unreached }: OperationInspection): boolean {
+  const { quorum } = clusterViewFromStates(nodeStates, unreached);
+  return quorum === undefined ? nodeStates.some(({ status }) => status !== undefined) : quorum.state === 'leaderless';
 }

@@ -17,7 +17,7 @@ import {
   type OperationCommandInput,
 } from './find-operation.ts';
 import type { MergedOperation } from './gather.ts';
-import { nodesLeftStopped } from './left-stopped.ts';
+import { leftStoppedNote, nodesLeftStopped } from './left-stopped.ts';
 import { skippableUnreachableNodes, nodesNeededToRollBack } from './needed-nodes.ts';
 import { assertRollbackKeepsQuorum } from './revived.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
@@ -33,14 +33,21 @@ export async function runRollback(
   const { reach } = before;
   const { plan } = before.found;
   const silent = assertCanRollBack(before.found, flags, dead);
-  if (flags.force !== true) await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(reach, signal));
+  const assertKeepsQuorum = async () => {
+    if (flags.force !== true)
+      await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(reach, signal), signal);
+  };
+  await assertKeepsQuorum();
   if (flags.dryRun === true) {
     terminal.print(`${id} can be rolled back.\n`);
     return exitCode.done;
   }
   // Undoing mere preparation loses nothing, so it needs no confirmation.
-  if (isPastPreparation(before.found))
+  if (isPastPreparation(before.found)) {
     await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
+    // The cluster may have come back during the prompt.
+    await assertKeepsQuorum();
+  }
   if (dead.length > 0) await assertDeadMembersUnreachable(reach, plan, dead, signal);
   // Open the operation on nodes that never received it, so that no other operation can start there meanwhile.
   await openOperationOnAgents(reach, plan, { nodes: before.found.unknown, by: defaultAccessFileOwner(), signal });
@@ -63,10 +70,7 @@ export async function runRollback(
   const asBefore = part.nodes.filter((node) => !stopped.includes(node));
   const are = asBefore.length === 1 ? 'is as it was' : 'are as they were';
   terminal.print(`Rolled back ${id}${asBefore.length === 0 ? '' : `: ${asBefore.join(', ')} ${are}`}.\n`);
-  for (const node of stopped)
-    terminal.note(
-      `${node} had no data before ${id}, so nothing was started there, and its manifests stay outside the kubelet's folder. To copy the others' data to it: kubectl etcd member rejoin ${node}`,
-    );
+  for (const node of stopped) terminal.note(leftStoppedNote(part, node));
   for (const node of dead)
     terminal.note(
       `${node} may have the new data, and still has ${id} open. When it is back: kubectl etcd operation rollback ${id}`,

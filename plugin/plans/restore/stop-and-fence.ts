@@ -4,6 +4,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import {
+  forceNewClusterRefusals,
   stopGracePeriodSeconds,
   isControlPlane,
   isEtcd,
@@ -31,8 +32,10 @@ export function controlPlaneStopPhases(
     stepsOnEachNode(nodes, (node) => {
       const { nodeState, places } = node;
       const workloads = workloadsWithStashPaths(id, nodeState).filter(which);
-      // A rollback must not start what a fence stopped.
-      const startsAgain = places.hasMember && nodeState.fencedBy === undefined;
+      // A rollback must not start what a fence stopped. It also puts a leftover --force-new-cluster back, with which
+      // etcd would expel the other members.
+      const wouldSplit = workloads.some(isEtcd) && forceNewClusterRefusals(nodeState).length > 0;
+      const startsAgain = places.hasMember && nodeState.fencedBy === undefined && !wouldSplit;
       const serves = undoneInTurn && workloads.some(isEtcd) ? omitUndefined({ servesAt: readinessUrlOf(node) }) : {};
       return workloads.length === 0
         ? []

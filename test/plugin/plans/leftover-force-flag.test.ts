@@ -3,6 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
+import { leftStoppedNote, nodesLeftStopped } from '../../../plugin/operation/resume/left-stopped.ts';
 import { planRecover } from '../../../plugin/plans/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../plugin/plans/recover/refusals.ts';
 import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
@@ -52,6 +53,24 @@ describe.each([
       ({ node, does }) => node === 'cp1' && 'etcdFlags' in does && does.etcdFlags?.['force-new-cluster'] === null,
     );
     expect(removing.map(({ does }) => does.kind)).toEqual(['rehearse', 'start']);
+  });
+
+  test.each<[Workload, RegExp]>([
+    [podOf('etcd', 'cp1'), /remove that flag from (\S+), .*: mv \1 \/etc\/kubernetes\/manifests\/etcd.yaml$/],
+    [{ by: 'process', component: 'etcd' }, /: kubectl etcd member start cp1$/],
+  ])('leaves etcd stopped in a rollback, which puts the flag back (%#)', (workload, advice) => {
+    const made = plan(withFlagOnFirst(workload));
+    expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toContain('cp1');
+    expect(leftStoppedNote(made, 'cp1')).toMatch(advice);
+    expect(leftStoppedNote(made, 'cp2')).toMatch(/had no data/);
+  });
+
+  test('restarts the only member of a cluster in a rollback', () => {
+    const members = [{ id: 'a001', name: 'cp1', peerUrls: [] }];
+    const steps = allSteps(plan(withFlagOnFirst(podOf('etcd', 'cp1'), { members })));
+    expect(steps.find(({ node, does }) => node === 'cp1' && does.kind === 'stop')?.does).toMatchObject({
+      startsAgain: true,
+    });
   });
 
   test('is refused if the flag cannot be edited', () => {

@@ -10,6 +10,7 @@ const up = ['cp1', 'cp2', 'cp3'].map((node) =>
   nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) }),
 );
 const down = up.map(({ node }) => leftOver(node, '5000/7.5000'));
+const { signal } = new AbortController();
 const revived = { beganWithoutQuorum: true, touched: true, undoing: false, nodeStates: up };
 
 test.each([
@@ -33,6 +34,17 @@ test.each([
   const plan = { ...planRestore(factsOf(up)), beganWithoutQuorum };
   const state = { ...operationStateOf(plan, new Map()), ...progress };
   const inspect = () => Promise.resolve({ nodeStates, unreached: new Map() });
-  const refusal = await catchFailure(assertRollbackKeepsQuorum({ plan, state }, inspect).then(() => undefined));
+  const refusal = await catchFailure(assertRollbackKeepsQuorum({ plan, state }, inspect, signal).then(() => undefined));
   expect(refusal?.reason).toBe(reason);
+});
+
+test('waits for the end of an election', async () => {
+  const electing = up.map(({ node }) => leftOver(node, raftOf(node, '5000/7.5000', { source: 'live' })));
+  const answers = [electing, electing];
+  const inspect = () => Promise.resolve({ nodeStates: answers.shift() ?? up, unreached: new Map() });
+  const plan = { ...planRestore(factsOf(up)), beganWithoutQuorum: true };
+  const state = { ...operationStateOf(plan, new Map()), touched: true };
+  await expect(assertRollbackKeepsQuorum({ plan, state }, inspect, signal)).rejects.toMatchObject({
+    reason: 'would-lose-quorum',
+  });
 });
