@@ -4,6 +4,7 @@ import { filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { Failure, catchFailure } from '../../core/failure.ts';
 import {
   componentRoles,
+  emptyManifest,
   type ComponentRole,
   type ComponentFault,
   type ComponentSupervisor,
@@ -114,7 +115,7 @@ async function staticPod(
   if (pod instanceof Failure && pod.reason === 'host-file-missing')
     return { ...common, reads: [], fault: { kind: 'manifest-missing', file } };
   if (pod instanceof Failure || pod === undefined || container === undefined) {
-    const why = pod instanceof Failure ? (pod.why ?? pod.what) : 'it does not describe a pod';
+    const why = pod instanceof Failure ? (pod.why ?? pod.what) : emptyManifest;
     return { ...common, reads: [], fault: { kind: 'file-invalid', file, why } };
   }
   // The control plane mounts the whole PKI, but each program reads only the files in its flags.

@@ -86,6 +86,8 @@ async function fromCopies(
       barriers: isProven ? barriersOf(component, text, text) : ['unproven'],
     };
   }
+  // The kubelet reads a copy beside the manifest too, so that copy may be the cause of the failure.
+  if (component.faults.some((fault) => fault.kind === 'second-manifest' && fault.file === copy.path)) return undefined;
   const changed = changedLines(text, now.bytes.toString());
   // Nobody saw the copy work, so it matters only if the failure points at the difference.
   const said = JSON.stringify([component.error, component.faults]);

@@ -1,44 +1,40 @@
 /** Checks the node for the usual reasons why a component doesn't start. */
-import { posix } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { filePathsInFlagValue } from '../../core/bundle/other-files.ts';
 import { omitUndefined } from '../../core/defined.ts';
-import { Failure, catchFailure, messageOf } from '../../core/failure.ts';
+import { messageOf } from '../../core/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import type { ComponentFault } from '../../core/protocol/control-plane.ts';
-import { hostAndPort, isLoopback } from '../../core/url.ts';
 import { findMissingImage } from '../control/static-pod-control.ts';
-import { connectionFault } from '../etcd/ask-peer.ts';
 import { hasMemberFolder, pathExists } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
-import { readProcStrings } from '../host/proc.ts';
-import { findListeningProcesses } from '../inspect/needs/port-holders.ts';
-import { defaultManifestFolder, manifestFolder } from '../runtime/manifest-directory.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import { defaultManifestFolder, manifestFolder, readManifests } from '../runtime/manifest-directory.ts';
+import { findApiServerFaults, type ApiServerHost } from './api-server-faults.ts';
 import type { ProcessState } from './component-state.ts';
 import type { ConfiguredComponent } from './components.ts';
 
 export async function findComponentFaults(
   component: ConfiguredComponent,
   { state, error = '' }: ProcessState,
-  { root, etcd }: { readonly root: HostFilesystem; readonly etcd: Pick<LocalEtcdAccessor, 'find'> },
+  host: ApiServerHost,
 ): Promise<ComponentFault[]> {
+  const { root } = host;
   const { fault, role, runsAs } = component;
   if (fault !== undefined) return [fault];
   const evenIfRunning = [
     ...(await unmountedData(component, root)),
     ...undefinedVolumes(component),
     ...(await unreadFolder(component, root)),
+    ...(role === 'kube-apiserver' ? await findApiServerFaults(component, state, host) : []),
   ];
   if (state === 'working' || state === 'unknown') return evenIfRunning;
   const image = runsAs.by === 'static-pod' ? await findMissingImage(runsAs, root) : undefined;
   return [
     ...evenIfRunning,
+    ...(await secondManifests(component, root)),
     ...(image === undefined ? [] : [{ kind: 'image-missing', image } as const]),
     ...(role === 'kubelet' ? await kubeletFaults(component, error, root) : []),
     ...(await unavailableFiles(component, error, root)),
-    ...(role === 'kube-apiserver'
-      ? [...(await takenPort(component, root)), ...(await etcdElsewhere(component, etcd))]
-      : []),
   ];
 }
 
@@ -67,6 +63,20 @@ function undefinedVolumes({ manifest, source: file = '' }: ConfiguredComponent):
       file,
       why: `it mounts the volume "${name}", which it does not define`,
     }));
+}
+
+/** The kubelet reads every file in its folder, so a backup there may be the version that it runs. */
+async function secondManifests(
+  { manifest, source }: ConfiguredComponent,
+  root: HostFilesystem,
+): Promise<ComponentFault[]> {
+  if (manifest === undefined) return [];
+  return ((await readManifests(root))?.pods ?? [])
+    .filter(
+      ({ file, pod }) =>
+        file !== source && pod.metadata.name === manifest.pod.metadata.name && !isDeepStrictEqual(pod, manifest.pod),
+    )
+    .map(({ file }) => ({ kind: 'second-manifest', file }));
 }
 
 async function unreadFolder({ role, source }: ConfiguredComponent, root: HostFilesystem): Promise<ComponentFault[]> {
@@ -111,29 +121,4 @@ async function unavailableFiles(
       else if (onHost === undefined) faults.set(file, { kind: 'not-mounted', file, flag });
     }
   return [...faults.values()];
-}
-
-async function takenPort({ flags }: ConfiguredComponent, root: HostFilesystem): Promise<ComponentFault[]> {
-  const port = Number(flags.get('secure-port') ?? 6443);
-  for (const pid of await findListeningProcesses(flags.get('bind-address') ?? '0.0.0.0', port)) {
-    const program = posix.basename((await readProcStrings(pid, 'cmdline', root))[0] ?? '');
-    if (!['', 'kube-apiserver', 'hyperkube'].includes(program)) return [{ kind: 'port-taken', port, pid, program }];
-  }
-  return [];
-}
-
-/** The API server looks for etcd on this node, at an address that refuses connections while etcd's own accepts them. */
-async function etcdElsewhere(
-  { flags }: ConfiguredComponent,
-  etcd: Pick<LocalEtcdAccessor, 'find'>,
-): Promise<ComponentFault[]> {
-  const servers = flags.get('etcd-servers') ?? '';
-  const urls = servers.split(',');
-  const found = await catchFailure(etcd.find());
-  if (!urls.every(isLoopback) || found instanceof Failure) return [];
-  const listensAt = found.etcd.clientUrl;
-  if (urls.map(hostAndPort).includes(hostAndPort(listensAt)) || (await connectionFault(listensAt)) !== undefined)
-    return [];
-  const attempts = await Promise.all(urls.map(connectionFault));
-  return attempts.every((each) => each?.result === 'closed') ? [{ kind: 'etcd-elsewhere', servers, listensAt }] : [];
 }

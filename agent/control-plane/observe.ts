@@ -21,7 +21,7 @@ import { findManifestCopies } from './manifest-copies.ts';
 import { KnownGoodConfigStore } from './working-versions.ts';
 
 export interface ControlPlaneContext extends HostWithCommandRunner {
-  readonly etcd: Pick<LocalEtcdAccessor, 'find' | 'survey' | 'cached'>;
+  readonly etcd: Pick<LocalEtcdAccessor, 'find' | 'endpoint' | 'survey' | 'cached'>;
   readonly stateDirectory: string;
   /** Set in local mode, where the machine's own services have nothing to do with the cluster. */
   readonly processDirectory: string | undefined;

@@ -49,10 +49,16 @@ const fault = v.variant('kind', [
   v.object({ kind: v.literal('image-missing'), image: v.string() }),
   v.object({ kind: v.literal('port-taken'), port: nonNegativeInt, pid: nonNegativeInt, program: v.string() }),
   v.object({ kind: v.literal('etcd-elsewhere'), servers: v.string(), listensAt: v.string() }),
+  v.object({ kind: v.literal('port-blocked'), port: nonNegativeInt, why: v.string() }),
+  v.object({ kind: v.literal('cache-ahead'), cached: nonNegativeInt, revision: nonNegativeInt }),
+  v.object({ kind: v.literal('second-manifest'), file: absolutePath }),
   v.object({ kind: v.literal('swap-on') }),
   v.object({ kind: v.literal('masked'), unit: v.string() }),
 ]);
 export type ComponentFault = v.InferOutput<typeof fault>;
+
+/** The `why` of a `file-invalid` fault if nothing is left to correct. */
+export const emptyManifest = 'it is empty, or does not describe a pod';
 
 /** An earlier version of a file: in the agent's state directory, or at `copy` on the host. */
 export const previousFileVersion = v.object({

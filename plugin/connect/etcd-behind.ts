@@ -35,3 +35,13 @@ export function etcdUnresponsiveFailure(server: string, why: string): Failure {
       'the API server works again once more than half of the members are running',
   });
 }
+
+/** kube-system can't be deleted, so an API server without it has an etcd that started empty. */
+export function etcdEmptyFailure(server: string): Failure {
+  return new Failure({
+    reason: 'etcd-behind-api-empty',
+    what: `API server ${server} answers, but its etcd is empty`,
+    why: 'the namespace kube-system does not exist',
+    next: "don't restart anything yet; run on a control-plane node:\nsudo kubectl-etcd doctor",
+  });
+}

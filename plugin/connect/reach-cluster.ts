@@ -111,6 +111,7 @@ export async function connectThroughApiNoFallback(config: KubeConfig, signal: Ab
 
 function troubleOf({ reason }: Failure): string {
   if (reason === 'api-certificate') return 'has an expired certificate or CA';
+  if (reason === 'etcd-behind-api-empty') return 'answers, but its etcd is empty';
   if (reason === 'api-starting') return 'is still starting';
   return reason === 'etcd-behind-api-silent' ? 'answers, but its etcd does not' : 'does not answer';
 }

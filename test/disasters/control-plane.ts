@@ -34,6 +34,7 @@ export const kill = (programs: string) => `{ kill -9 $(pidof ${programs}) || tru
 const killAll = kill('etcd kube-apiserver');
 const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
 const rebootKubelet = `systemctl stop kubelet; ${killAll}; systemctl start kubelet`;
+const stopEtcd = `systemctl stop kubelet; ${kill('etcd')}; sleep 1`;
 const putsBack = 'Puts back the version that last worked.';
 
 export const mishaps = {
@@ -164,6 +165,30 @@ export const mishaps = {
     named: /--etcd-servers is \S+:2397, but etcd listens at \S+:2379/,
     change: /\+ --etcd-servers=\S+:2397/,
     byHand: [/set --etcd-servers to https:\S+:2379/, edit(apiServer, 's|:2397|:2379|')],
+  },
+  firewall: {
+    symptom: "A firewall rule rejects the API server's port",
+    cure: 'Tells you to remove the rule.',
+    injure: 'iptables -I INPUT -p tcp --dport 6443 -j REJECT --reject-with tcp-reset',
+    named: /a firewall blocks the port/,
+    byHand: [/find the rule that blocks port 6443/, 'iptables -D INPUT 1'],
+  },
+  backupInFolder: {
+    symptom: 'A backup with a wrong flag was left in the manifest folder',
+    cure: 'Tells you to move the backup, and leaves the manifest alone.',
+    injure: `sed 's|^    - etcd$|&\\n    - --quota-backend-bytes=8GB|' ${etcd} > ${etcd}.bak; ${rebootKubelet}`,
+    named: /etcd.yaml.bak defines the same pod differently/,
+    byHand: [/mv \S+etcd.yaml.bak \/root\//, `mv ${etcd}.bak /root/; ${rebootKubelet}`],
+  },
+  cacheAhead: {
+    symptom: 'etcd was set back by hand while the API server kept running, so lists never change',
+    cure: 'Tells you to restart the API server.',
+    injure: `${stopEtcd}; cp -a /var/lib/etcd/member /root/older; systemctl start kubelet
+      for n in $(seq 150); do printf '%s\\n' --- "{apiVersion: v1, kind: Namespace, metadata: {name: later-$n}}"; done > /root/later.yaml
+      until kubectl --kubeconfig /etc/kubernetes/admin.conf apply -f /root/later.yaml; do sleep 1; done
+      ${stopEtcd}; rm -r /var/lib/etcd/member; mv /root/older /var/lib/etcd/member; systemctl start kubelet`,
+    named: /CRITICAL +the API server on cp1 serves outdated data/,
+    byHand: [/restart the API server/, kill('kube-apiserver')],
   },
   imageMissing: {
     symptom: "etcd's image is gone, and no registry can be reached",

@@ -12,6 +12,11 @@ export function isPodWaitingForAgentBinary(answer: unknown): boolean {
   return answer instanceof Failure && answer.what === notInstalledYet;
 }
 
+/** Whether `install` would help. */
+export function isAgentMissing(answer: unknown): boolean {
+  return isPodWaitingForAgentBinary(answer) || (answer instanceof Failure && answer.reason === 'no-agent');
+}
+
 const statusObject = v.object({
   status: v.optional(v.string()),
   message: v.optional(v.string()),

@@ -14,6 +14,9 @@ export function rbacAdvice(why: string): string | undefined {
   const denied = /\bUser "([^"]+)" cannot (\w+) resource "([^"]+)"/.exec(why);
   if (denied === null) return undefined;
   const [, user = '', verb = '', resource = ''] = denied;
+  // Since Kubernetes 1.29, this user's rights come from a binding that is stored in etcd.
+  if (user === 'kubernetes-admin')
+    return "unless someone has revoked this administrator, etcd may have lost the cluster's data; to check: kubectl etcd doctor --ssh root@NODE,...";
   // User names can be URLs, but binding names can't contain `/` or `%`.
   const name = user.replaceAll(/[/%]/g, '-');
   const bindRole = quotedCommand`kubectl -n kubectl-etcd create rolebinding ${name} --role=${role} --user=${user}`;

@@ -102,7 +102,8 @@ export async function withApiServerRequiredHint<Result>(what: string, act: () =>
 /** Whether the API server is unreachable or unable to serve. A refusal or a bad certificate counts as an answer. */
 export function isNoResponseFailure(thrown: unknown): thrown is Failure {
   if (!(thrown instanceof Failure)) return false;
-  if (['api-unreachable', 'api-starting', 'etcd-behind-api-silent'].includes(thrown.reason)) return true;
+  if (['api-unreachable', 'api-starting', 'etcd-behind-api-empty', 'etcd-behind-api-silent'].includes(thrown.reason))
+    return true;
   return thrown.reason === 'api-error' && thrown.cause instanceof ApiStatusError && thrown.cause.code >= 500;
 }
 

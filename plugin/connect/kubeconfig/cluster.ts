@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { autoEnrollVariable } from '../../../core/access/names.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { Failure, catchFailure, messageOf } from '../../../core/failure.ts';
 import { clusterName } from '../../../core/protocol/names.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
 import type { ClusterNodeInfo } from '../agent/reach.ts';
-import { etcdUnresponsiveFailure, isEtcdFailing } from '../etcd-behind.ts';
+import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../etcd-behind.ts';
 import { agentsDaemonSet, eventList, namespace, nodeList, podList, type Node, type Pod } from './api-objects.ts';
-import { KubernetesApi, ignoreNotFound } from './kubernetes-api.ts';
+import { KubernetesApi, httpStatusOf, ignoreNotFound } from './kubernetes-api.ts';
 import { stillStartingFailure } from './still-starting.ts';
 import { noControlPlaneRefusal, unsupportedClusterFailure } from './unsupported-cluster.ts';
 
@@ -90,6 +90,8 @@ export class KubernetesClusterClient extends KubernetesApi {
     try {
       return await Promise.race([this.#inspect(), this.#silenceOfEtcd(answered.signal)]);
     } catch (thrown) {
+      if (httpStatusOf(thrown) === 404 && messageOf(thrown).includes('"kube-system" not found'))
+        throw etcdEmptyFailure(this.server);
       if (!(thrown instanceof Failure) || thrown.reason !== 'forbidden') throw thrown;
       const starting = await stillStartingFailure(this.config, answered.signal);
       if (starting !== undefined) throw starting;

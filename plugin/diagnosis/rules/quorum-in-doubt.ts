@@ -3,7 +3,7 @@ import { type Advice, withCondition } from '../../../core/advice.ts';
 import { unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { Failure } from '../../../core/failure.ts';
-import { isPodWaitingForAgentBinary } from '../../connect/agent/link-failure.ts';
+import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import {
   deriveClusterFacts,
@@ -119,7 +119,7 @@ function whenAllAreGone({ nodes }: Inspection): Advice[] | undefined {
   };
   if (nodes.every(({ details }) => details instanceof Failure))
     return [
-      ...(nodes.some(({ details }) => isPodWaitingForAgentBinary(details)) ? [{ args: ['install'] }] : []),
+      ...(nodes.some(({ details }) => isAgentMissing(details)) ? [{ args: ['install'] }] : []),
       'switch the machines on, or reconnect them, if they are off',
       {
         when: 'if they are up',

@@ -2,7 +2,7 @@
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { isPodWaitingForAgentBinary } from '../../connect/agent/link-failure.ts';
+import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { reachableNodes, deriveClusterFacts } from '../../inspect/facts.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
@@ -28,7 +28,7 @@ export const agentUnavailableRule: Rule = (inspection) => {
     // If etcd is down too, the member or quorum finding covers the node.
     if (!(details instanceof Failure) || isDown(name) || facts.main === undefined) return [];
     const old = details.reason === 'unknown-request';
-    const isMissing = details.reason === 'no-agent' || isPodWaitingForAgentBinary(details);
+    const isMissing = isAgentMissing(details);
     // An unreachable node without a member, such as one left out of a recovery. We can't tell whether anything runs
     // there.
     if (!old && !isMissing && !facts.members.some(({ node }) => node === name)) return [withoutMember(name, details)];

@@ -28,6 +28,12 @@ export function faultText(fault: ComponentFault): string {
       return `${fault.program} (process ${fault.pid}) listens on port ${fault.port}`;
     case 'etcd-elsewhere':
       return `--etcd-servers is ${fault.servers}, but etcd listens at ${fault.listensAt}`;
+    case 'port-blocked':
+      return `it listens on port ${fault.port}, but ${fault.why} even on the node: a firewall blocks the port`;
+    case 'cache-ahead':
+      return `its cache is at revision ${fault.cached}, but etcd is at ${fault.revision}: etcd's data was replaced while it kept running, so lists are outdated and controllers see no changes`;
+    case 'second-manifest':
+      return `${fault.file} defines the same pod differently, and the kubelet may run that one`;
     case 'swap-on':
       return 'swap is on, and the kubelet is not configured to allow that';
     case 'masked':

@@ -4,7 +4,7 @@ import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
-import type { Component, FileChange } from '../../../core/protocol/control-plane.ts';
+import type { Component, ComponentFault, FileChange } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { isStarting, componentDisplayName } from '../../inspect/control-plane.ts';
 import {
@@ -18,13 +18,16 @@ import {
 import { type RepairPlanInput, etcdHazardRefusals, etcdToStart } from './etcd-hazards.ts';
 import { revertBlockerTexts, faultText } from './explain.ts';
 
+/** Faults that remain when a component's earlier files are put back. */
+const outsideItsFiles = new Set<ComponentFault['kind']>(['masked', 'second-manifest', 'port-blocked', 'cache-ahead']);
+
 /** Why only a person can repair this component. Undefined if a repair is worth trying. */
 export function whyNotRepairable(component: Component): string | undefined {
   const { state, faults, earlier, error } = component;
   if (isStarting(component)) return 'it is still starting';
   if (earlier !== undefined && earlier.barriers.length > 0)
     return earlier.barriers.map((each) => revertBlockerTexts[each]).join('; ');
-  const lasting = faults.filter(({ kind }) => earlier === undefined || kind === 'masked');
+  const lasting = faults.filter(({ kind }) => earlier === undefined || outsideItsFiles.has(kind));
   if (lasting.length > 0) return lasting.map(faultText).join('; ');
   if (earlier !== undefined)
     return predatesEdit(component) ? 'it has not been restarted since its files changed' : undefined;

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import type { ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
+import { emptyManifest, type ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { chainOf, edited } from '../plans/repair/chains.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
@@ -61,4 +61,17 @@ test('restarts nothing on a node whose host name has changed', () => {
 test('names a disk that is too full for pods', () => {
   const fullDisks = [{ folder: '/var/lib/containerd', why: '0 B free' }];
   expect(rulesIn(onFirst(chainOf({}, { fullDisks })))).toEqual(['warning pod-disk-full cp1']);
+});
+
+test('does not advise putting back a certificate without its key', () => {
+  const changes = edited.changes.map((change) => ({ ...change, path: '/etc/kubernetes/pki/etcd/ca.crt' }));
+  const earlier = { changes, barriers: ['credentials' as const] };
+  const inspection = onAll(chainOf({ 'kube-apiserver': { ...exiting, earlier } }), apiDown);
+  expect(found(inspection, 'api-server-not-ready').commands.join('\n')).not.toContain('cp /kept');
+});
+
+test('says how to write an emptied manifest again', () => {
+  const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: emptyManifest }];
+  const inspection = onAll(chainOf({ 'kube-apiserver': { state: 'stopped', faults } }), apiDown);
+  expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');
 });

@@ -77,6 +77,8 @@ export function describeComponentState({ state, faults: [fault] }: Component): s
   if (fault?.kind === 'manifest-missing') return 'has no manifest';
   if (fault?.kind === 'data-not-mounted') return 'does not see its data';
   if (fault?.kind === 'manifests-not-read') return 'runs no static pods';
+  if (fault?.kind === 'cache-ahead') return 'serves outdated data';
+  if (fault?.kind === 'port-blocked') return 'cannot be reached';
   if (state === 'exiting') return 'keeps exiting';
   if (fault !== undefined) return 'cannot start';
   return state === 'starting' ? 'is starting' : state === 'stopped' ? 'is stopped' : 'runs, but is not ready';
@@ -93,7 +95,8 @@ export const componentBrokenRule: Rule = (inspection) =>
 function findingFor(component: Component, { name: node, chain }: ReachableNode, inspection: Inspection): Finding {
   const { role, earlier, isDisabled } = component;
   const isDown = hasNoReadyApiServer(inspection);
-  const isCritical = isDown || role === 'load-balancer' || lacksDataMount(component);
+  const isOutdated = component.faults.some(({ kind }) => kind === 'cache-ahead');
+  const isCritical = isDown || isOutdated || role === 'load-balancer' || lacksDataMount(component);
   const isApiServer = role === 'kube-apiserver';
   const own = `${componentDisplayName(component)} on ${node} ${describeComponentState(component)}`;
   return {

@@ -1,7 +1,7 @@
 /** What a person can do about a broken component. Pure. */
 import { posix } from 'node:path';
 import type { Advice } from '../../../../core/advice.ts';
-import type { Component, ComponentFault } from '../../../../core/protocol/control-plane.ts';
+import { emptyManifest, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { isStarting } from '../../../inspect/control-plane.ts';
 import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
@@ -40,7 +40,8 @@ function goBackByHand(on: string, { earlier }: Component): Advice[] {
       ? 'if the copy is the version that ran last'
       : 'or, only if the change was a mistake and nothing was written with it';
   return (earlier?.changes ?? []).flatMap(({ path, now, before }) => {
-    if (before === undefined) return [];
+    // A certificate or key fits only its partner, which may be among another component's files.
+    if (before === undefined || (now !== undefined && /\.(?:crt|key|pem|pub)$/.test(path))) return [];
     // The kubelet would run a backup in its folder, unless the name starts with a dot.
     const kept = posix.join(posix.dirname(path), `.${posix.basename(path)}.edited`);
     return {
@@ -56,20 +57,18 @@ function stepsForFault(
   on: string,
   { name, role, source = 'its manifest' }: Component,
 ): Advice[] {
+  const phase = role === 'etcd' ? ['etcd', 'local'] : ['control-plane', name.replace('kube-', '')];
+  const writeManifest = {
+    on,
+    note: 'write it again from the kubeadm configuration that the cluster was set up with',
+    run: quotedCommand`kubeadm init phase ${phase} --config FILE`,
+  };
   switch (fault.kind) {
-    case 'manifest-missing': {
-      const phase = role === 'etcd' ? ['etcd', 'local'] : ['control-plane', name.replace('kube-', '')];
-      const note = 'write it again from the kubeadm configuration that the cluster was set up with';
+    case 'manifest-missing':
       return [
         ...(role === 'etcd' ? [{ when: 'if the other members have a quorum', args: ['member', 'rejoin', on] }] : []),
-        {
-          ...(role === 'etcd' ? { when: 'otherwise, if its data is in place' } : {}),
-          on,
-          note,
-          run: quotedCommand`kubeadm init phase ${phase} --config FILE`,
-        },
+        { ...(role === 'etcd' ? { when: 'otherwise, if its data is in place' } : {}), ...writeManifest },
       ];
-    }
     case 'manifests-not-read':
       return [
         {
@@ -84,6 +83,9 @@ function stepsForFault(
           on,
           note: `correct ${/^line \d+/.exec(fault.why)?.[0].concat(' of ') ?? ''}${fault.file}; etcd's data is not affected`,
         },
+        ...(role.startsWith('kube-') && fault.why === emptyManifest
+          ? [{ when: 'if you have no copy', ...writeManifest }]
+          : []),
       ];
     case 'file-missing':
       return [
@@ -148,6 +150,25 @@ function stepsForFault(
           note: `in ${source}, set --etcd-servers to ${fault.listensAt}, or else correct etcd's --listen-client-urls`,
         },
       ];
+    case 'port-blocked':
+      return [
+        {
+          on,
+          note: `find the rule that blocks port ${fault.port}, and remove it`,
+          run: 'iptables-save; nft list ruleset',
+        },
+      ];
+    case 'cache-ahead':
+      return [
+        {
+          when: 'once etcd has the data that you want',
+          on,
+          note: 'restart the API server',
+          run: 'kill -KILL $(pidof kube-apiserver)',
+        },
+      ];
+    case 'second-manifest':
+      return [{ on, note: `keep only ${source} in that folder`, run: quotedCommand`mv ${fault.file} /root/` }];
     case 'swap-on':
       return [{ on, note: 'turn swap off, and remove it from /etc/fstab', run: 'swapoff -a' }];
     case 'masked':

@@ -42,3 +42,7 @@ test('builds a valid command from a user name with special characters', () => {
 test('suggests nothing for a refusal unrelated to RBAC', () => {
   expect(rbacAdvice('pods "agent" is forbidden: violates PodSecurity "restricted:latest"')).toBeUndefined();
 });
+
+test("suspects lost data if kubeadm's administrator is denied", () => {
+  expect(rbacAdvice(denied('list', 'nodes', 'kubernetes-admin'))).toContain('kubectl etcd doctor --ssh');
+});

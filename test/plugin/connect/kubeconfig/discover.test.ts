@@ -2,6 +2,8 @@ import { expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { catchFailure } from '../../../../core/failure.ts';
+import { isNoResponseFailure } from '../../../../plugin/connect/kubeconfig/api-failure.ts';
 import { KubernetesClusterClient } from '../../../../plugin/connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
 
@@ -15,15 +17,34 @@ test.each([
   ['closes /readyz to anonymous users', 403, denial('system:anonymous', 'get path "/readyz"'), 'forbidden'],
   ['does not allow the impersonation', 403, denial('anna', 'impersonate resource "users"'), 'forbidden'],
 ])('a denial from an API server that %s is reported with the right reason', async (_, status, said, reason) => {
-  const server = createServer(({ url }, response) => {
-    if (url === '/readyz') response.writeHead(status).end(said);
-    else response.writeHead(403).end(denial('kubernetes-admin', 'list resource "nodes"'));
+  const denied = denial('kubernetes-admin', 'list resource "nodes"');
+  await expect(discover((url) => (url === '/readyz' ? [status, said] : [403, denied]))).rejects.toMatchObject({
+    reason,
+  });
+});
+
+test('an API server without kube-system counts as one that cannot serve', async () => {
+  const missing = JSON.stringify({ message: 'namespaces "kube-system" not found' });
+  const thrown = await catchFailure(
+    discover((url) => (url.endsWith('/kube-system') ? [404, missing] : [200, '{"items":[]}'])),
+  );
+  expect(thrown).toMatchObject({ reason: 'etcd-behind-api-empty' });
+  expect(isNoResponseFailure(thrown)).toBe(true);
+});
+
+async function discover(answer: (url: string) => readonly [status: number, body: string]): Promise<unknown> {
+  const server = createServer(({ url = '' }, response) => {
+    const [status, body] = answer(url);
+    response.writeHead(status).end(body);
   }).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const signal = AbortSignal.timeout(20_000);
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const config = loadKubeConfig({ server: url }, { environment: { KUBECONFIG: '/nonexistent' }, signal });
-  await expect(new KubernetesClusterClient(config, signal).discover()).rejects.toMatchObject({ reason });
-  server.close();
-  server.closeAllConnections();
-});
+  try {
+    return await new KubernetesClusterClient(config, signal).discover();
+  } finally {
+    server.close();
+    server.closeAllConnections();
+  }
+}

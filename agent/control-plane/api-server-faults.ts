@@ -1,0 +1,87 @@
+/** Checks the API server's own port, its way to etcd, and whether its cache still matches etcd. */
+import { posix } from 'node:path';
+import * as v from 'valibot';
+import { Failure, catchFailure } from '../../core/failure.ts';
+import type { ComponentFault } from '../../core/protocol/control-plane.ts';
+import { hostAndPort, isLoopback } from '../../core/url.ts';
+import { findApiServer } from '../api-server/api-server.ts';
+import { sendApiServerRequest } from '../api-server/ask-api-server.ts';
+import { connectionFault } from '../etcd/ask-peer.ts';
+import { MemberClient } from '../etcd/member-client.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { readProcStrings } from '../host/proc.ts';
+import { findListeningProcesses } from '../inspect/needs/port-holders.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import type { ProcessState } from './component-state.ts';
+import type { ConfiguredComponent } from './components.ts';
+
+export interface ApiServerHost extends HostNode {
+  readonly etcd: Pick<LocalEtcdAccessor, 'find' | 'endpoint'>;
+}
+
+const answerWithinMs = 2_000;
+const list = v.object({ metadata: v.object({ resourceVersion: v.pipe(v.string(), v.digits()) }) });
+
+export async function findApiServerFaults(
+  component: ConfiguredComponent,
+  state: ProcessState['state'],
+  host: ApiServerHost,
+): Promise<ComponentFault[]> {
+  if (state === 'unknown') return [];
+  const servers = (component.flags.get('etcd-servers') ?? '').split(',');
+  const found = await catchFailure(host.etcd.find());
+  const local = found instanceof Failure ? [] : [found.etcd.clientUrl, ...found.etcd.advertisedClientUrls];
+  const usesLocalEtcd = servers.some((url) => local.map(hostAndPort).includes(hostAndPort(url)));
+  // Whatever can't be read here is unknown, not broken.
+  if (state === 'working') return usesLocalEtcd ? await cacheAhead(host).catch(() => []) : [];
+  return [...(await portFaults(component, host)), ...(usesLocalEtcd ? [] : await etcdElsewhere(servers, local[0]))];
+}
+
+async function portFaults({ flags }: ConfiguredComponent, { root }: HostNode): Promise<ComponentFault[]> {
+  const port = Number(flags.get('secure-port') ?? 6443);
+  const address = flags.get('bind-address') ?? '0.0.0.0';
+  const listeners = await findListeningProcesses(address, port);
+  for (const pid of listeners) {
+    const program = posix.basename((await readProcStrings(pid, 'cmdline', root))[0] ?? '');
+    if (!['', 'kube-apiserver', 'hyperkube'].includes(program)) return [{ kind: 'port-taken', port, pid, program }];
+  }
+  // The kernel accepts connections even for a process that hangs, so only a packet filter can refuse them.
+  if (listeners.length === 0 || address !== '0.0.0.0') return [];
+  const why = (await connectionFault(`https://127.0.0.1:${port}`))?.why;
+  if (why === undefined) return [];
+  const stillListens = (await findListeningProcesses(address, port)).some((pid) => listeners.includes(pid));
+  return stillListens ? [{ kind: 'port-blocked', port, why }] : [];
+}
+
+/** The API server looks for etcd on this node, at an address that refuses connections while etcd's own accepts them. */
+async function etcdElsewhere(servers: readonly string[], listensAt: string | undefined): Promise<ComponentFault[]> {
+  if (listensAt === undefined || !servers.every(isLoopback) || (await connectionFault(listensAt)) !== undefined)
+    return [];
+  const attempts = await Promise.all(servers.map(connectionFault));
+  return attempts.every((each) => each?.result === 'closed')
+    ? [{ kind: 'etcd-elsewhere', servers: servers.join(), listensAt }]
+    : [];
+}
+
+/**
+ * An API server that keeps running while etcd is set back, as in a restore by hand, waits for revisions that etcd has
+ * not reached. It reports itself ready, but its lists and watches never change.
+ */
+async function cacheAhead(host: ApiServerHost): Promise<ComponentFault[]> {
+  const { root, etcd } = host;
+  const server = await findApiServer(await readManifests(root), host);
+  if (server === undefined) return [];
+  // With resourceVersion=0, the answer comes from the cache.
+  const path = '/api/v1/namespaces?resourceVersion=0&fieldSelector=metadata.name=default';
+  const { body } = await sendApiServerRequest(
+    server.place,
+    { path },
+    { root, signal: AbortSignal.timeout(answerWithinMs) },
+  );
+  const cached = Number(v.parse(list, JSON.parse(body)).metadata.resourceVersion);
+  // Ask etcd afterwards, and through its quorum, so that it can't merely be lagging.
+  using client = new MemberClient(await etcd.endpoint());
+  const read = await client.confirmRead(answerWithinMs);
+  return 'revision' in read && read.revision < cached ? [{ kind: 'cache-ahead', cached, revision: read.revision }] : [];
+}
