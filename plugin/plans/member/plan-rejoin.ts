@@ -166,9 +166,12 @@ function setUpWords({ furnishing, through }: RejoinPlanInput): string {
 
 function stopSteps({ id, node, furnishing }: RejoinPlanInput): Step[] {
   // Whether a rollback should restart etcd. False if the node was fenced, has no data (etcd would start a new cluster),
-  // or has only a drafted configuration.
+  // has only a drafted configuration, or still has --force-new-cluster.
   const hadEtcd = node.places.hasMember && furnishing?.draft === undefined;
-  const canRun = { etcd: hadEtcd, controlPlane: hadEtcd || furnishing?.draft !== undefined };
+  const canRun = {
+    etcd: hadEtcd && node.wouldSplit !== true,
+    controlPlane: hadEtcd || furnishing?.draft !== undefined,
+  };
   const all = rejoiningNodeWorkloads({ id, node });
   const stopped = (workloads: readonly Workload[], startsAgain: boolean): Step[] =>
     workloads.length === 0

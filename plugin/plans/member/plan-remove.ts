@@ -6,6 +6,7 @@ import {
   stopGracePeriodSeconds,
   isControlPlane,
   isEtcd,
+  forceNewClusterRefusals,
   membershipAssumptions,
   nodeUnchangedAssumptions,
   createPhase,
@@ -123,12 +124,14 @@ export function memberRemovalPhase(through: string, members: readonly MemberOnNo
 }
 
 /** Stops a node's workloads and sets its data aside. @param suffix keeps phase names unique within the plan. */
-export function stopAndRetainDataPhases(id: string, { node, workloads, places }: NodeState, suffix = ''): Phase[] {
+export function stopAndRetainDataPhases(id: string, nodeState: NodeState, suffix = ''): Phase[] {
+  const { node, workloads, places } = nodeState;
   if (places === undefined) return [];
   const own = workloads.map((each) => withOperationStashPath(id, each));
-  const startsAgain = places.hasMember;
+  const wouldSplit = forceNewClusterRefusals(nodeState).length > 0;
   const stop = [isControlPlane, isEtcd].flatMap((which): Step[] => {
     const chosen = own.filter(which);
+    const startsAgain = places.hasMember && !(which === isEtcd && wouldSplit);
     return chosen.length === 0
       ? []
       : [{ kind: 'stop', workloads: chosen, graceSeconds: stopGracePeriodSeconds, startsAgain }];

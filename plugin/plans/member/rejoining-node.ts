@@ -5,7 +5,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
-import { isEtcd, withOperationStashPath } from '../../operation/planning.ts';
+import { forceNewClusterRefusals, isEtcd, withOperationStashPath } from '../../operation/planning.ts';
 
 export interface RejoiningNode {
   readonly name: string;
@@ -14,6 +14,8 @@ export interface RejoiningNode {
   /** etcd comes first. On a fenced node, these are the workloads that the fence stopped. */
   readonly workloads: readonly Workload[];
   readonly apiServer?: NodeState['apiServer'];
+  /** Set if a restart with its current configuration would make etcd expel the other members. */
+  readonly wouldSplit?: boolean;
   /** The operation that fenced the node, if any. The fence is lifted once the old data is set aside. */
   readonly fencedBy?: string | undefined;
   /**
@@ -26,7 +28,8 @@ export interface RejoiningNode {
 export function toRejoiningNode(nodeState: NodeState, parked: readonly Workload[] = []): RejoiningNode {
   const { node: name, etcd, places, workloads, apiServer, fencedBy } = nodeState;
   if (etcd === undefined || places === undefined) throw etcdNotConfiguredFailure(nodeState);
-  return { name, etcd, places, workloads, fencedBy, parked, ...omitUndefined({ apiServer }) };
+  const wouldSplit = forceNewClusterRefusals(nodeState).length > 0;
+  return { name, etcd, places, workloads, fencedBy, parked, wouldSplit, ...omitUndefined({ apiServer }) };
 }
 
 /**

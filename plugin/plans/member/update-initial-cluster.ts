@@ -46,7 +46,7 @@ export function planInitialClusterUpdate({
 }: InitialClusterUpdateInput): InitialClusterUpdate {
   const flags = { 'initial-cluster': formatInitialClusterFlag(members), 'initial-cluster-state': 'existing' };
   const wrong = nodeStates.filter(({ etcd }) => etcd !== undefined && !isUpToDate(etcd.initial, members));
-  const mendable = wrong.filter(({ etcdFlagsFixed }) => etcdFlagsFixed === undefined);
+  const mendable = wrong.filter((each) => whyNotEdited(each) === undefined);
   const [spared, left] = allWell && members.length >= enoughMembers ? [mendable, []] : [[], mendable];
   const endpoints = members.flatMap(({ name, url }) => (url === undefined ? [] : [{ name, url }]));
   const inOrder = [...spared].sort((one, other) => Number(one.node === leader) - Number(other.node === leader));
@@ -97,9 +97,18 @@ export function planInitialClusterUpdate({
               next: 'once there are three or more members, all healthy, the next membership change updates that configuration',
             },
           ]),
-      ...wrong.flatMap(({ node, etcdFlagsFixed: why }) => (why === undefined ? [] : [byHand(node, why, flags)])),
+      ...wrong.flatMap((each) => {
+        const why = whyNotEdited(each);
+        return why === undefined ? [] : [byHand(each.node, why, flags)];
+      }),
     ],
   };
+}
+
+function whyNotEdited({ etcd, etcdFlagsFixed }: NodeState): string | undefined {
+  return etcd?.initial?.forcesNewCluster === true
+    ? 'it still has --force-new-cluster, which you must remove before etcd restarts'
+    : etcdFlagsFixed;
 }
 
 /**

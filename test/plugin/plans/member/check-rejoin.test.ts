@@ -190,6 +190,14 @@ describe('the phases of a rejoin', () => {
     });
   });
 
+  test("don't let a rollback start an etcd that has --force-new-cluster", () => {
+    const { etcd } = nodeStateOf('cp3');
+    const forced = etcd && { etcd: { ...etcd, initial: { ...etcd.initial, forcesNewCluster: true } } };
+    const inspection = inspectionOf({ standings: { cp3: 'down' }, nodeStates: { cp3: { ...forced } } });
+    const stop = buildRejoinPhases({ ...checkRejoin('cp3', inspection).facts, id: 'j-23456', by: 'a' })[0];
+    expect(stop?.steps.map(({ does }) => does.kind === 'stop' && does.startsAgain)).toEqual([true, false]);
+  });
+
   test("don't let a rollback start an etcd without data", () => {
     const inspection = inspectionOf({
       standings: { cp3: 'down' },

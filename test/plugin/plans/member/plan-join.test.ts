@@ -195,6 +195,17 @@ describe("the other nodes' manifests", () => {
     expect(manifests(say(3)).phases).toEqual([]);
   });
 
+  test('are left to the user on a node that would restart with --force-new-cluster', () => {
+    const inspection = say(2);
+    const nodeStates = inspection.nodeStates.map(({ etcd, ...each }) => ({
+      ...each,
+      ...(etcd && { etcd: { ...etcd, initial: { ...etcd.initial, forcesNewCluster: each.node === 'cp1' } } }),
+    }));
+    const { phases, aftermath = [] } = manifests({ ...inspection, nodeStates });
+    expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
+    expect(aftermath[0]?.what).toContain('--force-new-cluster');
+  });
+
   test("are left to the user, with the correct flags, if they can't be edited", () => {
     const inspection = say(2);
     const etcdFlagsFixed = 'etcd reads the configuration file /etc/etcd.yaml';
