@@ -21,7 +21,9 @@ export interface ApiServerHost extends HostNode {
 }
 
 const answerWithinMs = 2_000;
-const list = v.object({ metadata: v.object({ resourceVersion: v.pipe(v.string(), v.digits()) }) });
+const list = v.object({
+  items: v.array(v.object({ metadata: v.object({ resourceVersion: v.pipe(v.string(), v.digits()) }) })),
+});
 
 export async function findApiServerFaults(
   component: ConfiguredComponent,
@@ -72,14 +74,18 @@ async function cacheAhead(host: ApiServerHost): Promise<ComponentFault[]> {
   const { root, etcd } = host;
   const server = await findApiServer(await readManifests(root), host);
   if (server === undefined) return [];
-  // With resourceVersion=0, the answer comes from the cache.
-  const path = '/api/v1/namespaces?resourceVersion=0&fieldSelector=metadata.name=default';
+  // resourceVersion=0 reads from the cache. Leases change every few seconds, so theirs are its newest revisions. The
+  // list's own revision shows nothing, because etcd's progress notifications set it back.
+  const path = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases?resourceVersion=0';
   const { body } = await sendApiServerRequest(
     server.place,
     { path },
     { root, signal: AbortSignal.timeout(answerWithinMs) },
   );
-  const cached = Number(v.parse(list, JSON.parse(body)).metadata.resourceVersion);
+  const cached = Math.max(
+    0,
+    ...v.parse(list, JSON.parse(body)).items.map(({ metadata }) => Number(metadata.resourceVersion)),
+  );
   // Ask etcd afterwards, and through its quorum, so that it can't merely be lagging.
   using client = new MemberClient(await etcd.endpoint());
   const read = await client.confirmRead(answerWithinMs);

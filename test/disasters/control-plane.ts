@@ -15,6 +15,8 @@ export interface Mishap extends Described {
   readonly byHand?: readonly [advice: RegExp, script: string];
   /** Set if `--fix` must not undo the change, although it knows the earlier version. */
   readonly isUnsafeToUndo?: true;
+  /** Set if an agent that was there before would also report lost writes, which this story doesn't repair. */
+  readonly needsLateAgents?: true;
 }
 
 const manifests = '/etc/kubernetes/manifests';
@@ -34,7 +36,6 @@ export const kill = (programs: string) => `{ kill -9 $(pidof ${programs}) || tru
 const killAll = kill('etcd kube-apiserver');
 const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
 const rebootKubelet = `systemctl stop kubelet; ${killAll}; systemctl start kubelet`;
-const stopEtcd = `systemctl stop kubelet; ${kill('etcd')}; sleep 1`;
 const putsBack = 'Puts back the version that last worked.';
 
 export const mishaps = {
@@ -183,10 +184,11 @@ export const mishaps = {
   cacheAhead: {
     symptom: 'etcd was set back by hand while the API server kept running, so lists never change',
     cure: 'Tells you to restart the API server.',
-    injure: `${stopEtcd}; cp -a /var/lib/etcd/member /root/older; systemctl start kubelet
-      for n in $(seq 150); do printf '%s\\n' --- "{apiVersion: v1, kind: Namespace, metadata: {name: later-$n}}"; done > /root/later.yaml
-      until kubectl --kubeconfig /etc/kubernetes/admin.conf apply -f /root/later.yaml; do sleep 1; done
-      ${stopEtcd}; rm -r /var/lib/etcd/member; mv /root/older /var/lib/etcd/member; systemctl start kubelet`,
+    injure: `pki=/etc/kubernetes/pki/etcd; /opt/lab/etcdctl --cacert $pki/ca.crt --cert $pki/peer.crt --key $pki/peer.key snapshot save /root/older.db
+      for n in $(seq 500); do printf '%s\\n' --- "{apiVersion: v1, kind: ConfigMap, metadata: {name: later-$n}}"; done | kubectl --kubeconfig /etc/kubernetes/admin.conf create -f -
+      /opt/lab/etcdutl snapshot restore /root/older.db --data-dir /root/older $(grep -oE -e '--(name|initial-advertise-peer-urls|initial-cluster)=.*' ${etcd}); sleep 11
+      systemctl stop kubelet; ${kill('etcd')}; sleep 1; rm -r /var/lib/etcd/member; mv /root/older/member /var/lib/etcd/; systemctl start kubelet`,
+    needsLateAgents: true,
     named: /CRITICAL +the API server on cp1 serves outdated data/,
     byHand: [/restart the API server/, kill('kube-apiserver')],
   },

@@ -115,22 +115,23 @@ describeEach(arrivals, [])('with agents installed %s', (arrival) => {
     storyMs,
   );
 
-  for (const mishap of Object.values(mishaps))
-    testAll(
-      mishap.symptom,
-      async () => {
-        user ??= await meetStranger({ ...shape, count: 1 });
-        try {
-          await play(mishap, arrival, user);
-        } catch (thrown) {
-          // Give the next story a new lab.
-          await user[Symbol.asyncDispose]();
-          user = undefined;
-          throw thrown;
-        }
-      },
-      storyMs,
-    );
+  for (const mishap of Object.values<Mishap>(mishaps))
+    if (arrival === 'afterwards' || mishap.needsLateAgents !== true)
+      testAll(
+        mishap.symptom,
+        async () => {
+          user ??= await meetStranger({ ...shape, count: 1 });
+          try {
+            await play(mishap, arrival, user);
+          } catch (thrown) {
+            // Give the next story a new lab.
+            await user[Symbol.asyncDispose]();
+            user = undefined;
+            throw thrown;
+          }
+        },
+        storyMs,
+      );
 });
 
 async function play(
