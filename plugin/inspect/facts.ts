@@ -150,7 +150,16 @@ export function faultToleranceText({ voting, voters, needed }: ClusterFacts): st
   return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;
 }
 
-/** The nodes whose agents don't answer, and that the user hasn't declared dead. */
-export function unreachableNodesNotMarkedDead({ nodes, dead = [] }: Inspection): string[] {
-  return nodes.flatMap(({ name, details }) => (details instanceof Failure && !dead.includes(name) ? name : []));
+/**
+ * The machines that don't answer, and that the user hasn't declared dead. A machine that was off when the agents were
+ * installed is known only by its member's name.
+ */
+export function unreachableNodesNotMarkedDead(inspection: Inspection): string[] {
+  const { nodes, dead = [] } = inspection;
+  const withoutNode = deriveClusterFacts(inspection).members.filter(
+    ({ node, name, status, learner }) => node === undefined && name !== '' && status === undefined && !learner,
+  );
+  return [...nodes.filter(({ details }) => details instanceof Failure), ...withoutNode]
+    .map(({ name }) => name)
+    .filter((name) => !dead.includes(name));
 }

@@ -127,7 +127,7 @@ function quorumRefusals(
       reason: 'left-out-quorum',
       what: `${left.join(', ')} would be left out, and could continue as the old cluster`,
       why: `${according}${left.length} of the old cluster's ${members.length} members are enough for a quorum, so it could keep running beside the restored cluster`,
-      next: `power them off, and declare each of them dead: --dead ${left.join(',')}; or bring them back to include them`,
+      next: `power them off, and declare each of them dead: --dead ${left.join(',')}; or switch ${left.join(', ')} on, or reconnect them, to include them`,
     }),
   ];
 }

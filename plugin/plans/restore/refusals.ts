@@ -211,7 +211,7 @@ function memberRefusals({ elsewhere }: NodeSelection): Failure[] {
       reason: 'member-elsewhere',
       what: `member ${name === '' ? `${id} (${peerUrls.join(', ')})` : `${name} (${id})`} is on none of the nodes to be restored`,
       why: 'its etcd would keep running with the old data',
-      next: `if its node has no agent yet, install one: kubectl etcd install; if the member is gone for good and its machine is off, add ${quotedCommand`--dead ${name || id}`}`,
+      next: `if its node has no agent yet, switch ${name || 'it'} on and install one: kubectl etcd install; if the member is gone for good and its machine is off, add ${quotedCommand`--dead ${name || id}`}`,
     }),
   );
 }

@@ -245,3 +245,12 @@ test.each([1, 2])('never starts a member that --force-new-cluster has left with 
     { args: ['member', 'rejoin', 'cp1', '--allow-data-loss'], loses: expect.stringContaining('only cp1 has') },
   ]);
 });
+
+test('builds no new cluster without a member that has no agent, until that member is declared dead', () => {
+  const cp4 = { id: 'a009', name: 'cp4', learner: false, peerUrls: ['https://10.0.0.99:2380'], clientUrls: [] };
+  const nodes = [sound(0, 'x', { members: [...members, cp4] }), damaged(1, 100), damaged(2, 100)];
+  const commandsWith = (dead: string[]) =>
+    findingsOf(nodes, dead).flatMap(({ remedies = [] }) => remedies.map(({ args }) => args.join(' ')));
+  expect(commandsWith([])).toEqual([]);
+  expect(commandsWith(['cp4'])).toContain('recover --dead cp4');
+});
