@@ -75,7 +75,10 @@ export function rollingReaddressPhases(facts: RollingReaddressInput): Phase[] {
     ];
     const hasQuorum = serving.size > 0;
     done.add(whole);
-    if (etcd.length > 0 || update.steps.length > 0) serving.add(name);
+    // A member with damaged data won't serve at any address. It is rejoined afterwards, so nothing waits for it.
+    const isDamaged = !serving.has(name) && nodeState.noRaft !== undefined && nodeState.noRaft.reason !== 'data-in-use';
+    const settles = !isDamaged && (etcd.length > 0 || update.steps.length > 0);
+    if (settles) serving.add(name);
     const canEdit = etcd.some((each) => each.by === 'process' || hasEditableEtcdFlags(each));
     const flags = canEdit ? { etcdFlags: { 'initial-cluster': formatInitialClusterFlag(all) } } : {};
     const move = createPhase(
@@ -89,11 +92,10 @@ export function rollingReaddressPhases(facts: RollingReaddressInput): Phase[] {
       ]),
       mutatingPhaseOptions,
     );
-    const { apiServer } = nodeState;
+    const apiServer = isDamaged ? undefined : nodeState.apiServer;
     const ready = omitUndefined({
       apiServer: apiServer && { ...apiServer, url: applyAddressMappings(apiServer.url, change.moves) },
     });
-    const settles = etcd.length > 0 || update.steps.length > 0;
     const start = createPhase(
       `start-${name}`,
       controlPlane.length > 0 ? 'wait for etcd; API server, controller-manager, scheduler' : 'wait for etcd',

@@ -181,3 +181,13 @@ test('refuses to swap the addresses of two members while the cluster has quorum'
     exit: 5,
   });
 });
+
+test("doesn't wait for a moved member whose data is damaged", async () => {
+  const noRaft = { reason: 'database-stale', what: 'the database is older than the log', exit: 1 } as const;
+  const kindsFor = async (agent: Agent) => {
+    const planned = await plan('', [cp1, cp2, agent]);
+    return planned && allSteps(planned).map(({ does }) => does.kind);
+  };
+  expect(await kindsFor(stopped(edited))).toContain('settle');
+  expect(await kindsFor(withState(stopped(edited), { raft: undefined, noRaft }))).toEqual(['member-update']);
+});
