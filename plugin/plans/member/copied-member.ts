@@ -25,8 +25,13 @@ export function findCopiedMember(
   members: readonly MemberOnNode[],
   nodeStates: readonly NodeState[],
 ): CopiedMember | undefined {
-  for (const { node, etcd, raft, status } of nodeStates) {
-    const member = members.find(({ id, name }) => id === raft?.memberId && name === copy.etcd?.name);
+  for (const { node, etcd, raft, noRaft, status } of nodeStates) {
+    // The original may have lost its data since, and then only its peer URL ties it to the member.
+    const isOwn = ({ id, peerUrls }: MemberOnNode) =>
+      raft === undefined
+        ? noRaft?.reason !== 'data-in-use' && peerUrls.some((url) => etcd?.peerUrls.includes(url))
+        : id === raft.memberId;
+    const member = members.find((each) => each.name === copy.etcd?.name && isOwn(each));
     if (member === undefined || etcd === undefined || node === copy.node || etcd.name === member.name) continue;
     // Otherwise this node is the copy, and the name is right.
     if (member.node !== node && !member.peerUrls.some((url) => etcd.peerUrls.includes(url))) continue;

@@ -98,3 +98,9 @@ test("member add doesn't advise stopping a copy that serves", () => {
     expect.objectContaining({ next: 'nothing was touched; kubectl etcd member rejoin cp3' }),
   );
 });
+
+test('recognizes the copy by the peer URL if the original has lost its data', () => {
+  const inspection = twins({ serving: ['cp3'] });
+  const nodeStates = inspection.nodeStates.map((each) => (each.node === 'cp2' ? without(each, 'raft') : each));
+  expect(checkRejoin('cp3', { ...inspection, nodeStates }).facts.stale).toMatchObject([{ id: 'a003' }, { id: 'a002' }]);
+});
