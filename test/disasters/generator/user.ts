@@ -19,6 +19,8 @@ export class User {
   readonly #say: (text: string) => void;
   readonly #tried = new Set<string>();
   #seen: Observation;
+  /** A refused command may name a chore too. */
+  #lastRefusal = '';
 
   constructor(world: World, seen: Observation, say: (text: string) => void) {
     this.#world = world;
@@ -63,7 +65,7 @@ export class User {
   /** What follows from a chore is not doctor's doing, so it isn't a visit. */
   async #doChores(report: Report): Promise<boolean> {
     const { chores, supervisor } = this.#world;
-    const due = [...chores].filter(({ named }) => named.test(textOf(report)));
+    const due = [...chores].filter(({ named }) => named.test(`${textOf(report)}\n${this.#lastRefusal}`));
     if (due.length === 0) return false;
     await supervisor.paused(async () => {
       for (const chore of due) {
@@ -115,6 +117,7 @@ export class User {
     let { code } = first;
     const override = code === exit.refused ? overrideIn(first.stderr) : [];
     if (override.length > 0) ({ code } = await this.#plugin([...args, ...override, ...confirmed]));
+    this.#lastRefusal = code === exit.refused ? first.stderr : '';
     // A command that destroys nothing has no --yes.
     if (code === exit.wrongUsage) ({ code } = await this.#plugin(args));
     return code === exit.healthy || code === exit.warnings;
