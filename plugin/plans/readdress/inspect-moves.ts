@@ -1,8 +1,9 @@
 /** Collects what `planReaddress` needs, and refuses moves that can't be planned. Changes nothing. */
 import { isIP } from 'node:net';
+import { findCloneSourceNode } from '../../../core/cluster-view/node-of-member.ts';
 import { describeOtherClusters } from '../../../core/cluster-view/outside.ts';
 import { hasMajority } from '../../../core/cluster-view/sides.ts';
-import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import { clusterViewFromStates, hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { Failure, refusalFailure } from '../../../core/failure.ts';
 import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
 import type { MemberIdentity } from '../../../core/operation/identity.ts';
@@ -58,7 +59,7 @@ export async function inspectAddressChanges(
   const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
   const answers = await askEachAgent(answering, { target: nodeDetailsPath, schema: nodeDetails }, signal);
   const reasons: Failure[] = nodeStates.flatMap(openOperationRefusals);
-  const outsiders = nodesOutsideServingCluster(nodeStates);
+  const outsiders = [...nodesOutsideServingCluster(nodeStates), ...nodesWithCopiedData(nodeStates)];
   const nodes: { node: RestorableNode; details: NodeDetails }[] = [];
   for (const nodeState of nodeStates.filter(({ fencedBy, etcd }) => fencedBy === undefined && etcd !== undefined)) {
     if (outsiders.includes(nodeState.node)) continue;
@@ -158,6 +159,18 @@ export async function inspectAddressChanges(
     serving: serving.map(({ name }) => name),
     unreached: [...unreached.keys()],
   };
+}
+
+/** A copy has its original's member ID, so its addresses would be written into the original's entry. */
+function nodesWithCopiedData(nodeStates: readonly NodeState[]): string[] {
+  // Without a quorum, the recovery replaces the copy's data anyway.
+  if (!hasQuorumNow(nodeStates)) return [];
+  const { accounts } = clusterViewFromStates(nodeStates);
+  const idOn = (node: string | undefined) => accounts.find((each) => each.node === node)?.data?.own?.memberId;
+  // Machines that have swapped addresses also look like copies, but no two of them have the same ID.
+  return accounts
+    .filter((each) => idOn(each.node) !== undefined && idOn(findCloneSourceNode(each, accounts)) === idOn(each.node))
+    .map(({ node }) => node);
 }
 
 /**

@@ -191,3 +191,8 @@ test("doesn't wait for a moved member whose data is damaged", async () => {
   expect(await kindsFor(stopped(edited))).toContain('settle');
   expect(await kindsFor(withState(stopped(edited), { raft: undefined, noRaft }))).toEqual(['member-update']);
 });
+
+test("doesn't give a member the peer URL of a node that has a copy of its data", async () => {
+  const copy = withState(stopped(cp3), { raft: raftOf('cp1', '5000/7.5000') });
+  expect(await plan('', [cp1, cp2, copy])).toBeUndefined();
+});
