@@ -1,6 +1,7 @@
 /** Works out which members the old cluster has, and which nodes they are on. Pure. */
 import { nodeOfMember, type NodeAddresses, type NodeIdentity } from '../../../core/cluster-view/node-of-member.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { isLoopback } from '../../../core/url.ts';
 import type { UnverifiedMember, UnverifiedMemberList } from './member-hints.ts';
 
 /** A member of the old cluster. `on` is the name of its node; if it has none, its own name or else its ID. */
@@ -38,9 +39,11 @@ export function oldMemberLists({ known, nodeStates, hints = [] }: OldMembersInpu
   const views = nodeStates
     // A fenced node's member list is from an earlier cluster.
     .filter(({ fencedBy }) => fencedBy === undefined)
-    .flatMap(({ members }) =>
-      members === undefined || members.length === 0 ? [] : [{ members: members.map(placed) }],
-    );
+    .flatMap((nodeState): OldMemberList[] => {
+      const { node, members = [] } = nodeState;
+      const here = wasRestoredWithoutFlags(nodeState) ? { on: node, isOnNode: true } : {};
+      return members.length === 0 ? [] : [{ members: members.map((member) => ({ ...placed(member), ...here })) }];
+    });
   const larger = (among: readonly UnverifiedMemberList[]) =>
     among
       .map(({ source, members }) => ({ source, members: members.map(placed) }))
@@ -53,6 +56,13 @@ export function oldMemberLists({ known, nodeStates, hints = [] }: OldMembersInpu
     { members: known.map(({ name }) => ({ id: name, name, on: name, isOnNode: true, votes: true, peerUrls: [] })) },
     ...larger(hints),
   ];
+}
+
+/** `etcdutl snapshot restore` without flags makes up a lone member on loopback, which can't be on another machine. */
+function wasRestoredWithoutFlags({ members: [only, ...others] = [], raft }: NodeState): boolean {
+  return (
+    others.length === 0 && only?.name === 'default' && only.id === raft?.memberId && only.peerUrls.every(isLoopback)
+  );
 }
 
 export function votersIn({ members }: OldMemberList): string[] {

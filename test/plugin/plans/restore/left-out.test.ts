@@ -6,6 +6,7 @@ import type { NodeState } from '../../../../core/operation/messages.ts';
 import { selectNodes, parseNodeSelection, type NodeSelectionFlags } from '../../../../plugin/plans/restore/left-out.ts';
 import { planRestore } from '../../../../plugin/plans/restore/plan-restore.ts';
 import { requireRestorableNodes } from '../../../../plugin/plans/restore/refusals.ts';
+import { raftOf as storedRaftOf } from '../recover/facts.ts';
 import { factsOf, prod, snapshotWith, nodeStateOf, without } from './facts.ts';
 
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
@@ -329,4 +330,16 @@ test("doesn't count a member on a fenced node that only its etcd name identifies
   });
   const part = selectNodes({ nodes: ['cp1'], dead: [] }, { known: knownNodes(names(3)), nodeStates });
   expect(part).toMatchObject({ refusals: [], elsewhere: [] });
+});
+
+test.each([
+  ['places the member of a restore without flags on the node that has its data', 'http://localhost:2380', []],
+  ['counts a lone member with a real address as left out', 'https://10.9.9.9:2380', ['left-out-quorum']],
+])('%s', (_, peerUrl, reasons) => {
+  const members = [{ id: 'a009', name: 'default', peerUrls: [peerUrl] }];
+  const nodeStates = names(2).map((node) =>
+    nodeStateOf(node, { members, raft: { ...storedRaftOf('cp1', '100/7.100'), memberId: 'a009' } }),
+  );
+  const { refusals } = selectNodes({ nodes: undefined, dead: [] }, { known: knownNodes(names(2)), nodeStates });
+  expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
 });
