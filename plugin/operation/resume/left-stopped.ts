@@ -4,7 +4,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { isEtcd } from '../planning.ts';
 
 /**
- * Nodes that a rollback leaves stopped: they had no data, or have --force-new-cluster, so starting etcd there would
+ * Nodes that a rollback leaves stopped: they had no data, or have or had --force-new-cluster, so starting etcd there would
  * create a new cluster. Pure.
  * @param states the step states before the rollback.
  */
@@ -26,6 +26,8 @@ export function leftStoppedNote(plan: Plan, node: string): string {
   const own = allSteps(plan).flatMap((step) => (step.node === node ? [step.does] : []));
   const hadNoData = own.some((does) => 'hadMember' in does && !does.hadMember);
   const isForced = own.some((does) => does.kind === 'start' && does.etcdFlags?.['force-new-cluster'] === null);
+  if (!isForced && own.some((does) => 'hadMember' in does && does.hadMember))
+    return `etcd on ${node} stays stopped: its data would split the cluster. To see what to do: kubectl etcd doctor`;
   if (!isForced || hadNoData)
     return `${node} had no data before ${plan.id}, so nothing was started there, and its manifests stay outside the kubelet's folder. To copy the others' data to it: kubectl etcd member rejoin ${node}`;
   const etcd = own.flatMap((does) => (does.kind === 'stop' ? does.workloads : [])).find(isEtcd);

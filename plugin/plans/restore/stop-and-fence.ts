@@ -1,4 +1,6 @@
 /** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
+import { whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
+import { clusterViewFromStates, type ClusterView } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
@@ -21,20 +23,27 @@ import {
   type RestorableNode,
 } from './ready-node.ts';
 
+/** Whether etcd still has --force-new-cluster, or was stopped after it had run with that flag and expelled the others. */
+function wouldSplitCluster(nodeState: NodeState, view: ClusterView): boolean {
+  const { node, status, data } = nodeState;
+  const wasForced = status === undefined && data?.own?.log?.forcedAt !== undefined;
+  return forceNewClusterRefusals(nodeState).length > 0 || (wasForced && whyUnsafeToStart(node, view) !== undefined);
+}
+
 /** @param apiServerNodes nodes without a member, whose control plane stops too. */
 export function controlPlaneStopPhases(
   id: string,
   nodes: readonly RestorableNode[],
   apiServerNodes: readonly NodeState[] = [],
 ): Phase[] {
+  const view = clusterViewFromStates(nodes.map(({ nodeState }) => nodeState));
   const undoneInTurn = mustStartSequentially(nodes);
   const stop = (which: (workload: Workload) => boolean): PhaseSteps =>
     stepsOnEachNode(nodes, (node) => {
       const { nodeState, places } = node;
       const workloads = workloadsWithStashPaths(id, nodeState).filter(which);
-      // A rollback must not start what a fence stopped. It also puts a leftover --force-new-cluster back, with which
-      // etcd would expel the other members.
-      const wouldSplit = workloads.some(isEtcd) && forceNewClusterRefusals(nodeState).length > 0;
+      // A rollback must not start what a fence stopped, or an etcd that would split the cluster.
+      const wouldSplit = workloads.some(isEtcd) && wouldSplitCluster(nodeState, view);
       const startsAgain = places.hasMember && nodeState.fencedBy === undefined && !wouldSplit;
       const serves = undoneInTurn && workloads.some(isEtcd) ? omitUndefined({ servesAt: readinessUrlOf(node) }) : {};
       return workloads.length === 0

@@ -65,6 +65,26 @@ describe.each([
     expect(leftStoppedNote(made, 'cp2')).toMatch(/had no data/);
   });
 
+  test('leaves etcd stopped in a rollback if it has expelled the others and was then stopped', () => {
+    const [forced, other] = [leftOver('cp1', '5000/7.5000'), leftOver('cp2', '4000/7.4000')];
+    const { memberId, clusterId } = forced.raft ?? {};
+    const members = [{ id: memberId ?? '', name: 'cp1', peerUrls: forced.etcd?.peerUrls ?? [] }];
+    const log = { from: 1, lastWrites: [], writeCount: 0, forcedAt: 4990 };
+    const own = {
+      folder: '/var/lib/etcd/member',
+      memberId,
+      clusterId,
+      members,
+      removed: ['a002', 'a003'],
+      newestRevision: 5000,
+      log,
+    };
+    const data = { own, peers: [], setAside: [], listenPeerUrls: [] };
+    const made = plan([{ ...forced, status: undefined, members, data } as NodeState, other, wiped('cp3')]);
+    expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toEqual(['cp1', 'cp3']);
+    expect(leftStoppedNote(made, 'cp1')).toContain('would split the cluster');
+  });
+
   test('restarts the only member of a cluster in a rollback', () => {
     const members = [{ id: 'a001', name: 'cp1', peerUrls: [] }];
     const steps = allSteps(plan(withFlagOnFirst(podOf('etcd', 'cp1'), { members })));
