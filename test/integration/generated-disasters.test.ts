@@ -22,6 +22,8 @@ testRows<[string, RegExp]>({
     ['3 late-agents: restore-as-member n1', /ran: member rejoin n1/],
     ['3: restore-as-member n3; expire-certificates n1 n2 n3', /quorum is back, but n3 [^]*ran: member rejoin n3/],
     ['3: force n3; expire-certificates n1 n2 n3', /n1 stay stopped/],
+    ['3 founded-together late-agents: cut-log n1 n3', /ran: recover/],
+    ['3 late-agents: change-address n2 + copy-data n3', /ran: readdress \(loses nothing\)\n/],
     ['3: force n3; delete-database n1 n2 n3', /ran: (?:salvage|restore)/],
   ],
 })(

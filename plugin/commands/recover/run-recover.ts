@@ -69,8 +69,8 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
     return await runSalvage({ flags: salvageFlags, context, open: () => Promise.resolve(reach), source: undefined });
   }
   const may = await possibleRecovery({ reach, inspection }, flags, context.signal);
-  // A member that drops writes has no log to continue.
-  if (method === 'restore' || may.survivor.nodeState.data?.writes === 'dropped')
+  // A member that drops writes has no log to continue, and its growing log can't be compared with the others'.
+  if (method === 'restore' || may.here.some(({ data }) => data?.writes === 'dropped'))
     return await recoverByRestore({ flags, context, reach, may: adjustForRestoreMethod(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
   return await confirmAndRun({
