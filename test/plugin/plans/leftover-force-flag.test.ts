@@ -80,7 +80,7 @@ describe.each([
       log,
     };
     const data = { own, peers: [], setAside: [], listenPeerUrls: [] };
-    const made = plan([{ ...forced, status: undefined, members, data } as NodeState, other, wiped('cp3')]);
+    const made = plan([{ ...forced, status: undefined, members, data }, other, wiped('cp3')]);
     expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toEqual(['cp1', 'cp3']);
     expect(leftStoppedNote(made, 'cp1')).toContain('would split the cluster');
   });
