@@ -86,7 +86,7 @@ async function cacheAhead(host: ApiServerHost): Promise<ComponentFault[]> {
     0,
     ...v.parse(list, JSON.parse(body)).items.map(({ metadata }) => Number(metadata.resourceVersion)),
   );
-  // Ask etcd afterwards, and through its quorum, so that it can't merely be lagging.
+  // Read etcd's revision after the cache's, with a linearizable read, so that lag can't explain a difference.
   using client = new MemberClient(await etcd.endpoint());
   const read = await client.confirmRead(answerWithinMs);
   return 'revision' in read && read.revision < cached ? [{ kind: 'cache-ahead', cached, revision: read.revision }] : [];

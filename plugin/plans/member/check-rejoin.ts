@@ -89,7 +89,7 @@ export function checkRejoin(
   const givenUp = [...ancestorClusterIds(membership.clusterId, inspection.nodeStates)]
     .slice(1)
     .concat(inspection.dropped ?? []);
-  // The original of a member that was taken over loses its membership too.
+  // If a copy has replaced another node's member, that member is removed too, so compare its data as well.
   const lost = [target, ...(copied === undefined ? [] : [copied.original.node])]
     .flatMap((each) => writesLostByJoining(each, through.node, inspection.nodeStates) ?? [])
     .find(({ copy }) => !givenUp.includes(copy.clusterId ?? ''));

@@ -12,7 +12,7 @@ export interface Report {
   readonly ran?: readonly { readonly args: readonly string[]; readonly loses?: string; readonly failure?: string }[];
 }
 
-/** A command of ours, by the words after `kubectl etcd`, or stopping or restarting etcd on a node. */
+/** One step of advice: the arguments for `kubectl etcd`, or a node on which to stop or restart etcd. */
 export type Advised = { readonly args: readonly string[] } | { readonly stop: string } | { readonly restart: string };
 
 const repairs =

@@ -246,7 +246,7 @@ test.each([1, 2])('never starts a member that --force-new-cluster has left with 
   ]);
 });
 
-test('builds no new cluster without a member that has no agent, until that member is declared dead', () => {
+test('proposes no recovery until a silent member without an agent is declared dead', () => {
   const cp4 = { id: 'a009', name: 'cp4', learner: false, peerUrls: ['https://10.0.0.99:2380'], clientUrls: [] };
   const nodes = [sound(0, 'x', { members: [...members, cp4] }), damaged(1, 100), damaged(2, 100)];
   const commandsWith = (dead: string[]) =>

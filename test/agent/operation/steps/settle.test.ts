@@ -92,7 +92,7 @@ testAll(
   60_000,
 );
 
-test('with a quorum as its goal, names the member that stays out, and skips the API server on its node', async () => {
+test('if only a quorum is needed, names the member that stays down and skips its API server', async () => {
   await cluster.kill('n1');
   const apiServer = { url: cluster.place('n1').clientUrl };
   const [settled] = await Promise.all([
