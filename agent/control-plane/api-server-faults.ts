@@ -50,8 +50,9 @@ async function portFaults({ flags }: ConfiguredComponent, { root }: HostNode): P
   }
   // The kernel accepts connections even for a process that hangs, so only a packet filter can refuse them.
   if (listeners.length === 0 || address !== '0.0.0.0') return [];
-  const why = (await connectionFault(`https://127.0.0.1:${port}`))?.why;
-  if (why === undefined) return [];
+  const { result, why = '' } = (await connectionFault(`https://127.0.0.1:${port}`)) ?? {};
+  // A timeout proves nothing, because the node may only be overloaded.
+  if (result !== 'closed') return [];
   const stillListens = (await findListeningProcesses(address, port)).some((pid) => listeners.includes(pid));
   return stillListens ? [{ kind: 'port-blocked', port, why }] : [];
 }
