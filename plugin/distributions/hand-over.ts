@@ -22,7 +22,7 @@ import { uploadSnapshotToNode, etcdManagerFolder, snapshotFileName, writeEtcdMan
 import type { DistributionGuide, DeliveredSnapshot, Instructions, ControlPlaneServer, GuideContext } from './guide.ts';
 import { distributionGuides } from './guides.ts';
 import { renderHandover, type HandoverDocument } from './render.ts';
-import { chooseFirstServer, detectEtcdInstaller, toControlPlaneServer } from './servers.ts';
+import { chooseFirstServer, detectEtcdInstaller, toControlPlaneServers } from './servers.ts';
 
 /** A verified snapshot. */
 export interface HandoverSnapshot {
@@ -78,7 +78,7 @@ export async function handOverToInstaller(
   if (installer === undefined) return undefined;
   const guide = distributionGuides[installer];
   const detailsByNode = await inspectServers(reach, signal);
-  const servers = reach.nodes.map((node) => toControlPlaneServer(node, nodeStates, detailsByNode));
+  const servers = toControlPlaneServers(reach.nodes, nodeStates, detailsByNode);
   const first =
     servers.find(({ name }) => wanted.does === 'recover' && name === wanted.from) ?? chooseFirstServer(servers);
   if (first === undefined) return noServer(guide, reach);

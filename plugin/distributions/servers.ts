@@ -1,4 +1,6 @@
 /** Converts node states into the input for an installer's guide. Pure. */
+import type { KnownMember } from '../../core/cluster-view/account.ts';
+import { nodeOfMember, type NodeAddresses } from '../../core/cluster-view/node-of-member.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { InstallerNodeSetup } from '../../core/protocol/distributions.ts';
@@ -12,37 +14,40 @@ export function detectEtcdInstaller(
   return etcds.flatMap((etcd) => etcd?.managedBy ?? [])[0];
 }
 
-export interface KnownNode {
-  readonly name: string;
-  readonly addresses: readonly string[];
-}
-
-export function toControlPlaneServer(
-  { name, addresses }: KnownNode,
+export function toControlPlaneServers(
+  nodes: readonly NodeAddresses[],
   nodeStates: readonly NodeState[],
   detailsByNode: ReadonlyMap<string, InstallerNodeSetup>,
-): ControlPlaneServer {
-  const details = detailsByNode.get(name);
-  const own = nodeStates.find(({ node }) => node === name)?.etcd;
-  const member = nodeStates
-    .flatMap(({ members }) => members ?? [])
-    .find((each) => each.name === (own?.name ?? name) || each.peerUrls.some((url) => addresses.includes(hostOf(url))));
-  const [peerUrl] = member?.peerUrls ?? own?.peerUrls ?? [];
-  return {
-    name,
-    addresses,
-    ...omitUndefined({ details }),
-    ...(member === undefined ? {} : { memberId: member.id }),
-    ...(peerUrl === undefined ? {} : { peerHost: hostOf(peerUrl) }),
-  };
+): ControlPlaneServer[] {
+  const members = listMembersWithNodes(nodes, nodeStates);
+  return nodes.map(({ name, addresses }) => {
+    const own = nodeStates.find(({ node }) => node === name)?.etcd;
+    const member = members.find(({ node }) => node === name);
+    const [peerUrl] = member?.peerUrls ?? own?.peerUrls ?? [];
+    return {
+      name,
+      addresses,
+      ...omitUndefined({
+        details: detailsByNode.get(name),
+        memberId: member?.id,
+        peerHost: peerUrl && hostOf(peerUrl),
+      }),
+    };
+  });
 }
 
-/** Finds a member's node by member ID. */
-export function nodeOfMember(id: string, nodeStates: readonly NodeState[]): string | undefined {
-  const member = nodeStates.flatMap(({ members }) => members ?? []).find((each) => each.id === id);
-  return nodeStates.find(
-    ({ etcd, raft }) => raft?.memberId === id || (member !== undefined && etcd?.name === member.name),
-  )?.node;
+/** The members that any node lists, running or not, each with its node. */
+export function listMembersWithNodes(
+  nodes: readonly NodeAddresses[],
+  nodeStates: readonly NodeState[],
+): (KnownMember & { readonly node: string | undefined })[] {
+  const identities = nodes.map(({ name: node, addresses }) => {
+    const { etcd, raft } = nodeStates.find((state) => state.node === node) ?? {};
+    return { node, addresses, name: etcd?.name, peerUrls: etcd?.peerUrls, data: { own: { memberId: raft?.memberId } } };
+  });
+  return nodeStates
+    .flatMap(({ members }) => members ?? [])
+    .map((member) => ({ ...member, node: nodeOfMember(member, identities) }));
 }
 
 export function hostOf(url: string): string {
