@@ -26,8 +26,6 @@ export function recoverFromDataCopyCommands({ node, folder, uid }: NodeDataCopy,
   const states = unfencedNodeStates(inspection);
   const [survivor] = chooseSurvivor(states, node).candidates;
   const canStart = states.some((state) => state.node === node && state.raft !== undefined);
-  // Forcing data a second time can leave a removed member in the list.
-  const method = survivor?.nodeState.data?.own?.log?.forcedAt === undefined ? [] : ['--method', 'restore'];
   if (
     canStart &&
     survivor !== undefined &&
@@ -35,7 +33,7 @@ export function recoverFromDataCopyCommands({ node, folder, uid }: NodeDataCopy,
     !hasMajority(side) &&
     quorum !== 'kept'
   )
-    return [['recover', '--node', survivor.node, ...method, ...dead]];
+    return [['recover', '--node', survivor.node, ...dead]];
   if (etcd?.state !== 'answering') return [['salvage', '--node', node, '--restore', ...flags]];
   const file = `${node}-${formatFileTimestamp(new Date(inspection.nowMs))}.db`;
   return [

@@ -15,7 +15,7 @@ import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { parseAddresses, type NodeAddressChange } from '../../plans/readdress/moves.ts';
 import { inspectAddressChanges, planReaddress, type ReaddressInspection } from '../../plans/readdress/readdress.ts';
 import { fetchNewestBackupPerStore } from '../../plans/recover/stored-backups.ts';
-import { unreadableDataWarnings } from '../../plans/recover/survivors.ts';
+import { recoveryLossWarnings } from '../../plans/recover/survivors.ts';
 import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -155,7 +155,7 @@ function planLines(plan: Plan, { nodeMoves, changes, recovery, members, serving 
   return [
     moves.length === 0 ? "Update etcd's member list to the configured addresses" : `Move ${moves.join(', ')}`,
     `  ${how}`,
-    ...unreadableDataWarnings(recovery?.here ?? []).map((line) => `  ${line}`),
+    ...(recovery === undefined ? [] : recoveryLossWarnings(recovery)).map((line) => `  ${line}`),
     ...(recovery?.raise.why === undefined ? [] : [`  writes may be lost; ${recovery.raise.why}`]),
     '',
     ...renderPhaseTable(plan).map((line) => `  ${line}`),

@@ -16,6 +16,7 @@ import {
   estimateRestorePlan,
   adjustForRestoreMethod,
   excludeUnreadyNodes,
+  needsRestoreMethod,
   parseMethod,
   planRecover,
   checkRecoverable,
@@ -29,7 +30,7 @@ import { fetchNewestBackupPerStore } from '../../plans/recover/stored-backups.ts
 import {
   inspectUntilDataReadable,
   findLogNewerThanBackup,
-  unreadableDataWarnings,
+  recoveryLossWarnings,
 } from '../../plans/recover/survivors.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
@@ -69,8 +70,7 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
     return await runSalvage({ flags: salvageFlags, context, open: () => Promise.resolve(reach), source: undefined });
   }
   const may = await possibleRecovery({ reach, inspection }, flags, context.signal);
-  // A member that drops writes has no log to continue, and its growing log can't be compared with the others'.
-  if (method === 'restore' || may.here.some(({ data }) => data?.writes === 'dropped'))
+  if (method === 'restore' || needsRestoreMethod(may))
     return await recoverByRestore({ flags, context, reach, may: adjustForRestoreMethod(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
   return await confirmAndRun({
@@ -166,7 +166,7 @@ export async function recoverByRestore(parts: {
     return exitCode.done;
   }
   for (const line of uncommittedEntryLines(survivor)) terminal.note(line);
-  for (const line of unreadableDataWarnings(may.here)) terminal.note(`warning: ${line}`);
+  for (const line of recoveryLossWarnings(may)) terminal.note(`warning: ${line}`);
   {
     using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
     const node = getNodeByName(reach, survivor.name);

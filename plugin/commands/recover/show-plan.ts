@@ -2,16 +2,14 @@ import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { renderPhaseTable } from '../../operation/planning.ts';
 import { imageEvictionWarnings, type RecoveryInput } from '../../plans/recover/recover.ts';
-import { lastCommittedEntry, unreadableDataWarnings, type SurvivorCandidate } from '../../plans/recover/survivors.ts';
+import { lastCommittedEntry, recoveryLossWarnings, type SurvivorCandidate } from '../../plans/recover/survivors.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
 
 /** The plan as shown before confirmation. */
-export function formatRecoveryPlan(
-  plan: Plan,
-  { survivor, candidates, others, here, held, leftOut, raise }: RecoveryInput,
-): string {
+export function formatRecoveryPlan(plan: Plan, may: RecoveryInput): string {
+  const { survivor, candidates, others, here, held, leftOut, raise } = may;
   const { name, raft, places } = survivor;
   const back = others.filter((node) => !held.has(node.name)).map((node) => node.name);
   return joinWithNewlines([
@@ -28,7 +26,7 @@ export function formatRecoveryPlan(
     '  Writes that this member never received are lost.',
     ...(raise.why === undefined ? [] : [`  ${raise.why}`]),
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
-    ...warningLines(here, held),
+    ...warningLines(may),
     ...here
       .flatMap((nodeState) => {
         const dataBytes = nodeState.node === name ? places.usedBytes + dataOverheadBytes : 0;
@@ -60,7 +58,7 @@ export interface RestorePreview {
 
 /** The dry run of `--method restore`. The real restore plan needs the saved file, so it can't be shown yet. */
 export function formatRestorePreview(may: RecoveryInput, { cluster, file, onto }: RestorePreview): string {
-  const { survivor, candidates, here, leftOut, held } = may;
+  const { survivor, candidates, leftOut } = may;
   const { name, raft, places } = survivor;
   return joinWithNewlines([
     `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and higher revisions than clients have seen`,
@@ -71,7 +69,7 @@ export function formatRestorePreview(may: RecoveryInput, { cluster, file, onto }
     `  would save the data of ${name} (revision ${raft.revision}; at most ${formatSize(places.usedBytes)}) to ${file}, then restore it to ${onto.join(', ')}`,
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
     '  Nothing was saved. The restore plan is made from that file, and shown before anything stops.',
-    ...warningLines(here, held),
+    ...warningLines(may),
     '',
   ]);
 }
@@ -99,9 +97,10 @@ export function buildRestorePreviewDocument(
   };
 }
 
-function warningLines(here: RecoveryInput['here'], held: RecoveryInput['held']): string[] {
+function warningLines(may: RecoveryInput): string[] {
+  const { here, held } = may;
   return [
-    ...unreadableDataWarnings(here),
+    ...recoveryLossWarnings(may),
     ...here.flatMap(({ node, damage }) =>
       damage === undefined
         ? []

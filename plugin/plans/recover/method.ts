@@ -1,6 +1,6 @@
+/** The recovery methods, and which of them can work on the data that is left. Pure. */
 import { wrongUsageFailure } from '../../../core/failure.ts';
-
-/** The recovery methods. */
+import type { RecoveryInput } from './refusals.ts';
 
 export const recoveryMethods = ['force-new-cluster', 'restore'] as const;
 export type RecoveryMethod = (typeof recoveryMethods)[number];
@@ -14,4 +14,13 @@ export function parseMethod(flag: string | undefined): RecoveryMethod | undefine
     what: `"${flag}" is not a recovery method`,
     next: recoveryMethods.map((method) => `--method ${method}`).join(' or '),
   });
+}
+
+/** Whether --force-new-cluster can't continue from this data, so that only a restore can recover it. */
+export function needsRestoreMethod({ here, survivor }: Pick<RecoveryInput, 'here' | 'survivor'>): boolean {
+  // A member that drops writes has no log to continue, and its growing log can't be compared with the others'.
+  if (here.some(({ data }) => data?.writes === 'dropped')) return true;
+  // An earlier --force-new-cluster may have removed members from the log but not from the database. A second won't.
+  const { members = [], removed = [], log } = survivor.nodeState.data?.own ?? {};
+  return log?.forcedAt !== undefined && members.some(({ id }) => removed.includes(id));
 }

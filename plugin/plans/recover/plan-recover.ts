@@ -121,12 +121,14 @@ function assumedBy(phase: string, facts: RecoverPlanInput, nodes: readonly Resto
 }
 
 /**
- * Whether the node is in the survivor's cluster and isn't known to be ahead of the survivor. If a node is ahead, the
- * user has already agreed to lose its extra data.
+ * Whether the node is in the survivor's cluster and isn't known to be ahead of the survivor. If a node is ahead, or went
+ * on in a later term after its disk was reset, the user has already agreed to lose its extra data.
  */
 function isBehind({ raft }: NodeState, survivor: RecoverPlanInput['survivor']): boolean {
   return (
-    raft !== undefined && raft.clusterId === survivor.raft.clusterId && hasAllCommittedEntries(survivor.raft, raft)
+    raft?.clusterId === survivor.raft.clusterId &&
+    hasAllCommittedEntries(survivor.raft, raft) &&
+    lastRaftLogEntry(raft).term <= lastRaftLogEntry(survivor.raft).term
   );
 }
 

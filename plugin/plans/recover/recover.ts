@@ -1,6 +1,6 @@
 /** Entry point for planning `recover`. */
 export { imageEvictionWarnings } from '../image-risk.ts';
-export { parseMethod } from './method.ts';
+export { needsRestoreMethod, parseMethod } from './method.ts';
 export { assertNoPartialReaddress } from './moved-members.ts';
 export { estimateRestorePlan, excludeUnreadyNodes } from './needs.ts';
 export { newerSnapshotRefusals, safetySnapshots, type KnownSnapshot } from './newer-snapshot.ts';

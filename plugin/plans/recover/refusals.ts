@@ -159,7 +159,7 @@ export function quorumExistsRefusals(
   return [
     refusalFailure({
       reason: 'quorum-exists',
-      what: `quorum is not lost: ${healthy.sort().join(', ')} are healthy, ${healthy.length} of ${voters.length} members`,
+      what: `quorum is not lost: ${healthy.sort().join(', ')} ${healthy.length === 1 ? 'is' : 'are'} healthy, ${healthy.length} of ${voters.length} members`,
       why: 'a recovery would stop all members, and build a new cluster from one of them',
       next:
         away.length === 0

@@ -1,5 +1,6 @@
 /** Entry point for comparing the data that the members still have. */
 export { chooseSurvivor, intactDatabaseAdvice, type SurvivorCandidate } from './choose-survivor.ts';
+export { recoveryLossWarnings } from './losses.ts';
 export { lastCommittedEntry, lastRaftLogEntry } from './rank.ts';
 export {
   bestNodeToSalvage,
@@ -8,4 +9,4 @@ export {
   hasNewestLog,
   findLogNewerThanBackup,
 } from './surviving-log.ts';
-export { inspectUntilDataReadable, unreadableDataWarnings, dataBeingWrittenRefusals } from './unread.ts';
+export { inspectUntilDataReadable, dataBeingWrittenRefusals } from './unread.ts';

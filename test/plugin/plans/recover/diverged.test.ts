@@ -1,0 +1,63 @@
+/** Recovers from data whose histories have parted, after disks were reset or --force-new-cluster was used. */
+import { expect, test } from '@jest/globals';
+import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { MemberDataCopy, WalSummary } from '../../../../core/protocol/node-data.ts';
+import { formatRecoveryPlan } from '../../../../plugin/commands/recover/show-plan.ts';
+import { needsRestoreMethod } from '../../../../plugin/plans/recover/method.ts';
+import { planRecover } from '../../../../plugin/plans/recover/plan-recover.ts';
+import { checkRecoverable } from '../../../../plugin/plans/recover/refusals.ts';
+import { prod } from '../restore/facts.ts';
+import { known, leftOver } from './facts.ts';
+
+/** A stopped member whose log ends with a committed write. */
+function endingAt(
+  node: string,
+  term: number,
+  index: number,
+  more: Partial<MemberDataCopy> = {},
+  log: Partial<WalSummary> = {},
+): NodeState {
+  const state = leftOver(node, `${index}/${term}.${index}`);
+  const last = { term, index };
+  const own = {
+    folder: '/var/lib/etcd/member',
+    clusterId: state.raft?.clusterId,
+    memberId: state.raft?.memberId,
+    members: state.members,
+    removed: [],
+    revision: index,
+    newestRevision: index,
+    lastEntry: last,
+    log: { from: 1, lastWrites: [last], lastCommittedWrite: last, writeCount: index, ...log },
+    ...more,
+  };
+  return { ...state, data: { own, setAside: [], peers: [], listenPeerUrls: [] } };
+}
+
+function planned(...nodeStates: NodeState[]) {
+  const inspection = { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() };
+  const dead = known.slice(nodeStates.length).map(({ name }) => name);
+  const may = checkRecoverable({ from: undefined, dead }, inspection);
+  const plan = planRecover({ ...may, id: 'v-7kq2m', now: new Date(), by: 'root@laptop', cluster: prod });
+  return { may, plan, shown: formatRecoveryPlan(plan, may) };
+}
+
+test('names the writes of a member that went on in a later term, and does not assume that it is behind', () => {
+  const { plan, shown } = planned(endingAt('cp1', 2, 80), endingAt('cp2', 3, 78));
+  expect(shown).toContain('warning: this loses the writes that only cp2 has');
+  expect(JSON.stringify(plan)).not.toContain('newestAtMost');
+});
+
+test('announces no loss for a member that is behind, and assumes that it stays so', () => {
+  const { plan, shown } = planned(endingAt('cp1', 2, 80), endingAt('cp2', 2, 78));
+  expect(shown).not.toContain('this loses');
+  expect(JSON.stringify(plan)).toContain('"newestAtMost":{"term":2,"index":80}');
+});
+
+test.each<[string, boolean, string[], Partial<WalSummary>]>([
+  ['was never forced', false, [], {}],
+  ['was forced, and lists none of the removed members', false, ['b001'], { forcedAt: 70 }],
+  ['was forced, but still lists a removed member', true, ['a002'], { forcedAt: 70 }],
+])('data that %s needs a restore: %s', (_, expected, removed, log) => {
+  expect(needsRestoreMethod(planned(endingAt('cp1', 2, 80, { removed }, log)).may)).toBe(expected);
+});
