@@ -74,9 +74,11 @@ export function findUnreplicatedWrites(
   // A member that ran alone has writes of its own. One that needed the others has writes that they acknowledged too.
   const ranAlone = members.filter(({ id }) => !copy.removed.includes(id)).length <= 1;
   const { index = 0 } = copy.log?.lastCommittedWrite ?? {};
+  // A wiped first node founds a cluster under the old IDs, so it may get the leader's entries on top of its own.
+  const mayBeRefounded = logStartsFromEmptyCluster(copy) && logStartsFromEmptyCluster(best) && copy.uid === best.uid;
   const isMissing = mayShareRaftHistory(copy, best)
     ? kept.some(({ log }) => index >= (log?.from ?? Infinity))
-    : index > 0 && !isFromNewerCluster(copy, best);
+    : index > 0 && !isFromNewerCluster(copy, best) && !mayBeRefounded;
   const isAhead = newestRevision > best.newestRevision || (!ranAlone && isMissing);
   return {
     copy,

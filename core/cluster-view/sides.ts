@@ -145,9 +145,11 @@ function sideOf(claims: readonly Claim[], ofOneId: readonly Claim[]): MemberGrou
 }
 
 /**
- * Picks the authoritative member list. Membership changes are log entries, so the member that has applied the most has
- * the latest list.
+ * Picks the authoritative member list: that of a leader whose quorum has confirmed a read. A follower may have applied
+ * more if the others' disks were reset. Without such a leader, the member that has applied the most has the latest list.
  */
 function newest(claims: readonly Claim[]): Claim | undefined {
-  return claims.filter(({ members }) => members.length > 0).sort(byProgress)[0];
+  const listing = claims.filter(({ members }) => members.length > 0).sort(byProgress);
+  const leads = ({ status, memberId }: Claim) => status?.leader === memberId && status.readMs !== undefined;
+  return listing.find(leads) ?? listing[0];
 }

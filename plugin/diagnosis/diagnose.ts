@@ -26,15 +26,13 @@ import {
 } from './rules/manifests.ts';
 import { memberDamagedRule } from './rules/member-damaged.ts';
 import {
-  memberIsolatedRule,
   evenVoterCountRule,
   memberDownRule,
   neverStartedRule,
-  linearizableReadsFailRule,
-  memberLaggingRule,
   stillLearnerRule,
   authRequiredRule,
 } from './rules/members.ts';
+import { memberIsolatedRule, linearizableReadsFailRule, memberLaggingRule } from './rules/out-of-step.ts';
 import {
   peerUrlMismatchRule,
   initialClusterStaleRule,

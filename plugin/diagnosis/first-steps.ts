@@ -1,6 +1,6 @@
 /** Steps that several rules put before their repairs. Pure. */
 import type { Advice } from '../../core/advice.ts';
-import { memberDisplayName, type MemberObservation } from '../inspect/facts.ts';
+import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../inspect/facts.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
 export function safetySnapshotAdvice(nodes: readonly string[]): Advice[] {
@@ -17,6 +17,19 @@ export function votersDownAdvice(members: readonly MemberObservation[]): Advice[
       `${memberDisplayName(away)} has to return first`,
       ...(away.standing === 'gone' ? [{ when: 'if it cannot', args: ['member', 'remove', away.node ?? away.id] }] : []),
     ]);
+}
+
+/**
+ * The last resort for members that answer but don't follow the leader, as when the others' disks were reset. Only if a
+ * quorum works without them.
+ */
+export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed }: ClusterFacts): Advice[] {
+  const isStuck = ({ node }: MemberObservation) => nodes.includes(node ?? '');
+  const sound = members.filter((member) => !isStuck(member) && !member.learner && member.status?.readMs !== undefined);
+  return (sound.length < needed ? [] : members.filter(isStuck)).map((member) => ({
+    when: 'if this lasts although its disk and the network are sound',
+    args: ['member', 'rejoin', memberDisplayName(member)],
+  }));
 }
 
 export function powerOnAdvice(nodes: readonly string[]): Advice[] {

@@ -25,6 +25,8 @@ testRows<[string, RegExp]>({
     ['3 founded-together late-agents: cut-log n1 n3', /ran: recover/],
     ['3 late-agents: change-address n2 + copy-data n3', /ran: readdress \(loses nothing\)\n/],
     ['3: force n3; delete-database n1 n2 n3', /ran: (?:salvage|restore)/],
+    ['3: copy-data n2 + force-and-undo n3 + wipe n1 n2', /^(?![^]*FAILED)/],
+    ['3: wipe n1; expire-certificates n1 n2 n3', /^(?![^]*member-ahead)/],
   ],
 })(
   "'%s' breaks no rule",

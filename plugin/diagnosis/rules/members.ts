@@ -1,23 +1,20 @@
-/** Rules for single members while the cluster has quorum. Without quorum, quorum.ts reports them in one finding. */
+/** Rules for single members while the cluster has quorum. Without quorum, quorum-lost.ts reports them in one finding. */
 import type { Advice } from '../../../core/advice.ts';
 import { Failure } from '../../../core/failure.ts';
-import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { etcdAuthHint, authRequiredText } from '../../../core/protocol/wants-user.ts';
 import { canAddMemberWithVotersDown, quorumSize } from '../../../core/quorum.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import {
   deriveClusterFacts,
   memberDisplayName,
   faultToleranceText,
   reachableNodes,
   snapshotSourceNodes,
-  stuckMembers,
   type ClusterFacts,
   type Inspection,
   type MemberObservation,
 } from '../../inspect/facts.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import type { Finding, Rule, Findings } from '../finding.ts';
+import type { Finding, Rule } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice } from '../first-steps.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
@@ -201,89 +198,6 @@ export const evenVoterCountRule: Rule = (inspection) => {
           { note: 'add a control-plane node, and install its agent', args: ['install'] },
           { args: ['member', 'add', 'NODE'] },
         ],
-  };
-};
-
-/** Members that respond to the agent on their node, but not to other nodes. */
-export const memberIsolatedRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  return facts.members.flatMap((member): Findings => {
-    // A member that formed its own cluster isn't a network problem.
-    const own = facts.answering.find(({ details }) => details.member?.memberId === member.id);
-    if (own === undefined) return [];
-    const blind = reachableNodes(inspection).flatMap(({ name, seen }) => {
-      if (name === own.name || seen === undefined || seen instanceof Failure) return [];
-      const error = seen.members.find(({ id }) => id === member.id)?.error;
-      return error === undefined ? [] : [{ name, error }];
-    });
-    if (blind.length === 0) return [];
-    return {
-      severity: 'warning',
-      rule: 'member-cut-off',
-      what: `etcd on ${own.name} answers on its own node, but cannot be reached from ${blind.map(({ name }) => name).join(', ')}`,
-      where: [own.name],
-      evidence: blind.map(({ name, error }) => `from ${name} to ${member.clientUrls.join(', ')}: ${error}`),
-      // Don't use /health, which --listen-client-http-urls moves to another port.
-      commands: [
-        {
-          on: blind[0]?.name ?? '',
-          note: 'look for a firewall, a missing route or a rejected certificate',
-          run: quotedCommand`curl -vk ${member.clientUrls[0] ?? ''}`,
-        },
-      ],
-    };
-  });
-};
-
-/** A follower that responds but never catches up with the leader. */
-export const memberLaggingRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'kept') return [];
-  return stuckMembers(inspection).flatMap(({ id, entries, entriesLater }): Findings => {
-    const member = facts.members.find((each) => each.id === id);
-    if (member?.node === undefined) return [];
-    return {
-      severity: 'warning',
-      rule: 'member-stays-behind',
-      what: `${member.node} does not catch up with the others`,
-      where: [member.node],
-      evidence: [
-        `${entries} log entries behind the leader, and ${entriesLater} some seconds later; the leader is not sending it a snapshot to catch up`,
-        faultToleranceText(facts),
-      ],
-      commands: [...votersDownAdvice(facts.members), { args: ['member', 'rejoin', member.node] }],
-    };
-  });
-};
-
-/** A member that responds but can't serve linearizable reads: its disk is stuck, or its peers can't hear it. */
-export const linearizableReadsFailRule: Rule = (inspection) => {
-  const facts = deriveClusterFacts(inspection);
-  if (facts.quorum !== 'kept') return [];
-  const behind = new Set(stuckMembers(inspection).map(({ id }) => id));
-  const stuck = facts.members.filter(
-    ({ id, learner, status }) =>
-      !learner &&
-      !behind.has(id) &&
-      status !== undefined &&
-      status.readMs === undefined &&
-      !status.errors.some((error) => parseAlarm(error) !== undefined),
-  );
-  if (stuck.length === 0) return [];
-  const where = stuck.map(memberDisplayName);
-  return {
-    severity: 'warning',
-    rule: 'reads-unconfirmed',
-    what: `${where.join(', ')} ${stuck.length === 1 ? 'answers but does' : 'answer but do'} not serve consistent reads`,
-    where,
-    evidence: stuck.map(
-      (member) =>
-        `${memberDisplayName(member)}: ${member.status?.leader === '0' ? 'knows no leader' : 'knows a leader'}, and a read that needs quorum timed out after 1.5 s`,
-    ),
-    commands: [
-      { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
-      ...where.map((node) => ({ args: ['logs', node] })),
-    ],
   };
 };
 

@@ -1,7 +1,7 @@
 /** Rules for members that serve reads, but don't apply writes. */
 import { deriveClusterFacts } from '../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
-import { deadNodeArguments } from '../first-steps.ts';
+import { deadNodeArguments, rejoinIfStuckAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
 
 /** etcd has begun a new log under its old database, and skips every entry that the database seems to have. */
@@ -37,7 +37,8 @@ export const writesDroppedRule: Rule = (inspection) => {
 };
 
 export const writesUnconfirmedRule: Rule = (inspection) => {
-  const { answering, quorum } = deriveClusterFacts(inspection);
+  const facts = deriveClusterFacts(inspection);
+  const { answering, quorum } = facts;
   const isUntried =
     quorum === 'kept' &&
     answering.every(
@@ -57,6 +58,6 @@ export const writesUnconfirmedRule: Rule = (inspection) => {
     what: `etcd on ${where.join(', ')} serves consistent reads, but did not apply a test request in time`,
     where,
     evidence: ['the request changes nothing, and takes the same path as a write'],
-    commands: where.map((node) => ({ args: ['logs', node] })),
+    commands: [...where.map((node) => ({ args: ['logs', node] })), ...rejoinIfStuckAdvice(where, facts)],
   };
 };

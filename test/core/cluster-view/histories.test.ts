@@ -2,7 +2,12 @@
 import { expect, test } from '@jest/globals';
 import type { NodeObservation } from '../../../core/cluster-view/account.ts';
 import { isDataSubset } from '../../../core/cluster-view/compare-data.ts';
-import { unreachablePeerUrls, whyUnsafeToStart, staleAdvertisedUrls } from '../../../core/cluster-view/hazards.ts';
+import {
+  findUnreplicatedWrites,
+  unreachablePeerUrls,
+  whyUnsafeToStart,
+  staleAdvertisedUrls,
+} from '../../../core/cluster-view/hazards.ts';
 import { buildClusterView } from '../../../core/cluster-view/view.ts';
 import type { NodeData, WalSummary, MemberDataCopy } from '../../../core/protocol/node-data.ts';
 import { member } from '../../plugin/diagnosis/inspections.ts';
@@ -107,6 +112,19 @@ test.each<[string, boolean, MemberDataCopy, MemberDataCopy?]>([
   ['unreadable files', false, copy('n1', {}, { ...withoutLog, revision: undefined, uid: undefined })],
 ])('the cluster has every write of %s: %s', (_, expected, one, kept = cluster) => {
   expect(isDataSubset(one, kept)).toBe(expected);
+});
+
+test.each<[string, boolean, MemberDataCopy, MemberDataCopy]>([
+  ['a member whose committed writes were replaced in a later term', true, copy('n1', { 2: 150 }), cluster],
+  ['a member that was left out of a restore', true, copy('n2', { 2: 90 }), restored(1e9)],
+  [
+    "a wiped first node that then got the leader's entries",
+    false,
+    copy('n1', { 2: 90 }, {}, { firstRequest: 8 }),
+    cluster,
+  ],
+])('the cluster has lost writes of %s: %s; either way, its data is not known to be kept', (_, isAhead, one, kept) => {
+  expect(findUnreplicatedWrites({ ...one, node: 'one' }, [{ ...kept, node: 'kept' }])).toMatchObject({ isAhead });
 });
 
 function stopped(node: string, own: MemberDataCopy, more: Partial<NodeData> = {}): NodeObservation {

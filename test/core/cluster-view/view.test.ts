@@ -93,6 +93,11 @@ describe('deciding which members form the cluster', () => {
     expect(inShort(buildClusterView(accounts(nodes)))).toBe(then);
   });
 
+  test("takes the leader's member list, even if a follower has applied more", () => {
+    const { cluster } = buildClusterView(accounts('abc:leader@50 abc:follower@50 abcD:follower@60'));
+    expect(cluster?.members.map(({ id }) => id)).toEqual(['a', 'b', 'c']);
+  });
+
   test('classifies a node as inside the cluster, outside the cluster or unknown', () => {
     const view = buildClusterView(accounts('a:leader@3 abc:leader abc:follower silent-agent'));
     expect(['cp1', 'cp2', 'cp4'].map((node) => isNodeInCluster(view, node))).toEqual([false, true, undefined]);

@@ -285,7 +285,7 @@ describe('doctor', () => {
     ],
     [
       "warns if the members' member lists differ",
-      inspected([{ member: member(0, names.slice(0, 2)) }]),
+      inspected([{}, { member: member(1, names.slice(0, 2)) }]),
       ['warning member-lists-differ cp1,cp2,cp3'],
     ],
     [
