@@ -1,5 +1,4 @@
 /** Converts node states into the input for an installer's guide. Pure. */
-import type { KnownMember } from '../../core/cluster-view/account.ts';
 import { nodeOfMember, type NodeAddresses } from '../../core/cluster-view/node-of-member.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
@@ -19,10 +18,14 @@ export function toControlPlaneServers(
   nodeStates: readonly NodeState[],
   detailsByNode: ReadonlyMap<string, InstallerNodeSetup>,
 ): ControlPlaneServer[] {
-  const members = listMembersWithNodes(nodes, nodeStates);
+  const identities = nodes.map(({ name: node, addresses }) => {
+    const { name, peerUrls } = nodeStates.find((state) => state.node === node)?.etcd ?? {};
+    return { node, addresses, name, peerUrls };
+  });
+  const members = nodeStates.flatMap((state) => state.members ?? []);
   return nodes.map(({ name, addresses }) => {
     const own = nodeStates.find(({ node }) => node === name)?.etcd;
-    const member = members.find(({ node }) => node === name);
+    const member = members.find((each) => nodeOfMember(each, identities) === name);
     const [peerUrl] = member?.peerUrls ?? own?.peerUrls ?? [];
     return {
       name,
@@ -36,18 +39,15 @@ export function toControlPlaneServers(
   });
 }
 
-/** The members that any node lists, running or not, each with its node. */
-export function listMembersWithNodes(
-  nodes: readonly NodeAddresses[],
-  nodeStates: readonly NodeState[],
-): (KnownMember & { readonly node: string | undefined })[] {
-  const identities = nodes.map(({ name: node, addresses }) => {
-    const { etcd, raft } = nodeStates.find((state) => state.node === node) ?? {};
-    return { node, addresses, name: etcd?.name, peerUrls: etcd?.peerUrls, data: { own: { memberId: raft?.memberId } } };
-  });
-  return nodeStates
-    .flatMap(({ members }) => members ?? [])
-    .map((member) => ({ ...member, node: nodeOfMember(member, identities) }));
+/** Finds a member's node by name or data, but not by address: a replacement may have taken over a dead member's. */
+export function nodeOfMemberId(id: string, nodeStates: readonly NodeState[]): string | undefined {
+  const member = nodeStates.flatMap(({ members }) => members ?? []).find((each) => each.id === id);
+  const identities = nodeStates.map(({ node, etcd, raft }) => ({
+    node,
+    name: etcd?.name,
+    data: { own: { memberId: raft?.memberId } },
+  }));
+  return member && nodeOfMember(member, identities);
 }
 
 export function hostOf(url: string): string {

@@ -5,7 +5,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
-import { listMembersWithNodes } from '../../distributions/servers.ts';
+import { nodeOfMemberId } from '../../distributions/servers.ts';
 import { confirmAndRun } from '../../operation/confirm-and-run.ts';
 import { newOperationId, renderPhaseTable } from '../../operation/planning.ts';
 import { checkRemove, planRemove, type RemoveCheckResult } from '../../plans/member/plan-remove.ts';
@@ -32,8 +32,7 @@ async function planned(
   { flags, context, open }: Omit<Parameters<typeof runRemove>[0], 'target'>,
 ): Promise<{ readonly reach: ClusterConnection; readonly plan: Plan; readonly lines: string }> {
   const { reach, inspection } = await inspectAllMembers(open, context, { wiped: flags.wiped ?? [] });
-  const { node = target } =
-    listMembersWithNodes(reach.nodes, inspection.nodeStates).find(({ id }) => id === target) ?? {};
+  const node = nodeOfMemberId(target, inspection.nodeStates) ?? target;
   const handedOver = await handOverToInstaller(
     { does: 'remove', node },
     { reach, nodeStates: inspection.nodeStates, flags, context },
