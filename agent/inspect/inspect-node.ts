@@ -51,7 +51,7 @@ interface OperationsOnNode extends HostNode {
 export interface InspectionDependencies {
   readonly etcd: LocalEtcdAccessor;
   readonly operations: OperationsOnNode;
-  readonly memory: Pick<RaftLogPositionTracker, 'keptStopped' | 'setBack' | 'lostMount'>;
+  readonly memory: Pick<RaftLogPositionTracker, 'inspect' | 'keptStopped' | 'setBack' | 'lostMount'>;
   readonly coordinator?: { readonly describe: (operation: StoredOperation) => StoredOperation };
 }
 
@@ -76,6 +76,8 @@ export async function inspectNode({
     store.open(),
     store.snapshots(),
   ]);
+  // A restore or a rejoin may have replaced the data since the last regular check.
+  if (memory.setBack !== undefined) await memory.inspect();
   const keptStopped = memory.keptStopped();
   return {
     node,

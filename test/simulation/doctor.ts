@@ -73,7 +73,12 @@ async function fix(world: World, allowDataLoss: boolean) {
       inspectionRoutes({
         etcd,
         operations,
-        memory: { keptStopped: () => undefined, setBack: undefined, lostMount: () => Promise.resolve(undefined) },
+        memory: {
+          keptStopped: () => undefined,
+          inspect: () => Promise.resolve(),
+          setBack: undefined,
+          lostMount: () => Promise.resolve(undefined),
+        },
       }),
     );
   const cured: string[] = [];

@@ -31,7 +31,12 @@ test("inspecting a node's second etcd doesn't report the main etcd's API server 
         snapshots: () => Promise.resolve([]),
       },
     },
-    memory: { keptStopped: () => undefined, setBack: undefined, lostMount: () => Promise.resolve(undefined) },
+    memory: {
+      keptStopped: () => undefined,
+      inspect: () => Promise.resolve(),
+      setBack: undefined,
+      lostMount: () => Promise.resolve(undefined),
+    },
   });
   const inspect = async (query: string) =>
     await routes[nodeDetailsPath]?.({ query: new URLSearchParams(query) } as IncomingRequest);
