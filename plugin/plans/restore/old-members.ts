@@ -35,7 +35,12 @@ export interface OldMembersInput {
  * has more voters than there are nodes. A smaller hint may just have the old names of the same nodes.
  */
 export function oldMemberLists({ known, nodeStates, hints = [] }: OldMembersInput): OldMemberList[] {
-  const placed = (member: UnverifiedMember) => placeMember(member, { known, nodeStates });
+  // A member's files may lack names that another member knows.
+  const named = nodeStates.flatMap(({ members = [] }) => members).filter(({ name }) => name !== '');
+  const placed = (member: UnverifiedMember) => {
+    const name = member.name || (named.find(({ id }) => id === member.id)?.name ?? '');
+    return placeMember({ ...member, name }, { known, nodeStates });
+  };
   const views = nodeStates
     // A fenced node's member list is from an earlier cluster.
     .filter(({ fencedBy }) => fencedBy === undefined)

@@ -265,6 +265,18 @@ test.each([
   expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
 });
 
+test("takes the names that one member's files lack from another member's list", () => {
+  const all = names(3);
+  const nameless = listOf(all).map((member, at) => (at === 0 ? member : { ...member, name: '' }));
+  const known = all.map((name) => ({ name, addresses: [`${name}.example.com`] }));
+  const nodeStates = all.map((name) => {
+    const raft = { clusterId: 'c1', memberId: `other-${name}`, revision: 1, source: 'disk' } as const;
+    const members = name === 'cp1' ? nameless : listOf(all);
+    return nodeStateOf(name, { members, raft: { ...raft, commitIndex: 1, appliedIndex: 1 } });
+  });
+  expect(selectNodes({ nodes: undefined, dead: [] }, { known, nodeStates }).refusals).toEqual([]);
+});
+
 test('finds the nodes of nameless members by their peer URLs, if their data is damaged and SSH used other addresses', () => {
   const all = names(3);
   const members = listOf(all).map((member, at) => (at === 0 ? member : { ...member, name: '' }));
