@@ -240,8 +240,7 @@ async function runRemedy(
   const isConfirmed = remedy.unconfirmed !== true && (flags.yes === true || !supportsDryRun(remedy));
   const args = [...remedy.args, ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];
   const recheck = async () => {
-    if (recreatesCluster(remedy, inspection) && remedy.loses !== undefined)
-      await assertStillBest(remedy, inspection, fixing);
+    if (recreatesCluster(remedy, inspection)) await assertStillBest(remedy, inspection, fixing);
   };
   const grounds = { assumes: remedyAssumptions(remedy, inspection), recheck };
   const outcome = await catchFailure(runCommand(args, fixing, { terminal, grounds }));
@@ -256,11 +255,13 @@ async function runRemedy(
   return { ...remedy, failure: outcome.message };
 }
 
-/** Fetching a backup and waiting for the confirmation take time, in which a disk may be mounted or a member return. */
+/** Fetching a backup and waiting for the confirmation take time, in which a member may return, or its data be lost. */
 async function assertStillBest(remedy: Remedy, before: Inspection, { inspectAndDiagnose }: FixContext): Promise<void> {
   const { findings, inspection } = await inspectAndDiagnose();
   const isProposed = runnableRemedies(findings).some(
-    (each) => formatRemedyCommand(each) === formatRemedyCommand(remedy),
+    (each) =>
+      formatRemedyCommand(each) === formatRemedyCommand(remedy) &&
+      (each.loses === undefined || remedy.loses !== undefined),
   );
   const withData = (seen: Inspection) =>
     listMemberDataCopies(deriveClusterFacts(seen).view).flatMap((copy) => (isEmptyCopy(copy) ? [] : copy.node));
