@@ -54,7 +54,22 @@ function isInLog(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
   if (hasRemovedMember(copy, kept) && write.index > (copy.log.forcedAt ?? 0)) return false;
   if (write.index < kept.log.from)
     return write.term <= end.term && listsMemberOf(copy, kept) && (isTogether || hasRemovedMember(kept, copy));
-  return kept.log.lastWrites.some(({ term, index }) => term === write.term && index >= write.index);
+  return hasWrite(kept.log, write);
+}
+
+/**
+ * Whether `later` would win an election against `copy`, although it lacks writes that `copy` has committed. Raft rules
+ * that out, unless most disks were reset to an earlier state.
+ */
+export function wouldOverwrite(later: MemberDataCopy, copy: MemberDataCopy): boolean {
+  const [write, { log, lastEntry }] = [copy.log?.lastCommittedWrite, later];
+  if (write === undefined || log === undefined || write.index < log.from || !mayShareRaftHistory(copy, later))
+    return false;
+  return (lastEntry?.term ?? 0) > write.term && !hasWrite(log, write);
+}
+
+function hasWrite({ lastWrites }: WalSummary, write: WalSummary['lastWrites'][number]): boolean {
+  return lastWrites.some(({ term, index }) => term === write.term && index >= write.index);
 }
 
 /** The last revision that a copy can have in common with another cluster. What a restored one writes is its own. */

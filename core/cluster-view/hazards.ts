@@ -1,5 +1,5 @@
 /** The harm that a repair could do. `doctor` and the planners ask the same questions here. Pure. */
-import type { PeerProbe, NodeData } from '../protocol/node-data.ts';
+import type { MemberDataCopy, PeerProbe, NodeData } from '../protocol/node-data.ts';
 import type { NodeObservation } from './account.ts';
 import {
   hasRemovedMember,
@@ -8,6 +8,7 @@ import {
   logStartsFromEmptyCluster,
   mayShareRaftHistory,
   isEmptyCopy,
+  wouldOverwrite,
 } from './compare-data.ts';
 import { findCloneSourceNode, nodeOfMember } from './node-of-member.ts';
 import type { NodeDataCopy, MemberGroup } from './sides.ts';
@@ -107,8 +108,8 @@ export function whyUnsafeToStart(node: string, view: ClusterView): string | unde
   const { cluster } = view;
   if (cluster?.holders.includes(node) === true || copy.memberId === undefined)
     return writesMissingFromCluster(node, view)?.isAhead === true
-      ? 'it has writes that the running members lack, and they would overwrite them'
-      : undefined;
+      ? overwrittenByOthers
+      : whyElectionLosesWrites(copy, view);
   const rivals = (cluster === undefined ? view.others : [cluster]).filter(({ holders }) => !holders.includes(node));
   if (cluster === undefined && copy.log?.forcedAt !== undefined && view.unknown.length > 0)
     return `it has run with --force-new-cluster, so any member that still runs on ${view.unknown.map((each) => each.node).join(', ')} would exit`;
@@ -124,6 +125,19 @@ export function whyUnsafeToStart(node: string, view: ClusterView): string | unde
   return rival.clusterId === copy.clusterId && rival.members.every(({ id }) => id !== copy.memberId)
     ? `its data is that of member ${copy.memberId}, which is not in the cluster`
     : `its data is from another cluster than that on ${rival.holders.join(', ')}`;
+}
+
+const overwrittenByOthers = 'it has writes that the running members lack, and they would overwrite them';
+
+/** Without a leader, the running members may elect one together with this member, and the later term wins. */
+function whyElectionLosesWrites(copy: MemberDataCopy, view: ClusterView): string | undefined {
+  if (view.quorum?.state === 'kept') return undefined;
+  const running = (view.cluster?.copies ?? []).filter(({ node }) =>
+    ['answering', 'waiting'].includes(findNodeObservation(node, view)?.etcd.state ?? ''),
+  );
+  if (running.some((other) => wouldOverwrite(other, copy))) return overwrittenByOthers;
+  const ahead = running.filter((other) => wouldOverwrite(copy, other)).map(({ node }) => node);
+  return ahead.length === 0 ? undefined : `it lacks writes that are on ${ahead.join(', ')}, and would overwrite them`;
 }
 
 /**

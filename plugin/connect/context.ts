@@ -38,7 +38,7 @@ export interface CommandContext {
   ) => Promise<ExitCode>;
   /** Set if another command runs this one. */
   readonly isNested?: boolean;
-  /** Set if `doctor --fix` runs this command: the facts that justified it. */
+  /** Set if `doctor --fix` or `recover` runs this command: the facts that justified it. */
   readonly grounds?: {
     /** Become assumptions of the plan's first phase that touches a node. */
     readonly assumes: readonly NodeAssumption[];

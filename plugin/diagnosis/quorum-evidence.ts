@@ -1,5 +1,6 @@
 /** Describes the members for the findings about quorum. Pure. */
 import type { Advice } from '../../core/advice.ts';
+import { wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import { findUnreplicatedWrites } from '../../core/cluster-view/hazards.ts';
 import { hasMajority } from '../../core/cluster-view/sides.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
@@ -104,5 +105,6 @@ export function canRegainQuorum(inspection: Inspection): boolean {
   const kept = outlined.filter(({ node }) => returning.includes(node));
   const isBehind =
     kept.length === returning.length && outlined.some((copy) => findUnreplicatedWrites(copy, kept)?.isAhead);
-  return returning.length >= needed && !isBehind && !view.others.some(hasMajority);
+  const hasDiverged = outlined.some((copy) => kept.some((other) => wouldOverwrite(other, copy)));
+  return returning.length >= needed && !isBehind && !hasDiverged && !view.others.some(hasMajority);
 }

@@ -1,6 +1,6 @@
 /** Works out what a remedy loses, by comparing the data that it sets aside with the data that stays. Pure. */
 import { stepRunsAnyCommand } from '../../core/advice.ts';
-import { mayShareRaftHistory, isFromNewerCluster } from '../../core/cluster-view/compare-data.ts';
+import { mayShareRaftHistory, isFromNewerCluster, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import {
   listMemberDataCopies,
   writesMissingFromCluster,
@@ -97,10 +97,10 @@ function lostByBuilding({ args }: Remedy, inspection: Inspection): string[] {
   const { view } = deriveClusterFacts(inspection);
   const copies = listMemberDataCopies(view).filter(({ node }) => outlined.includes(node));
   const kept = copies.filter(({ node }) => node === source);
-  // A salvage compares the logs of its own cluster itself, and reports what it can't read.
+  // A salvage fills its gaps from the other members, and reports what it can't read. It can't merge two histories.
   const { holders = [] } = command === 'salvage' ? (memberGroupOfNode(source ?? '', view) ?? {}) : {};
   const others = [
-    ...copies.filter(({ node }) => !holders.includes(node)),
+    ...copies.filter((copy) => !holders.includes(copy.node) || kept.some((each) => wouldOverwrite(each, copy))),
     ...findMovedMemberDirectories(inspection).filter((copy) =>
       kept.some((each) => mayShareRaftHistory(copy, each) || isFromNewerCluster(each, copy)),
     ),

@@ -6,11 +6,27 @@ import {
   type UnreplicatedWrites,
   findNodeObservation,
   listensAsAdvertised,
+  whyUnsafeToStart,
 } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode, clusterViewFromStates } from '../../core/cluster-view/view.ts';
 import { type Failure, refusalFailure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
+import { forceNewClusterRefusals } from '../operation/planning.ts';
+
+/** Why no plan may start this node's etcd on its data. Undefined if it answers, and so runs already. */
+export function whyMustStayDown({ node, status }: NodeState, nodeStates: readonly NodeState[]): string | undefined {
+  return status === undefined ? whyUnsafeToStart(node, clusterViewFromStates(nodeStates)) : undefined;
+}
+
+/** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */
+export function wouldSplitCluster(nodeState: NodeState, nodeStates: readonly NodeState[]): boolean {
+  // The kubelet was restarting a static pod anyway. Only forced data does more harm with each start.
+  const mayHarm = nodeState.etcd?.host !== 'static-pod' || nodeState.data?.own?.log?.forcedAt !== undefined;
+  return (
+    forceNewClusterRefusals(nodeState).length > 0 || (mayHarm && whyMustStayDown(nodeState, nodeStates) !== undefined)
+  );
+}
 
 /** The writes that a node would lose by joining the cluster that runs on `through`. */
 export function writesLostByJoining(
@@ -68,6 +84,29 @@ export function unreachableClusterRefusals(
       reason: 'peer-url-dead',
       what: `a new member would look for the cluster at ${members.flatMap(({ peerUrls }) => peerUrls).join(', ')}, where etcd does not listen`,
       next: 'correct the member list first: kubectl etcd readdress',
+    }),
+  ];
+}
+
+/** Refuses a join if the cluster drops writes. The new member would copy that fault, and its own data would be gone. */
+export function droppedWritesRefusals(
+  staying: readonly { readonly id: string; readonly node?: string | undefined; readonly learner: boolean }[],
+  leader: string,
+  nodeStates: readonly NodeState[],
+): Failure[] {
+  const voters = staying.filter(({ learner }) => !learner);
+  const dropping = voters.filter(({ node }) =>
+    nodeStates.some((each) => each.node === node && each.data?.writes === 'dropped'),
+  );
+  if (dropping.length * 2 <= voters.length && !dropping.some(({ id }) => id === leader)) return [];
+  return [
+    refusalFailure({
+      reason: 'writes-dropped',
+      what: `etcd on ${dropping
+        .map(({ node }) => node)
+        .sort()
+        .join(', ')} drops every write, and a new member would too`,
+      next: 'nothing was touched; repair that first: kubectl etcd doctor',
     }),
   ];
 }

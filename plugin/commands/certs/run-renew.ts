@@ -73,8 +73,9 @@ export async function inspectForRenewal(
     inspectNodes(reach, signal, { reachWithinMs: busyAgentTimeoutMs }),
     inspectForOperation(reach, signal),
   ]);
-  if (deriveClusterFacts(inspection).quorum === 'kept') return { ...inspected, reach, inspection };
-  // Only the disks can show whether the members of a down cluster still belong together.
+  const doAllAnswer = inspected.nodeStates.every(({ etcd, status }) => etcd === undefined || status !== undefined);
+  if (doAllAnswer && deriveClusterFacts(inspection).quorum === 'kept') return { ...inspected, reach, inspection };
+  // Only the disks can show whether members that are down still belong to the cluster.
   const data = await fetchNodeData(reach, signal);
   const nodeStates = inspected.nodeStates.map((state) => ({ ...state, data: data.get(state.node) }));
   return { ...inspected, nodeStates, reach, inspection };

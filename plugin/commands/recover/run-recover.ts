@@ -15,8 +15,10 @@ import { inspectMembers } from '../../plans/member/membership.ts';
 import {
   estimateRestorePlan,
   adjustForRestoreMethod,
+  dropsWrites,
   excludeUnreadyNodes,
   needsRestoreMethod,
+  noQuorumAssumptions,
   parseMethod,
   planRecover,
   checkRecoverable,
@@ -176,11 +178,14 @@ export async function recoverByRestore(parts: {
     await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
   }
   const { yes, clusterName, output } = flags;
+  const { assumes = [], recheck = () => Promise.resolve() } = context.grounds ?? {};
+  // Members that drop writes still confirm reads, as if they had a quorum.
+  const stillLost = dropsWrites(may) ? [] : noQuorumAssumptions(may);
   return await runRestore({
     given: file,
     isJustSaved: true,
     flags: { bumpRevision: 'auto', nodes: onto, dead: flags.dead, ...omitUndefined({ yes, clusterName, output }) },
-    context,
+    context: { ...context, grounds: { assumes: [...assumes, ...stillLost], recheck } },
     open: () => Promise.resolve(reach),
   });
 }

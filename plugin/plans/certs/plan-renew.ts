@@ -23,7 +23,7 @@ import {
   stopAndReplaceCertsSteps,
 } from './renew-steps.ts';
 import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPlanInput } from './renewed-nodes.ts';
-import { findSecondCluster } from './second-cluster.ts';
+import { assertSafeToRestart, findSecondCluster } from './second-cluster.ts';
 
 export {
   planCaValidityExtensions,
@@ -43,6 +43,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const nodes = planNodeRenewals(facts, seen);
   const names = nodes.map(({ node }) => node.name);
   const rolling = seen.quorum === 'kept';
+  if (rolling) assertSafeToRestart(nodes, facts);
   if (rolling) assertFaultTolerance(nodes, seen);
   const second = rolling ? undefined : findSecondCluster(facts);
   const leftStopped = names.filter((node) => second?.nodes.includes(node));

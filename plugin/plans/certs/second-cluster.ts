@@ -1,10 +1,11 @@
-/** Keeps a renewal of a down cluster from starting a second cluster beside it. Pure. */
+/** Keeps a renewal from starting a second cluster, or a member that would harm the first. Pure. */
 import { hasMajority, votersOf, type MemberGroup } from '../../../core/cluster-view/sides.ts';
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import type { RenewPlanInput } from './renewed-nodes.ts';
+import { whyMustStayDown } from '../data-guards.ts';
+import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
 
 export interface SecondCluster {
   /** The nodes whose data would serve a separate cluster. Their etcd and API server must stay stopped. */
@@ -43,6 +44,24 @@ export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInpu
     });
   const nodes = separate.flatMap(({ holders }) => holders);
   return nodes.length === 0 ? undefined : { nodes, needed: quorumSize(votersOf(real).length) };
+}
+
+/**
+ * For a cluster that serves: new certificates may be all that keeps a forced, restored or copied member from running.
+ * @throws {Failure} `member-not-startable`, exit code 5.
+ */
+export function assertSafeToRestart(nodes: readonly NodeRenewal[], { nodeStates }: RenewPlanInput): void {
+  for (const { nodeState } of nodes) {
+    const why = whyMustStayDown(nodeState, nodeStates);
+    if (why === undefined) continue;
+    throw refusalFailure({
+      reason: 'member-not-startable',
+      node: nodeState.node,
+      what: 'a renewal would start etcd on data that does not fit the running cluster',
+      why,
+      next: `nothing was touched; give it the cluster's data first: ${quotedCommand`kubectl etcd member rejoin ${nodeState.node}`}`,
+    });
+  }
 }
 
 function canServe(side: MemberGroup): boolean {

@@ -1,4 +1,5 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
+import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import type { UnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -8,7 +9,12 @@ import { correctSettingAdvice, rejectedSettingError } from '../../../core/protoc
 import { quorumSize } from '../../../core/quorum.ts';
 import { combineRefusals, isEtcd, openOperationRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import { writesLostByJoining, deadPeerUrlRefusals, unreachableClusterRefusals } from '../data-guards.ts';
+import {
+  writesLostByJoining,
+  deadPeerUrlRefusals,
+  droppedWritesRefusals,
+  unreachableClusterRefusals,
+} from '../data-guards.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
 import { memberExists, nameTaken, urlTaken } from './check-identity.ts';
 import { additionReasons, quorumReasons } from './check-others.ts';
@@ -66,7 +72,7 @@ export function checkRejoin(
   // A member that was taken over leaves last, because the other removal may need its vote.
   const stale = copied === undefined ? listed : [...listed.filter((each) => each !== copied.member), copied.member];
   const others = members.filter((member) => !stale.includes(member));
-  const node = toRejoiningNode(nodeState, host?.parked);
+  const node = toRejoiningNode(nodeState, inspection.nodeStates, host?.parked);
   const reasons = [
     ...largerCluster(inspection, membership),
     ...(replaces === 'own' ? [] : memberExists(target, members)),
@@ -79,6 +85,7 @@ export function checkRejoin(
     ...walMountPointRefusals(nodeState),
     ...deadPeerUrlRefusals([target], inspection.nodeStates),
     ...unreachableClusterRefusals(others, inspection.nodeStates),
+    ...droppedWritesRefusals(others, membership.leader, inspection.nodeStates),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
     ...additionReasons({ others, stale, through, nodeStates: inspection.nodeStates }),
   ];
@@ -132,9 +139,9 @@ export function checkRejoin(
 function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membership: Membership): Failure[] {
   const { members, through } = membership;
   const mayGo = new Set([...ancestorClusterIds(membership.clusterId, nodeStates), ...dropped]);
-  return nodeStates.flatMap(({ node, fencedBy, raft, members: known = [] }) => {
+  return nodeStates.flatMap(({ node, fencedBy, raft, data, members: known = [] }) => {
     if (raft === undefined || fencedBy !== undefined || mayGo.has(raft.clusterId)) return [];
-    if (known.length <= members.length) return [];
+    if (known.length <= members.length || (data?.own !== undefined && isEmptyCopy(data.own))) return [];
     return [
       refusalFailure({
         reason: 'larger-cluster',

@@ -5,7 +5,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
 import { openOperationRefusals, combineRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import { writesLostByJoining } from '../data-guards.ts';
+import { wouldSplitCluster, writesLostByJoining } from '../data-guards.ts';
 import { learnerRestartBugWarnings } from './by-version.ts';
 import {
   filterMembersByNode,
@@ -22,6 +22,8 @@ export interface RemoveCheckResult {
   readonly membership: Membership;
   /** The node to stop, if it answers. Never a node that also runs a remaining member. */
   readonly nodeState: NodeState | undefined;
+  /** Whether a rollback must leave that node's etcd stopped. */
+  readonly wouldSplit: boolean;
   readonly removeFirst: boolean;
   /** The writes that only the node's data has. */
   readonly lost?: UnreplicatedWrites | undefined;
@@ -59,6 +61,7 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
     members: leaving,
     membership,
     nodeState,
+    wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, inspection.nodeStates),
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumSize(voters.length),
     lost,
     warnings: [

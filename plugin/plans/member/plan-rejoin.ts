@@ -166,7 +166,7 @@ function setUpWords({ furnishing, through }: RejoinPlanInput): string {
 
 function stopSteps({ id, node, furnishing }: RejoinPlanInput): Step[] {
   // Whether a rollback should restart etcd. False if the node was fenced, has no data (etcd would start a new cluster),
-  // has only a drafted configuration, or still has --force-new-cluster.
+  // has only a drafted configuration, or would split the cluster.
   const hadEtcd = node.places.hasMember && furnishing?.draft === undefined;
   const canRun = {
     etcd: hadEtcd && node.wouldSplit !== true,

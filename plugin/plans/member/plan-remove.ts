@@ -1,12 +1,10 @@
 /** Plans the permanent removal of a member. Pure. */
-import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import {
   withPreconditions,
   stopGracePeriodSeconds,
   isControlPlane,
   isEtcd,
-  forceNewClusterRefusals,
   membershipAssumptions,
   nodeUnchangedAssumptions,
   createPhase,
@@ -98,12 +96,10 @@ function withAssumptions(phases: readonly Phase[], { members, membership, nodeSt
 }
 
 /** Removes the member, stops it on its node, and sets its data aside so that nothing there looks like a member. */
-export function buildRemovalPhases(
-  id: string,
-  { members, membership, nodeState, removeFirst }: Omit<RemoveCheckResult, 'warnings'>,
-): Phase[] {
+export function buildRemovalPhases(id: string, may: Omit<RemoveCheckResult, 'warnings'>): Phase[] {
+  const { members, membership, removeFirst } = may;
   const remove = memberRemovalPhase(membership.through.node, members);
-  const apart = nodeState === undefined ? [] : stopAndRetainDataPhases(id, nodeState);
+  const apart = stopAndRetainDataPhases(id, may);
   if (removeFirst) return [remove, ...apart];
   const staying = membership.members.filter((each) => !members.some((gone) => gone.id === each.id));
   const stopsVoter = apart.length > 0 && members.some(({ learner }) => !learner);
@@ -124,11 +120,14 @@ export function memberRemovalPhase(through: string, members: readonly MemberOnNo
 }
 
 /** Stops a node's workloads and sets its data aside. @param suffix keeps phase names unique within the plan. */
-export function stopAndRetainDataPhases(id: string, nodeState: NodeState, suffix = ''): Phase[] {
+export function stopAndRetainDataPhases(
+  id: string,
+  { nodeState, wouldSplit }: Pick<RemoveCheckResult, 'nodeState' | 'wouldSplit'>,
+  suffix = '',
+): Phase[] {
+  if (nodeState?.places === undefined) return [];
   const { node, workloads, places } = nodeState;
-  if (places === undefined) return [];
   const own = workloads.map((each) => withOperationStashPath(id, each));
-  const wouldSplit = forceNewClusterRefusals(nodeState).length > 0;
   const stop = [isControlPlane, isEtcd].flatMap((which): Step[] => {
     const chosen = own.filter(which);
     const startsAgain = places.hasMember && !(which === isEtcd && wouldSplit);

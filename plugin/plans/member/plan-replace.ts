@@ -2,6 +2,7 @@
 import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
+import { wouldSplitCluster } from '../data-guards.ts';
 import { filterMembersByNode, readMembership, type MembersInspection, type MemberOnNode } from './membership.ts';
 import { buildRejoinPhases, type RejoinPlanInput } from './plan-rejoin.ts';
 import { stopAndRetainDataPhases, memberRemovalPhase } from './plan-remove.ts';
@@ -14,6 +15,7 @@ export interface LeavingMember {
   readonly nodeState: NodeState | undefined;
   /** True if the old member is healthy. It then stays until the new one is a voter, so the cluster never shrinks. */
   readonly whenAdded: boolean;
+  readonly wouldSplit: boolean;
 }
 
 /** @throws {Failure} `no-member-here`; `node-not-reached` if the node is silent and not declared dead. */
@@ -36,7 +38,14 @@ export function findLeavingMember(node: string, inspection: MembersInspection, d
       next: `nothing was touched; make sure that the node is off and stays off; then add --dead ${node}`,
     });
   const nodeState = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
-  return { node, members, nodeState, whenAdded: members.every(({ isWell, learner }) => isWell && !learner) };
+  const wouldSplit = nodeState !== undefined && wouldSplitCluster(nodeState, inspection.nodeStates);
+  return {
+    node,
+    members,
+    nodeState,
+    wouldSplit,
+    whenAdded: members.every(({ isWell, learner }) => isWell && !learner),
+  };
 }
 
 /**
@@ -50,8 +59,8 @@ export function buildReplacementPhases(
   told: readonly Phase[],
 ): Phase[] {
   const { id, through } = facts;
-  const { node, members, nodeState, whenAdded } = leaving;
-  const apart = nodeState === undefined ? [] : stopAndRetainDataPhases(id, nodeState, `-${node}`);
+  const { node, members, whenAdded } = leaving;
+  const apart = stopAndRetainDataPhases(id, leaving, `-${node}`);
   if (!whenAdded) return [...apart, ...buildRejoinPhases(facts), ...told];
   return [
     ...buildRejoinPhases(facts),

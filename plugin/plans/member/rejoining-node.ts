@@ -5,7 +5,8 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
-import { forceNewClusterRefusals, isEtcd, withOperationStashPath } from '../../operation/planning.ts';
+import { isEtcd, withOperationStashPath } from '../../operation/planning.ts';
+import { wouldSplitCluster } from '../data-guards.ts';
 
 export interface RejoiningNode {
   readonly name: string;
@@ -14,7 +15,7 @@ export interface RejoiningNode {
   /** etcd comes first. On a fenced node, these are the workloads that the fence stopped. */
   readonly workloads: readonly Workload[];
   readonly apiServer?: NodeState['apiServer'];
-  /** Set if a restart with its current configuration would make etcd expel the other members. */
+  /** Set if starting etcd with its current data and configuration would harm the cluster. */
   readonly wouldSplit?: boolean;
   /** The operation that fenced the node, if any. The fence is lifted once the old data is set aside. */
   readonly fencedBy?: string | undefined;
@@ -25,10 +26,14 @@ export interface RejoiningNode {
 }
 
 /** @throws {Failure} exit code 5, if the node isn't set up to run etcd. */
-export function toRejoiningNode(nodeState: NodeState, parked: readonly Workload[] = []): RejoiningNode {
+export function toRejoiningNode(
+  nodeState: NodeState,
+  nodeStates: readonly NodeState[],
+  parked: readonly Workload[] = [],
+): RejoiningNode {
   const { node: name, etcd, places, workloads, apiServer, fencedBy } = nodeState;
   if (etcd === undefined || places === undefined) throw etcdNotConfiguredFailure(nodeState);
-  const wouldSplit = forceNewClusterRefusals(nodeState).length > 0;
+  const wouldSplit = wouldSplitCluster(nodeState, nodeStates);
   return { name, etcd, places, workloads, fencedBy, parked, wouldSplit, ...omitUndefined({ apiServer }) };
 }
 

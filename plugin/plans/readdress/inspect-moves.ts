@@ -19,8 +19,9 @@ import {
   unknownVersionRefusal,
   forceNewClusterRefusals,
 } from '../../operation/planning.ts';
-import { deadPeerUrlRefusals, unverifiedPeerUrlRefusals } from '../data-guards.ts';
+import { deadPeerUrlRefusals, unverifiedPeerUrlRefusals, whyMustStayDown } from '../data-guards.ts';
 import { inspectMembers } from '../member/membership.ts';
+import { listsRemovedMembers } from '../recover/method.ts';
 import { safetySnapshots, type KnownSnapshot } from '../recover/newer-snapshot.ts';
 import { checkRecoverable } from '../recover/refusals.ts';
 import { inspectUntilDataReadable } from '../recover/unread.ts';
@@ -135,9 +136,11 @@ export async function inspectAddressChanges(
   for (const { node } of changes) reasons.push(...obstaclesToRefusals(node.name, node.nodeState.obstacles));
   for (const { node, restartsEtcd } of changing)
     if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
-  for (const change of changing)
-    if (!needsRecovery && (!change.node.places.hasMember || findMemberOfNode(change, members) === undefined))
-      reasons.push(noMember(change.node.name));
+  for (const change of needsRecovery ? [] : changing) {
+    const why = whyMustStayDown(change.node.nodeState, nodeStates);
+    if (why !== undefined || !change.node.places.hasMember || findMemberOfNode(change, members) === undefined)
+      reasons.push(noMember(change.node.name, why));
+  }
   if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
   const live = [...views.values()].flatMap((view) => view.members.filter(({ id }) => id !== view.memberId));
   const backups = needsRecovery && !ignoreSnapshots ? await backupsOf(answering) : [];
@@ -150,6 +153,7 @@ export async function inspectAddressChanges(
     now: new Date(),
   };
   const recovery = needsRecovery ? checkRecoverable({ from: undefined, dead, ignoreSnapshots }, inspection) : undefined;
+  if (recovery !== undefined && listsRemovedMembers(recovery.survivor)) throw cannotBeForced(recovery.survivor.name);
   return {
     changes,
     members,
@@ -249,12 +253,22 @@ function taken(node: string, address: string, holder: string): Failure {
   });
 }
 
-function noMember(node: string): Failure {
+function noMember(node: string, why: string | undefined): Failure {
   return refusalFailure({
     reason: 'not-a-survivor',
     node,
     what: 'this node has no data of a current member, so there is nothing to move',
+    why,
     next: `give the node its old address again, or set the new address in etcd's configuration; then: kubectl etcd member rejoin ${node}`,
+  });
+}
+
+function cannotBeForced(node: string): Failure {
+  return refusalFailure({
+    reason: 'not-a-survivor',
+    node,
+    what: 'the newest data cannot start alone: an earlier --force-new-cluster has left removed members in its database',
+    next: "nothing was touched; set the new addresses in etcd's configuration, if they aren't there yet; then: kubectl etcd recover",
   });
 }
 

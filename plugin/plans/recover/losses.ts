@@ -1,5 +1,6 @@
 /** Names the data that a recovery leaves behind. Pure. */
 import { findUnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
+import { lastRaftLogEntry } from './rank.ts';
 import type { RecoveryInput } from './refusals.ts';
 import { unreadableDataWarnings } from './unread.ts';
 
@@ -10,5 +11,16 @@ export function recoveryLossWarnings({ here, survivor }: Pick<RecoveryInput, 'he
   );
   const kept = readable.filter(({ node }) => node === survivor.name);
   const lost = readable.flatMap((copy) => findUnreplicatedWrites(copy, kept) ?? []);
-  return [...unreadableDataWarnings(here), ...lost.map(({ text }) => `this loses ${text}`)];
+  // If a disk wasn't read, only a later term shows that the histories have parted.
+  const uncompared = here.filter(
+    ({ raft, data }) =>
+      raft !== undefined &&
+      (kept.length === 0 || data?.own === undefined) &&
+      lastRaftLogEntry(raft).term > lastRaftLogEntry(survivor.raft).term,
+  );
+  return [
+    ...unreadableDataWarnings(here),
+    ...lost.map(({ text }) => `this loses ${text}`),
+    ...uncompared.map(({ node }) => `this loses any writes that ${node} took in a later term than ${survivor.name}`),
+  ];
 }

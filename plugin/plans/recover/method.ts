@@ -17,10 +17,17 @@ export function parseMethod(flag: string | undefined): RecoveryMethod | undefine
 }
 
 /** Whether --force-new-cluster can't continue from this data, so that only a restore can recover it. */
-export function needsRestoreMethod({ here, survivor }: Pick<RecoveryInput, 'here' | 'survivor'>): boolean {
-  // A member that drops writes has no log to continue, and its growing log can't be compared with the others'.
-  if (here.some(({ data }) => data?.writes === 'dropped')) return true;
-  // An earlier --force-new-cluster may have removed members from the log but not from the database. A second won't.
-  const { members = [], removed = [], log } = survivor.nodeState.data?.own ?? {};
+export function needsRestoreMethod(may: RecoveryInput): boolean {
+  return dropsWrites(may) || listsRemovedMembers(may.survivor);
+}
+
+/** A member that drops writes has no log to continue, and its growing log can't be compared with the others'. */
+export function dropsWrites({ here }: RecoveryInput): boolean {
+  return here.some(({ data }) => data?.writes === 'dropped');
+}
+
+/** An earlier --force-new-cluster may have removed members from the log but not from the database. A second won't. */
+export function listsRemovedMembers({ nodeState }: RecoveryInput['survivor']): boolean {
+  const { members = [], removed = [], log } = nodeState.data?.own ?? {};
   return log?.forcedAt !== undefined && members.some(({ id }) => removed.includes(id));
 }

@@ -100,16 +100,13 @@ function assumedBy(phase: string, facts: RecoverPlanInput, nodes: readonly Resto
     nodes.map(({ name }) => name),
     silent,
   );
-  const { memberId } = survivor.raft;
-  const noQuorum = nodes.map(({ name: node }): NodeAssumption => ({ node, assumes: { that: 'no-quorum', memberId } }));
-  const newestAtMost = lastRaftLogEntry(survivor.raft);
   const held = others.flatMap(({ nodeState }) =>
-    nodeUnchangedAssumptions(nodeState, isBehind(nodeState, survivor) ? { newestAtMost } : {}),
+    nodeUnchangedAssumptions(nodeState, omitUndefined({ newestAtMost: logLimitOf(nodeState, survivor) })),
   );
   switch (phase) {
     case 'stop-control-plane':
     case 'stop-etcd':
-      return [...nodeUnchangedAssumptions(survivor.nodeState), ...held, ...noQuorum, ...away];
+      return [...nodeUnchangedAssumptions(survivor.nodeState), ...held, ...noQuorumAssumptions(facts), ...away];
     case 'force-new-cluster':
       return [...held.filter(({ assumes }) => assumes.that === 'data'), ...away];
     case 'start-etcd':
@@ -120,16 +117,25 @@ function assumedBy(phase: string, facts: RecoverPlanInput, nodes: readonly Resto
   }
 }
 
+/** Assumes that the survivor's cluster has not regained its quorum. */
+export function noQuorumAssumptions({ survivor, others }: RecoveryInput): NodeAssumption[] {
+  const assumes = { that: 'no-quorum', memberId: survivor.raft.memberId } as const;
+  return [survivor, ...others]
+    .map(({ name }) => name)
+    .sort()
+    .map((node) => ({ node, assumes }));
+}
+
 /**
- * Whether the node is in the survivor's cluster and isn't known to be ahead of the survivor. If a node is ahead, or went
- * on in a later term after its disk was reset, the user has already agreed to lose its extra data.
+ * The entry beyond which the node's log would have writes that the plan doesn't mention. There is none if the user has
+ * already agreed to lose its extra data, because it is ahead of the survivor or serves another cluster.
  */
-function isBehind({ raft }: NodeState, survivor: RecoverPlanInput['survivor']): boolean {
-  return (
-    raft?.clusterId === survivor.raft.clusterId &&
-    hasAllCommittedEntries(survivor.raft, raft) &&
-    lastRaftLogEntry(raft).term <= lastRaftLogEntry(survivor.raft).term
-  );
+function logLimitOf({ raft, status }: NodeState, survivor: RecoverPlanInput['survivor']) {
+  if (raft?.clusterId !== survivor.raft.clusterId || !hasAllCommittedEntries(survivor.raft, raft)) return undefined;
+  const [own, kept] = [lastRaftLogEntry(raft), lastRaftLogEntry(survivor.raft)];
+  if (own.term <= kept.term) return kept;
+  // It went on in a later term after its disk was reset.
+  return (status?.leader ?? '0') === '0' ? own : undefined;
 }
 
 function on({ name }: RestorableNode, steps: readonly Step[]): PhaseSteps {
@@ -223,7 +229,7 @@ function rejoins(facts: RecoverPlanInput): RejoinPlanInput[] {
     by,
     through,
     asLearner,
-    node: toRejoiningNode(node.nodeState),
+    node: toRejoiningNode(node.nodeState, facts.here),
     suffix: `-${node.name}`,
     // force-new-cluster has already removed their old members.
     stale: [],

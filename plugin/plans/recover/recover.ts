@@ -1,10 +1,10 @@
 /** Entry point for planning `recover`. */
 export { imageEvictionWarnings } from '../image-risk.ts';
-export { needsRestoreMethod, parseMethod } from './method.ts';
+export { dropsWrites, needsRestoreMethod, parseMethod } from './method.ts';
 export { assertNoPartialReaddress } from './moved-members.ts';
 export { estimateRestorePlan, excludeUnreadyNodes } from './needs.ts';
 export { newerSnapshotRefusals, safetySnapshots, type KnownSnapshot } from './newer-snapshot.ts';
-export { planRecover } from './plan-recover.ts';
+export { noQuorumAssumptions, planRecover } from './plan-recover.ts';
 export {
   adjustForRestoreMethod,
   quorumExistsRefusals,

@@ -1,4 +1,5 @@
 /** Finds the member whose files are most worth salvaging. Pure. */
+import { wouldOverwrite } from '../../../core/cluster-view/compare-data.ts';
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumSize } from '../../../core/quorum.ts';
@@ -129,6 +130,10 @@ export function whyLogMayBeIncomplete(
     const names = ahead.map((each) => each.state.node).join(', ');
     return `the data on ${names} ${own === undefined ? 'may go' : 'goes'} further than that on ${node}`;
   }
+  const ownCopy = state?.data?.own;
+  const diverged = current.filter(({ data }) => ownCopy && data?.own && wouldOverwrite(ownCopy, data.own));
+  if (diverged.length > 0)
+    return `the data on ${diverged.map((each) => each.node).join(', ')} has writes that the log on ${node} lacks`;
   const witnesses = ofCluster.filter((each) => each.log?.hasForgotten === false && isVoter(each.state));
   // The salvage judges a sole member's own log. Among several, that log must also be one that can vouch.
   const isWitness = state !== undefined && own?.hasForgotten !== true && isVoter(state);

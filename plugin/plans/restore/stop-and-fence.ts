@@ -1,12 +1,9 @@
 /** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
-import { whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
-import { clusterViewFromStates, type ClusterView } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import {
-  forceNewClusterRefusals,
   stopGracePeriodSeconds,
   isControlPlane,
   isEtcd,
@@ -14,6 +11,7 @@ import {
   mutatingPhaseOptions,
   type PhaseSteps,
 } from '../../operation/planning.ts';
+import { wouldSplitCluster } from '../data-guards.ts';
 import type { ExcludedNode } from './left-out.ts';
 import {
   stepsOnEachNode,
@@ -23,27 +21,20 @@ import {
   type RestorableNode,
 } from './ready-node.ts';
 
-/** Whether etcd still has --force-new-cluster, or was stopped after it had run with that flag and expelled the others. */
-function wouldSplitCluster(nodeState: NodeState, view: ClusterView): boolean {
-  const { node, status, data } = nodeState;
-  const wasForced = status === undefined && data?.own?.log?.forcedAt !== undefined;
-  return forceNewClusterRefusals(nodeState).length > 0 || (wasForced && whyUnsafeToStart(node, view) !== undefined);
-}
-
 /** @param apiServerNodes nodes without a member, whose control plane stops too. */
 export function controlPlaneStopPhases(
   id: string,
   nodes: readonly RestorableNode[],
   apiServerNodes: readonly NodeState[] = [],
 ): Phase[] {
-  const view = clusterViewFromStates(nodes.map(({ nodeState }) => nodeState));
+  const nodeStates = nodes.map(({ nodeState }) => nodeState);
   const undoneInTurn = mustStartSequentially(nodes);
   const stop = (which: (workload: Workload) => boolean): PhaseSteps =>
     stepsOnEachNode(nodes, (node) => {
       const { nodeState, places } = node;
       const workloads = workloadsWithStashPaths(id, nodeState).filter(which);
       // A rollback must not start what a fence stopped, or an etcd that would split the cluster.
-      const wouldSplit = workloads.some(isEtcd) && wouldSplitCluster(nodeState, view);
+      const wouldSplit = workloads.some(isEtcd) && wouldSplitCluster(nodeState, nodeStates);
       const startsAgain = places.hasMember && nodeState.fencedBy === undefined && !wouldSplit;
       const serves = undoneInTurn && workloads.some(isEtcd) ? omitUndefined({ servesAt: readinessUrlOf(node) }) : {};
       return workloads.length === 0

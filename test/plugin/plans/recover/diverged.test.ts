@@ -42,10 +42,15 @@ function planned(...nodeStates: NodeState[]) {
   return { may, plan, shown: formatRecoveryPlan(plan, may) };
 }
 
-test('names the writes of a member that went on in a later term, and does not assume that it is behind', () => {
+test('names the writes of a member that went on in a later term, and assumes that it takes no more', () => {
   const { plan, shown } = planned(endingAt('cp1', 2, 80), endingAt('cp2', 3, 78));
   expect(shown).toContain('warning: this loses the writes that only cp2 has');
-  expect(JSON.stringify(plan)).not.toContain('newestAtMost');
+  expect(JSON.stringify(plan)).toContain('"newestAtMost":{"term":3,"index":78}');
+});
+
+test("warns of a later term if the survivor's disk could not be read", () => {
+  const { shown } = planned({ ...endingAt('cp1', 2, 80), data: undefined }, endingAt('cp2', 3, 78));
+  expect(shown).toContain('warning: this loses any writes that cp2 took in a later term than cp1');
 });
 
 test('announces no loss for a member that is behind, and assumes that it stays so', () => {

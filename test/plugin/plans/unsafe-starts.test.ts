@@ -1,0 +1,186 @@
+/** No plan, rollback or remedy starts etcd on data that would harm the cluster, or drops such data unannounced. */
+import { describe, expect, test } from '@jest/globals';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { NodeDetails } from '../../../core/protocol/inspection.ts';
+import type { MemberDataCopy, NodeData } from '../../../core/protocol/node-data.ts';
+import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { nodeOfMemberId } from '../../../plugin/distributions/servers.ts';
+import { planRenew } from '../../../plugin/plans/certs/plan-renew.ts';
+import { wouldSplitCluster } from '../../../plugin/plans/data-guards.ts';
+import { planStart } from '../../../plugin/plans/member/plan-start.ts';
+import { whyLogMayBeIncomplete } from '../../../plugin/plans/recover/survivors.ts';
+import {
+  certificate,
+  certificates,
+  details,
+  exits,
+  inDays,
+  inspected,
+  listed,
+  member,
+} from '../diagnosis/inspections.ts';
+import { nodeStateOf, prod, without } from './restore/facts.ts';
+
+const members = listed(['cp1', 'cp2', 'cp3']);
+const facts = { id: 'x-7kq2m', now: new Date(), by: 'root@laptop', cluster: prod };
+
+const withCaKey = certificates({ ...certificate('etcd-ca', { key: 'matches' }), keyFile: '/pki/ca.key' }).map(
+  (each) => ({ ...each, hasKey: true }),
+);
+
+type Copy = MemberDataCopy & { readonly memberId: string; readonly lastEntry: { term: number; index: number } };
+
+/** A member's data, whose log has this last write for each term. */
+function copy(at: number, writes: Record<number, number>): Copy {
+  const lastWrites = Object.entries(writes).map(([term, index]) => ({ term: Number(term), index }));
+  const lastEntry = lastWrites.at(-1) ?? { term: 2, index: 10 };
+  const revision = lastEntry.index - 9;
+  return {
+    folder: '/var/lib/etcd/member',
+    clusterId: 'c0ffee',
+    memberId: members[at]?.id ?? '',
+    members,
+    removed: [],
+    revision,
+    newestRevision: revision,
+    lastEntry,
+    writtenAt: inDays(0),
+    log: { from: 1, origin: 'empty', lastWrites, lastCommittedWrite: lastEntry, writeCount: revision - 1 },
+  };
+}
+
+interface Node {
+  readonly seen: Partial<NodeDetails>;
+  readonly state: NodeState;
+  readonly data: NodeData;
+}
+
+function node(at: number, how: 'serves' | 'leaderless' | 'stopped' | 'damaged', own: Copy): Node {
+  const { clusterId = '', memberId, newestRevision: revision, lastEntry } = own;
+  const data: NodeData = {
+    own,
+    setAside: [],
+    listenPeerUrls: [],
+    peers: [],
+    ...(how === 'serves' && { writes: 'applied' }),
+  };
+  const answer = member(at, undefined, { revision, ...(how === 'leaderless' && { leader: '0', readMs: undefined }) });
+  const state = nodeStateOf(`cp${at + 1}`, {
+    etcd: details(at).etcd,
+    members: own.members,
+    status: answer.status,
+    raft: {
+      clusterId,
+      memberId,
+      revision,
+      lastEntry,
+      source: 'disk',
+      commitIndex: lastEntry.index,
+      appliedIndex: lastEntry.index,
+    },
+    data,
+  });
+  if (how === 'serves' || how === 'leaderless') return { seen: { member: answer }, state, data };
+  const damage = {
+    noRaft: { reason: 'member-damaged', what: 'its database is damaged', exit: 1 },
+    remains: { log: { clusterId, last: lastEntry } },
+  };
+  const down =
+    how === 'stopped' ? without(state, 'status') : { ...without(state, 'status', 'raft', 'members'), ...damage };
+  return { seen: exits('stopped by a signal'), state: down, data };
+}
+
+function inspectionOf(nodes: readonly Node[]) {
+  return inspected(
+    nodes.map(({ seen }) => seen),
+    { ofNodes: nodes.map(({ state, data }) => ({ state, data })) },
+  );
+}
+
+function remediesFor(nodes: readonly Node[]) {
+  const inspection = inspectionOf(nodes);
+  return diagnose(inspection).diagnosis.findings.flatMap((each) => withRemedies(each, inspection).remedies ?? []);
+}
+
+const statesOf = (nodes: readonly Node[]) => nodes.map(({ state }) => state);
+
+describe('beside a cluster that serves', () => {
+  const serving = [0, 1].map((at) => node(at, 'serves', copy(at, { 2: 100, 3: 120 })));
+  const behind = copy(2, { 2: 100 });
+  const alone = members.slice(2);
+  const forced = { ...behind, members: alone, removed: ['a001', 'a002'] };
+  const restored = {
+    ...behind,
+    clusterId: 'beef',
+    memberId: 'b1',
+    members: alone.map((each) => ({ ...each, id: 'b1' })),
+  };
+
+  test.each<[string, Copy, boolean]>([
+    ['forced', forced, true],
+    ['restored alone', restored, true],
+    ['merely behind', behind, false],
+  ])('a stopped member whose data is %s', (_, own, isHarmful) => {
+    const stopped = node(2, 'stopped', own);
+    const third = { ...stopped, seen: { ...stopped.seen, certificates: withCaKey } };
+    const nodes = [...serving, third];
+    const renew = () =>
+      planRenew({
+        ...facts,
+        only: 'cp3',
+        inspection: inspectionOf(nodes),
+        nodeStates: statesOf(nodes),
+        unreached: new Map(),
+      });
+    if (isHarmful) expect(renew).toThrow(/a renewal would start etcd on data that does not fit/);
+    else expect(renew().kind).toBe('certs-renew');
+    const etcd = third.state.etcd && { etcd: { ...third.state.etcd, host: 'systemd' as const } };
+    expect(wouldSplitCluster({ ...third.state, ...etcd }, statesOf(nodes))).toBe(isHarmful);
+  });
+});
+
+describe("after two disks were reset, and went on without the third member's writes", () => {
+  const reset = (how: 'leaderless' | 'stopped' | 'damaged', index = 70) =>
+    [1, 2].map((at) => node(at, how, copy(at, { 2: 60, 3: index })));
+  const ahead = copy(0, { 2: 80 });
+
+  test.each<[string, Node[]]>([
+    ['all are stopped', [node(0, 'stopped', ahead), ...reset('stopped')]],
+    ['all are damaged', [node(0, 'damaged', ahead), ...reset('damaged')]],
+    ['the two are damaged, and have the longer log', [node(0, 'stopped', ahead), ...reset('damaged', 85)]],
+  ])('every remedy names a loss if %s', (_, nodes) => {
+    const losses = remediesFor(nodes).map(({ loses }) => loses);
+    expect(losses).not.toEqual([]);
+    for (const loses of losses) expect(loses).toMatch(/the writes that only cp\d has/);
+  });
+
+  test('a salvage is not exact', () => {
+    const nodeStates = statesOf([node(0, 'damaged', ahead), ...reset('damaged')]);
+    expect(whyLogMayBeIncomplete('cp2', { nodeStates, unreached: [] })).toBe(
+      'the data on cp1 has writes that the log on cp2 lacks',
+    );
+  });
+
+  test.each<[number, Node[], RegExp]>([
+    [1, [node(0, 'leaderless', ahead), ...reset('stopped')], /lacks writes that are on cp1, and would overwrite them/],
+    [0, [node(0, 'stopped', ahead), ...reset('leaderless')], /they would overwrite them/],
+  ])('member %i is not started beside a running member of the other history', (at, nodes, why) => {
+    const nodeStates = statesOf(nodes);
+    for (const own of nodeStates.slice(at, at + 1)) expect(() => planStart({ ...facts, own, nodeStates })).toThrow(why);
+  });
+});
+
+test('members that are merely stopped are started, and lose nothing', () => {
+  const nodes = [copy(0, { 2: 50 }), copy(1, { 2: 60, 3: 70 }), copy(2, { 2: 60, 3: 70 })].map((own, at) =>
+    node(at, 'stopped', own),
+  );
+  expect(remediesFor(nodes)).toEqual(['cp2', 'cp3', 'cp1'].map((name) => ({ args: ['member', 'start', name] })));
+});
+
+test("a dead member's ID does not lead to the machine that has taken over its address", () => {
+  const [first, second] = [nodeStateOf('cp1'), without(nodeStateOf('cp2'), 'raft')];
+  const dead = { id: 'dead', name: 'old', peerUrls: second.etcd?.peerUrls ?? [] };
+  const nodeStates = [{ ...first, members: [...members.slice(0, 1), dead] }, second];
+  expect([nodeOfMemberId('a001', nodeStates), nodeOfMemberId('dead', nodeStates)]).toEqual(['cp1', undefined]);
+});
