@@ -1,7 +1,7 @@
 /** Requests and responses for operations. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { encryptionConfiguration } from '../keyspace/decryptable.ts';
-import { failureRecord, etcdSetup, memberDamage, memberStatus } from '../protocol/messages.ts';
+import { failureRecord, etcdSetup, memberDamage, memberStatus, type EtcdProcess } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import type { NodeData } from '../protocol/node-data.ts';
 import { nonNegativeInt, shortText } from '../protocol/values.ts';
@@ -206,8 +206,11 @@ export const nodeStateReply = v.object({
   /** Whether this agent can reach the other agents. Without a CA, agents don't know about each other. */
   enrolled: v.optional(v.boolean()),
 });
-/** The plugin adds `data` for the planners that compare the members' data. */
-export type NodeState = v.InferOutput<typeof nodeStateReply> & { readonly data?: NodeData | undefined };
+/** For the planners that replace the members' data, the plugin adds `data`, and `process` if etcd doesn't answer. */
+export type NodeState = v.InferOutput<typeof nodeStateReply> & {
+  readonly data?: NodeData | undefined;
+  readonly process?: EtcdProcess | undefined;
+};
 
 /** GET /v1/kept: the files that operations moved aside on this node. DELETE: the files that were deleted. */
 export const retainedDataReply = v.object({

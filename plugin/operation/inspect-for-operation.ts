@@ -1,8 +1,10 @@
-import { Failure } from '../../core/failure.ts';
+import { catchFailure, Failure } from '../../core/failure.ts';
 import { nodeStateReply, type NodeState } from '../../core/operation/messages.ts';
 import { operationPath } from '../../core/operation/paths.ts';
-import { askEachAgent } from '../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
+import { agentReport, type EtcdProcess } from '../../core/protocol/messages.ts';
+import { agentApiPath } from '../../core/protocol/paths.ts';
+import { askAgent, askEachAgent } from '../connect/agent/ask-agents.ts';
+import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
 import { fetchNodeData } from '../inspect/ask-data.ts';
 
 /** The input to planning: each node's state, or why its agent could not be reached. */
@@ -42,5 +44,22 @@ export async function inspectNodesAndEtcdData(
     inspectForOperation(reach, signal),
     fetchNodeData(reach, signal),
   ]);
-  return { unreached, nodeStates: nodeStates.map((state) => ({ ...state, data: data.get(state.node) })) };
+  const complete = async (state: NodeState): Promise<NodeState> => {
+    const isDown = state.etcd !== undefined && state.status === undefined && state.fencedBy === undefined;
+    const process = isDown ? await fetchEtcdProcess(reach, state.node, signal) : undefined;
+    return { ...state, data: data.get(state.node), process };
+  };
+  return { unreached, nodeStates: await Promise.all(nodeStates.map(complete)) };
+}
+
+/** Undefined if the agent keeps etcd stopped, because its last error may then be long corrected. */
+export async function fetchEtcdProcess(
+  reach: ClusterConnection,
+  node: string,
+  signal: AbortSignal,
+): Promise<EtcdProcess | undefined> {
+  const request = { target: agentApiPath.agent, schema: agentReport };
+  const report = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
+  signal.throwIfAborted();
+  return report instanceof Failure || report.keptStopped !== undefined ? undefined : report.process;
 }

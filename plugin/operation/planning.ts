@@ -28,6 +28,7 @@ export {
   combineRefusals,
   obstaclesToRefusals,
   forceNewClusterRefusals,
+  rejectedSettingRefusals,
   unremovableForceFlagRefusals,
   openOperationRefusals,
   etcdAuthRefusal,

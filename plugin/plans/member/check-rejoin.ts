@@ -5,9 +5,8 @@ import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { combineRefusals, isEtcd, openOperationRefusals } from '../../operation/planning.ts';
+import { combineRefusals, isEtcd, openOperationRefusals, rejectedSettingRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import {
   writesLostByJoining,
@@ -81,7 +80,7 @@ export function checkRejoin(
     ...inspection.nodeStates.flatMap(openOperationRefusals),
     ...nodeState.obstacles.map((record) => failureFromRecord({ ...record, exit: exitCode.refused }, target)),
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
-    ...rejectedSettingRefusals(node, host?.process),
+    ...rejectedSettingRefusals({ ...nodeState, process: host?.process }),
     ...walMountPointRefusals(nodeState),
     ...deadPeerUrlRefusals([target], inspection.nodeStates),
     ...unreachableClusterRefusals(others, inspection.nodeStates),
@@ -178,22 +177,6 @@ function evenNumber(voters: readonly MemberOnNode[], stale: readonly MemberOnNod
   const after = voters.filter(({ id }) => !stale.some((gone) => gone.id === id)).length + (leavesLater ? 0 : 1);
   if (after % 2 === 1 || after === voters.length) return [];
   return [`the resulting ${evenMemberCountWarning(after)}`];
-}
-
-/** The new member would exit too, but only after it has been added. */
-function rejectedSettingRefusals({ name: node, etcd }: RejoiningNode, process: JoiningNode['process']): Failure[] {
-  const why = rejectedSettingError(process);
-  // The join rewrites --initial-cluster and --initial-cluster-state.
-  if (why === undefined || /initial.cluster(?!.token)/i.test(why)) return [];
-  return [
-    refusalFailure({
-      reason: 'settings-rejected',
-      node,
-      what: 'etcd rejects one of its settings, so a new member would not start',
-      why,
-      next: `nothing was touched; ${correctSettingAdvice(node, etcd)}\nonce etcd on ${node} has tried to start with the corrected setting, try again`,
-    }),
-  ];
 }
 
 /** Whether etcd's flags are on a systemd unit's command line, where we can't rewrite them. */

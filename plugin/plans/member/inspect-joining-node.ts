@@ -3,7 +3,7 @@
  * nothing.
  */
 import { omitUndefined } from '../../../core/defined.ts';
-import { catchFailure, exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
+import { exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import {
   memberHostReply,
@@ -15,11 +15,11 @@ import {
 } from '../../../core/operation/member-host.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import { agentReport, type EtcdProcess } from '../../../core/protocol/messages.ts';
-import { agentApiPath } from '../../../core/protocol/paths.ts';
+import type { EtcdProcess } from '../../../core/protocol/messages.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { fetchEtcdProcess } from '../../operation/inspect-for-operation.ts';
 import { isEtcd } from '../../operation/planning.ts';
 import { filterMembersByNode, readMembership, type MembersInspection } from './membership.ts';
 import { planJoiningNodeSetup, type NodeSetup } from './plan-setup.ts';
@@ -78,7 +78,7 @@ export async function inspectJoiningNode(
       ],
     },
     parked,
-    process: draft === undefined && mayRestart(found) ? await askProcess(reach, node, signal) : undefined,
+    process: draft === undefined && mayRestart(found) ? await fetchEtcdProcess(reach, node, signal) : undefined,
     furnishing: planJoiningNodeSetup({
       node,
       template,
@@ -200,17 +200,6 @@ async function askHost(
 /** Whether we let etcd start. If we don't, its last error would stay even after the user has corrected the cause. */
 function mayRestart({ survey, parked }: MemberHostState): boolean {
   return survey.fencedBy === undefined && !parked.some(isEtcd);
-}
-
-async function askProcess(
-  reach: ClusterConnection,
-  node: string,
-  signal: AbortSignal,
-): Promise<EtcdProcess | undefined> {
-  const request = { target: agentApiPath.agent, schema: agentReport };
-  const report = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
-  signal.throwIfAborted();
-  return report instanceof Failure || report.keptStopped !== undefined ? undefined : report.process;
 }
 
 function urlsFor(name: 'peerUrls' | 'clientUrls', urls: readonly string[] | undefined) {

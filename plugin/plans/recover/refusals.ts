@@ -13,6 +13,7 @@ import {
   etcdAuthRefusal,
   cannotFenceRefusals,
   unknownVersionRefusal,
+  rejectedSettingRefusals,
   unremovableForceFlagRefusals,
   type PresumedDeadNode,
 } from '../../operation/planning.ts';
@@ -93,7 +94,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
       ? []
       : newerSnapshotRefusals(survivor, inspection.snapshots, inspection.now, all.dead)),
     ...here.flatMap(openOperationRefusals),
-
+    ...here.flatMap(rejectedSettingRefusals),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(cannotFenceRefusals)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
   ];

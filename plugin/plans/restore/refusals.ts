@@ -12,6 +12,7 @@ import {
   cannotFenceRefusals,
   obstaclesToRefusals,
   unknownVersionRefusal,
+  rejectedSettingRefusals,
   unremovableForceFlagRefusals,
 } from '../../operation/planning.ts';
 import { deadPeerUrlRefusals } from '../data-guards.ts';
@@ -126,6 +127,7 @@ function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[
     ...obstaclesToRefusals(node, [noEtcd, noTool, ...obstacles]),
     ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersionRefusal(node)] : []),
     ...unremovableForceFlagRefusals(nodeState),
+    ...rejectedSettingRefusals(nodeState),
     ...openOperationRefusals(nodeState),
   ];
 }

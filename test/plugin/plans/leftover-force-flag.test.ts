@@ -93,6 +93,12 @@ describe.each([
     });
   });
 
+  test('is refused if etcd rejects another setting', () => {
+    const process = { state: 'exited', lastError: 'flag provided but not defined: -quota' } as const;
+    const nodeStates = [leftOver('cp1', '5000/7.5000'), wiped('cp2', { process }), wiped('cp3')];
+    expect(() => plan(nodeStates)).toThrow(expect.objectContaining({ reason: 'settings-rejected', node: 'cp2' }));
+  });
+
   test('is refused if the flag cannot be edited', () => {
     const nodeStates = withFlagOnFirst(unit, { etcdFlagsFixed: 'etcd.service has its flags on its command line' });
     expect(() => plan(nodeStates)).toThrow(/still has --force-new-cluster/);
