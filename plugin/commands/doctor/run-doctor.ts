@@ -7,7 +7,7 @@ import { diagnose, needsBackupSearch } from '../../diagnosis/diagnose.ts';
 import { withRemedies } from '../../diagnosis/propose.ts';
 import { fetchNodeData } from '../../inspect/ask-data.ts';
 import { addControlPlaneReports } from '../../inspect/control-plane.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { deriveClusterFacts, reachableNodes, type InspectedNode, type Inspection } from '../../inspect/facts.ts';
 import { inspectNodes } from '../../inspect/inspect-nodes.ts';
 import { inspectWorkers } from '../../inspect/inspect-workers.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
@@ -100,7 +100,11 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
       next: 'in a managed cluster the provider runs etcd, so this plugin cannot be used; otherwise label the nodes that run etcd with node-role.kubernetes.io/control-plane',
     });
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const ofNodes = await inspectNodes(reach, signal);
+  const first = await inspectNodes(reach, signal);
+  // A busy machine may miss one connection. A repair must not give up over that, or advise declaring the node dead.
+  const mayBeBusy = ({ name, details }: InspectedNode) =>
+    details instanceof Failure && details.reason === 'agent-unreachable' && flags.dead?.includes(name) !== true;
+  const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(reach, signal) : first;
   const [unreadable, ofMachines] = await Promise.all([
     fetchUnreadableObjects(ofNodes, reach, signal),
     addControlPlaneReports(ofNodes, reach, signal).then((found) => withWorkers(found, reach, signal)),
