@@ -68,6 +68,11 @@ export function wouldOverwrite(later: MemberDataCopy, copy: MemberDataCopy): boo
   return (lastEntry?.term ?? 0) > write.term && !hasWrite(log, write);
 }
 
+/** Whether either copy would overwrite the other. False if one of them is unknown. */
+export function haveParted(one: MemberDataCopy | undefined, other: MemberDataCopy | undefined): boolean {
+  return one !== undefined && other !== undefined && (wouldOverwrite(one, other) || wouldOverwrite(other, one));
+}
+
 function hasWrite({ lastWrites }: WalSummary, write: WalSummary['lastWrites'][number]): boolean {
   return lastWrites.some(({ term, index }) => term === write.term && index >= write.index);
 }

@@ -110,6 +110,8 @@ function together(claims: readonly Claim[]): Claim[][] {
 }
 
 function listEachOther(one: Claim, other: Claim): boolean {
+  // A copy has its original's ID, so each finds the other listed even after one of them was forced.
+  if (one.memberId === other.memberId && (one.members.length === 1) !== (other.members.length === 1)) return false;
   // A learner returns no member list, so it only has to appear in the other member's list.
   const lists = ({ members }: Claim, { memberId }: Claim) =>
     members.length === 0 || members.some(({ id }) => id === memberId);

@@ -1,5 +1,5 @@
 /** Salvages a member's data through the agents, filling gaps from the other members and from backups. */
-import { wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
+import { haveParted } from '../../core/cluster-view/compare-data.ts';
 import { writesMissingFromCluster } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode, clusterViewFromStates } from '../../core/cluster-view/view.ts';
 import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
@@ -42,10 +42,8 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
   const view = clusterViewFromStates(nodeStates);
   const side = memberGroupOfNode(node, view);
   const own = nodeStates.find((state) => state.node === node)?.data?.own;
-  const hasParted = ({ data }: NodeState) =>
-    own !== undefined && data?.own !== undefined && (wouldOverwrite(own, data.own) || wouldOverwrite(data.own, own));
   const others = nodeStates
-    .filter((state) => !hasParted(state))
+    .filter(({ data }) => !haveParted(own, data?.own))
     .map((state) => state.node)
     .filter((name) => name !== node && (side === undefined || (memberGroupOfNode(name, view) ?? side) === side));
   const fetched = await fetchSalvageFiles({ reach, node, others }, parts);

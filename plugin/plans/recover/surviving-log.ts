@@ -1,5 +1,5 @@
 /** Finds the member whose files are most worth salvaging. Pure. */
-import { wouldOverwrite } from '../../../core/cluster-view/compare-data.ts';
+import { haveParted } from '../../../core/cluster-view/compare-data.ts';
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumSize } from '../../../core/quorum.ts';
@@ -122,6 +122,9 @@ export function whyLogMayBeIncomplete(
   const others = current
     .filter((each) => each !== state)
     .map((each) => ({ state: each, log: logOf(each, memberCount) }));
+  const parted = current.filter(({ data }) => haveParted(state?.data?.own, data?.own));
+  if (parted.length > 0)
+    return `${parted.map((each) => each.node).join(', ')} and ${node} have different histories, as after disks were reset`;
   const ofCluster = others.filter(({ log }) => log !== undefined && log.clusterId === (own ?? log).clusterId);
   const ahead = ofCluster.filter(
     ({ log }) => log?.hasForgotten === false && (own === undefined || isLater(log.last, own.last)),
@@ -130,10 +133,6 @@ export function whyLogMayBeIncomplete(
     const names = ahead.map((each) => each.state.node).join(', ');
     return `the data on ${names} ${own === undefined ? 'may go' : 'goes'} further than that on ${node}`;
   }
-  const ownCopy = state?.data?.own;
-  const diverged = current.filter(({ data }) => ownCopy && data?.own && wouldOverwrite(ownCopy, data.own));
-  if (diverged.length > 0)
-    return `the data on ${diverged.map((each) => each.node).join(', ')} has writes that the log on ${node} lacks`;
   const witnesses = ofCluster.filter((each) => each.log?.hasForgotten === false && isVoter(each.state));
   // The salvage judges a sole member's own log. Among several, that log must also be one that can vouch.
   const isWitness = state !== undefined && own?.hasForgotten !== true && isVoter(state);

@@ -98,6 +98,13 @@ describe('deciding which members form the cluster', () => {
     expect(cluster?.members.map(({ id }) => id)).toEqual(['a', 'b', 'c']);
   });
 
+  test("does not take a copy that was forced for its original's peer", () => {
+    const [original, ...rest] = accounts('abc:no-leader stopped stopped');
+    const copy = accounts('a=:leader@2000').map((each) => ({ ...each, node: 'cp2', name: 'b' }));
+    const view = buildClusterView([original ?? [], copy, rest.slice(1)].flat());
+    expect(view.verdict).toBe('divided');
+  });
+
   test('classifies a node as inside the cluster, outside the cluster or unknown', () => {
     const view = buildClusterView(accounts('a:leader@3 abc:leader abc:follower silent-agent'));
     expect(['cp1', 'cp2', 'cp4'].map((node) => isNodeInCluster(view, node))).toEqual([false, true, undefined]);

@@ -158,7 +158,7 @@ describe("after two disks were reset, and went on without the third member's wri
   test('a salvage is not exact', () => {
     const nodeStates = statesOf([node(0, 'damaged', ahead), ...reset('damaged')]);
     expect(whyLogMayBeIncomplete('cp2', { nodeStates, unreached: [] })).toBe(
-      'the data on cp1 has writes that the log on cp2 lacks',
+      'cp1 and cp2 have different histories, as after disks were reset',
     );
   });
 
