@@ -142,8 +142,10 @@ export async function filterRemediesByDryRun(
     };
     return {
       ...withAdvice(finding, [...advice.flatMap(instead), ...refused.flatMap(([, refusal]) => adviceOf(refusal))]),
-      evidence: [...evidence, ...refused.map(([line, { message }]) => `not possible now: ${line}: ${message}`)],
-
+      evidence: [
+        ...evidence,
+        ...refused.map(([line, { message }]) => `not possible now: ${line}: ${message.replaceAll('\n', '; ')}`),
+      ],
       remedies: sortByDataLoss(remedies.filter((remedy) => !refusals.has(formatRemedyCommand(remedy)))),
     };
   });

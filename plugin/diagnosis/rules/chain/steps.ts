@@ -113,14 +113,15 @@ function stepsForFault(
           ? []
           : [
               {
-                when: `to use the untouched data in ${fault.mountedData}`,
+                when: `or, to use the untouched data in ${fault.mountedData} (choose the same on every node)`,
                 on,
                 note: "set --data-dir back to that volume's mountPath",
               },
             ]),
         {
+          when: 'if the API server runs',
           on,
-          note: 'restart the API server, which has cached the empty cluster',
+          note: 'restart it, because it may have cached an empty cluster',
           run: 'kill -KILL $(pidof kube-apiserver)',
         },
       ];
