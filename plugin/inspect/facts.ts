@@ -145,7 +145,9 @@ export function snapshotSourceNodes({ answering }: ClusterFacts): string[] {
 }
 
 /** Describes how many more members the cluster can lose without losing quorum. */
-export function faultToleranceText({ voting, voters, needed }: ClusterFacts): string {
+export function faultToleranceText({ voting: seen, voters, needed }: ClusterFacts): string {
+  // A confirmed read proves a quorum, even if some of its voters didn't answer us.
+  const voting = Math.max(seen, needed);
   const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
   return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;
 }

@@ -37,13 +37,13 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
   const node = inspection.nodes.find((each) => each.name === member.node);
   const mayLose = facts.voting - facts.needed;
   const common = {
-    severity: mayLose === 0 && !member.learner ? ('critical' as const) : ('warning' as const),
+    severity: mayLose <= 0 && !member.learner ? ('critical' as const) : ('warning' as const),
     rule: 'member-down',
     where: member.node === undefined ? [] : [member.node],
   };
   const quorum = faultToleranceText(facts);
   // If one more failure would lose quorum, save a snapshot first.
-  const first = mayLose === 0 ? safetySnapshotAdvice(snapshotSourceNodes(facts).slice(0, 1)) : [];
+  const first = mayLose <= 0 ? safetySnapshotAdvice(snapshotSourceNodes(facts).slice(0, 1)) : [];
   if (node === undefined)
     return {
       ...common,

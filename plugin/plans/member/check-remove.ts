@@ -35,7 +35,7 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
   const isNode = inspection.nodes.some(({ name }) => name === target);
   const chosen = ({ members }: Membership) =>
     isNode ? filterMembersByNode(members, target) : members.filter(({ id }) => id === target);
-  const first = readMembership(inspection, isNode ? target : undefined);
+  const first = readMembership(inspection, target);
   const node = nodeOf(chosen(first), first, inspection);
   // Don't take the member list from the member that is leaving.
   const membership = node === undefined || isNode ? first : readMembership(inspection, node);
