@@ -64,10 +64,10 @@ export function oldMemberLists({ known, nodeStates, hints = [] }: OldMembersInpu
 }
 
 /** `etcdutl snapshot restore` without flags makes up a lone member on loopback, which can't be on another machine. */
-function wasRestoredWithoutFlags({ members: [only, ...others] = [], raft }: NodeState): boolean {
-  return (
-    others.length === 0 && only?.name === 'default' && only.id === raft?.memberId && only.peerUrls.every(isLoopback)
-  );
+function wasRestoredWithoutFlags({ members: [only, ...others] = [], raft, data }: NodeState): boolean {
+  // If the database is damaged, only the log has the member's ID, and it may lack the name.
+  const isOwn = only !== undefined && only.id === (raft ?? data?.own)?.memberId;
+  return isOwn && others.length === 0 && ['default', ''].includes(only.name) && only.peerUrls.every(isLoopback);
 }
 
 export function votersIn({ members }: OldMemberList): string[] {

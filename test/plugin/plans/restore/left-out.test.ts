@@ -355,3 +355,11 @@ test.each([
   const { refusals } = selectNodes({ nodes: undefined, dead: [] }, { known: knownNodes(names(2)), nodeStates });
   expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
 });
+
+test('places that member also if its database is damaged, and only the log has its ID', () => {
+  const members = [{ id: 'a009', name: '', peerUrls: ['http://localhost:2380'] }];
+  const own = { folder: '/var/lib/etcd/member', memberId: 'a009', removed: [], newestRevision: 1 };
+  const data = { own, setAside: [], peers: [], listenPeerUrls: [] };
+  const nodeStates = [{ ...nodeStateOf('cp1', { members, data }), raft: undefined }];
+  expect(selectNodes({ nodes: undefined, dead: [] }, { known: knownNodes(names(1)), nodeStates }).refusals).toEqual([]);
+});
