@@ -3,7 +3,7 @@
  * nothing.
  */
 import { omitUndefined } from '../../../core/defined.ts';
-import { exitCode, Failure, refusalFailure } from '../../../core/failure.ts';
+import { exitCode, type Failure, refusalFailure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import {
   memberHostReply,
