@@ -15,8 +15,14 @@ import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { forceNewClusterRefusals } from '../operation/planning.ts';
 
 /** Why no plan may start this node's etcd on its data. Undefined if it answers, and so runs already. */
-export function whyMustStayDown({ node, status }: NodeState, nodeStates: readonly NodeState[]): string | undefined {
-  return status === undefined ? whyUnsafeToStart(node, clusterViewFromStates(nodeStates)) : undefined;
+export function whyMustStayDown(
+  { node, status, places }: NodeState,
+  nodeStates: readonly NodeState[],
+): string | undefined {
+  if (status !== undefined) return undefined;
+  // On an empty directory, etcd would create a new cluster, or vote without its log.
+  if (places?.hasMember === false) return `there is no data in ${places.dataDir}`;
+  return whyUnsafeToStart(node, clusterViewFromStates(nodeStates));
 }
 
 /** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */

@@ -31,6 +31,8 @@ testRows<[string, RegExp]>({
     ['3 late-agents idle: force-and-undo n1; force-and-undo n2; start-anew n1 n3', /member add n1/],
     ['3 late-agents: unknown-cipher n1; restore-as-member n2 n3', /rejects one of its settings[^]*Restore /],
     ['3: copy-data n2; copy-data n3 + force n2', /cluster-unclear/],
+    ['3 late-agents: zero-page n1 n2 n3; expire-certificates n1 n2 n3; wipe n1 n2 n3', /^(?![^]*FAILED)/],
+    ['1 late-agents idle: restore-with-wrong-flags n1 + zero-meta-pages n1', /^(?![^]*would be left out)/],
     ['3: force n3; force-and-undo n3; expire-certificates n3', /ran: member rejoin n3/],
     ['3: restore-alone n3; stop n3 + expire-certificates n3', /ran: member rejoin n3/],
     ['3 late-agents: stop n1 + reset-disk n2 n3; cut-database n1 n2 n3', /the writes that only n1 has/],

@@ -47,7 +47,8 @@ export function planRenew(facts: RenewPlanInput): Plan {
   if (rolling) assertFaultTolerance(nodes, seen);
   const second = rolling ? undefined : findSecondCluster(facts);
   const leftStopped = names.filter((node) => second?.nodes.includes(node));
-  const started = nodes.filter(({ node }) => !leftStopped.includes(node.name));
+  const empty = nodes.filter(isStoppedWithoutData).map(({ node }) => node.name);
+  const started = nodes.filter(({ node }) => ![...leftStopped, ...empty].includes(node.name));
   const restart = { started, needed: second?.needed ?? votersNeeded(facts, seen) };
   const { name, uid } = inspection.cluster;
   return {
@@ -77,6 +78,10 @@ export function planRenew(facts: RenewPlanInput): Plan {
         what: `etcd and the API server on ${node} stay stopped, because the data there would serve a separate cluster`,
         next: quotedCommand`kubectl etcd member rejoin ${node}`,
       })),
+      ...empty.map((node) => ({
+        what: `etcd on ${node} stays stopped, because it has no data`,
+        next: 'kubectl etcd doctor',
+      })),
       ...renewalFollowUps(facts, nodes),
       ...nodes
         .filter((each) => !hasEtcd(each) && each.pairs.length === 0 && each.node.details.certificates.length > 0)
@@ -89,6 +94,11 @@ export function planRenew(facts: RenewPlanInput): Plan {
 
 function hasEtcd({ node }: NodeRenewal): boolean {
   return node.details.etcd !== undefined;
+}
+
+/** Starting such an etcd could create an empty cluster. A static pod doesn't count: the kubelet starts it anyway. */
+function isStoppedWithoutData({ nodeState: { etcd, status, places } }: NodeRenewal): boolean {
+  return status === undefined && places?.hasMember === false && etcd?.host !== 'static-pod';
 }
 
 /**
@@ -135,9 +145,11 @@ interface Restart {
   readonly needed: number;
 }
 
-/** Whether enough members are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
+/** Whether enough members with usable data are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
 function willServe({ started, needed }: Restart): boolean {
-  return started.filter(hasEtcd).length >= needed;
+  const hasUsableData = ({ nodeState: { noRaft } }: NodeRenewal) =>
+    noRaft === undefined || noRaft.reason === 'data-in-use';
+  return started.filter(hasEtcd).filter(hasUsableData).length >= needed;
 }
 
 function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {

@@ -138,7 +138,7 @@ export async function inspectAddressChanges(
     if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
   for (const change of needsRecovery ? [] : changing) {
     const why = whyMustStayDown(change.node.nodeState, nodeStates);
-    if (why !== undefined || !change.node.places.hasMember || findMemberOfNode(change, members) === undefined)
+    if (why !== undefined || findMemberOfNode(change, members) === undefined)
       reasons.push(noMember(change.node.name, why));
   }
   if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
@@ -231,7 +231,7 @@ function notReached(node: string, { what, why }: Failure): Failure {
     node,
     what,
     why,
-    next: `if it has moved, name all moved machines in --ssh root@ADDRESS,..., or run this on the node; if it is gone for good, add --dead ${node}`,
+    next: `switch ${node} on if it is off; if it has moved, name all moved machines in --ssh root@ADDRESS,..., or run this on the node; if it is gone for good, add --dead ${node}`,
   });
 }
 

@@ -140,6 +140,44 @@ describe('beside a cluster that serves', () => {
   });
 });
 
+describe('a renewal', () => {
+  const wiped = (at: number): Node => {
+    const { seen, state } = node(at, 'stopped', copy(at, {}));
+    const data = { setAside: [], listenPeerUrls: [], peers: [] };
+    const empty = {
+      ...without(state, 'raft', 'members'),
+      noRaft: { reason: 'snapshot-not-found', what: 'no file', exit: 1 },
+      etcd: state.etcd && { ...state.etcd, host: 'systemd' as const },
+      places: state.places && { ...state.places, hasMember: false },
+    };
+    return { seen, data, state: { ...empty, data } };
+  };
+  const renew = (given: readonly Node[], only?: string) => {
+    const nodes = given.map((each) => ({ ...each, seen: { ...each.seen, certificates: withCaKey } }));
+    return planRenew({
+      ...facts,
+      only,
+      inspection: inspectionOf(nodes),
+      nodeStates: statesOf(nodes),
+      unreached: new Map(),
+    });
+  };
+
+  test('is refused for a node without data while the others serve', () => {
+    const serving = [1, 2].map((at) => node(at, 'serves', copy(at, { 2: 100 })));
+    expect(() => renew([wiped(0), ...serving], 'cp1')).toThrow(/there is no data in/);
+  });
+
+  test.each<[string, Node[], string[], boolean]>([
+    ['one is wiped', [wiped(1), node(2, 'stopped', copy(2, { 2: 100 }))], ['cp1', 'cp3'], true],
+    ['one is wiped and one damaged', [wiped(1), node(2, 'damaged', copy(2, { 2: 100 }))], ['cp1', 'cp3'], false],
+  ])('starts no empty etcd, and waits only for a quorum that can form, if %s', (_, others, started, waits) => {
+    const { phases } = renew([node(0, 'stopped', copy(0, { 2: 100 })), ...others]);
+    expect(phases.find(({ name }) => name === 'start-etcd')?.steps.map((step) => step.node)).toEqual(started);
+    expect(phases.some(({ name }) => name === 'settle')).toBe(waits);
+  });
+});
+
 describe("after two disks were reset, and went on without the third member's writes", () => {
   const reset = (how: 'leaderless' | 'stopped' | 'damaged', index = 70) =>
     [1, 2].map((at) => node(at, how, copy(at, { 2: 60, 3: index })));
