@@ -38,6 +38,7 @@ export async function inspectDataCopy(
     folder,
     ...log?.ids,
     removed: [...new Set([...(summary?.removedMembers ?? []), ...(log?.forcedOut ?? [])])],
+    ...(summary?.members.some(({ id }) => log?.forcedOut.includes(id)) === true ? { hasGhostMembers: true } : {}),
     newestRevision: (revision ?? 1) + unreadCount + (log?.unappliedCount ?? 0),
     ...omitUndefined({
       members: membersFromSummary(summary),

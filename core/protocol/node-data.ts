@@ -38,6 +38,8 @@ const dataCopy = v.object({
   ),
   /** The IDs of former members. etcd tells any of them that connects to exit. */
   removed: v.array(v.string()),
+  /** Set if --force-new-cluster removed members from the log, but the database still lists them. */
+  hasGhostMembers: v.optional(v.boolean()),
   /** The UID of the kube-system namespace. */
   uid: v.optional(v.string()),
   /** The database's revision, and the last entry that it has applied. */

@@ -29,7 +29,7 @@ testRows<[string, RegExp]>({
     ['3: wipe n1; expire-certificates n1 n2 n3', /^(?![^]*member-ahead)/],
     ['3 founded-together idle: restore-alone n2; cut-log n1 n2 n3', /ran: (?:recover|salvage)/],
     ['3 late-agents idle: force-and-undo n1; force-and-undo n2; start-anew n1 n3', /member add n1/],
-    ['3 late-agents: unknown-cipher n1; restore-as-member n2 n3', /rejects one of its settings[^]*Restore /],
+    ['3 late-agents: unknown-cipher n1; restore-as-member n2 n3', /rejects one of its settings[^]*by hand: correct n1/],
     ['3: copy-data n2; copy-data n3 + force n2', /cluster-unclear/],
     ['3 late-agents: zero-page n1 n2 n3; expire-certificates n1 n2 n3; wipe n1 n2 n3', /^(?![^]*FAILED)/],
     ['1 late-agents idle: restore-with-wrong-flags n1 + zero-meta-pages n1', /^(?![^]*would be left out)/],

@@ -28,6 +28,5 @@ export function dropsWrites({ here }: RecoveryInput): boolean {
 
 /** An earlier --force-new-cluster may have removed members from the log but not from the database. A second won't. */
 export function listsRemovedMembers({ nodeState }: RecoveryInput['survivor']): boolean {
-  const { members = [], removed = [], log } = nodeState.data?.own ?? {};
-  return log?.forcedAt !== undefined && members.some(({ id }) => removed.includes(id));
+  return nodeState.data?.own?.hasGhostMembers === true;
 }

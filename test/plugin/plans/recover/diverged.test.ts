@@ -59,10 +59,9 @@ test('announces no loss for a member that is behind, and assumes that it stays s
   expect(JSON.stringify(plan)).toContain('"newestAtMost":{"term":2,"index":80}');
 });
 
-test.each<[string, boolean, string[], Partial<WalSummary>]>([
-  ['was never forced', false, [], {}],
-  ['was forced, and lists none of the removed members', false, ['b001'], { forcedAt: 70 }],
-  ['was forced, but still lists a removed member', true, ['a002'], { forcedAt: 70 }],
-])('data that %s needs a restore: %s', (_, expected, removed, log) => {
-  expect(needsRestoreMethod(planned(endingAt('cp1', 2, 80, { removed }, log)).may)).toBe(expected);
+test.each<[string, boolean, Partial<MemberDataCopy>]>([
+  ['lists none of the removed members', false, {}],
+  ['still lists a removed member', true, { hasGhostMembers: true }],
+])('forced data whose database %s needs a restore: %s', (_, expected, more) => {
+  expect(needsRestoreMethod(planned(endingAt('cp1', 2, 80, more, { forcedAt: 70 })).may)).toBe(expected);
 });
