@@ -110,7 +110,7 @@ function together(claims: readonly Claim[]): Claim[][] {
 }
 
 function listEachOther(one: Claim, other: Claim): boolean {
-  // A copy has its original's ID, so each finds the other listed even after one of them was forced.
+  // A copy and its original share an ID, so they seem to list each other even after --force-new-cluster.
   if (one.memberId === other.memberId && (one.members.length === 1) !== (other.members.length === 1)) return false;
   // A learner returns no member list, so it only has to appear in the other member's list.
   const lists = ({ members }: Claim, { memberId }: Claim) =>

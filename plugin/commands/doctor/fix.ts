@@ -255,7 +255,7 @@ async function runRemedy(
   return { ...remedy, failure: outcome.message };
 }
 
-/** Fetching a backup and waiting for the confirmation take time, in which a member may return, or its data be lost. */
+/** While we fetch a backup or wait for confirmation, a member may come back or lose its data. */
 async function assertStillBest(remedy: Remedy, before: Inspection, { inspectAndDiagnose }: FixContext): Promise<void> {
   const { findings, inspection } = await inspectAndDiagnose();
   const isProposed = runnableRemedies(findings).some(

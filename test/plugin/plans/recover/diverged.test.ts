@@ -42,7 +42,7 @@ function planned(...nodeStates: NodeState[]) {
   return { may, plan, shown: formatRecoveryPlan(plan, may) };
 }
 
-test('names the writes of a member that went on in a later term, and assumes that it takes no more', () => {
+test('warns about writes from a later term, and assumes that no more are added', () => {
   const { plan, shown } = planned(endingAt('cp1', 2, 80), endingAt('cp2', 3, 78));
   expect(shown).toContain('warning: this loses the writes that only cp2 has');
   expect(JSON.stringify(plan)).toContain('"newestAtMost":{"term":3,"index":78}');

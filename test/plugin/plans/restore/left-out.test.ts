@@ -356,7 +356,7 @@ test.each([
   expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
 });
 
-test('places that member also if its database is damaged, and only the log has its ID', () => {
+test('finds the node of a member that was restored without flags, even if its database is damaged', () => {
   const members = [{ id: 'a009', name: '', peerUrls: ['http://localhost:2380'] }];
   const own = { folder: '/var/lib/etcd/member', memberId: 'a009', removed: [], newestRevision: 1 };
   const data = { own, setAside: [], peers: [], listenPeerUrls: [] };
