@@ -6,32 +6,29 @@ import {
   type UnreplicatedWrites,
   findNodeObservation,
   listensAsAdvertised,
-  whyUnsafeToStart,
 } from '../../core/cluster-view/hazards.ts';
 import { memberGroupOfNode, clusterViewFromStates } from '../../core/cluster-view/view.ts';
 import { type Failure, refusalFailure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { forceNewClusterRefusals } from '../operation/planning.ts';
+import { findStartHazards, nodesUnsafeToRollBack, type KnownNodes } from './start-guard.ts';
 
 /** Why no plan may start this node's etcd on its data. Undefined if it answers, and so runs already. */
 export function whyMustStayDown(
-  { node, status, places }: NodeState,
+  nodeState: NodeState,
   nodeStates: readonly NodeState[],
+  unreached?: KnownNodes['unreached'],
 ): string | undefined {
-  if (status !== undefined) return undefined;
-  // On an empty directory, etcd would create a new cluster, or vote without its log.
-  if (places?.hasMember === false) return `there is no data in ${places.dataDir}`;
-  return whyUnsafeToStart(node, clusterViewFromStates(nodeStates));
+  return findStartHazards([nodeState], { nodeStates, unreached }).get(nodeState.node)?.why;
 }
 
 /** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */
-export function wouldSplitCluster(nodeState: NodeState, nodeStates: readonly NodeState[]): boolean {
-  // The kubelet was restarting a static pod anyway. Only forced data does more harm with each start.
-  const mayHarm = nodeState.etcd?.host !== 'static-pod' || nodeState.data?.own?.log?.forcedAt !== undefined;
-  return (
-    forceNewClusterRefusals(nodeState).length > 0 || (mayHarm && whyMustStayDown(nodeState, nodeStates) !== undefined)
-  );
+export function wouldSplitCluster(
+  nodeState: NodeState,
+  nodeStates: readonly NodeState[],
+  unreached?: KnownNodes['unreached'],
+): boolean {
+  return nodesUnsafeToRollBack([nodeState], { nodeStates, unreached }).length > 0;
 }
 
 /** The writes that a node would lose by joining the cluster that runs on `through`. */

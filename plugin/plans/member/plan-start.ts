@@ -1,6 +1,5 @@
 /** Plans the start of a member that is down but has its data. Pure. */
-import { whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
-import { clusterViewFromStates, hasQuorumNow, type ClusterView } from '../../../core/cluster-view/view.ts';
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -19,6 +18,7 @@ import {
   mutatingPhaseOptions,
   withOperationStashPath,
 } from '../../operation/planning.ts';
+import { findStartHazards, type KnownNodes } from '../start-guard.ts';
 
 export interface StartPlanInput {
   readonly id: string;
@@ -39,7 +39,7 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
     ...nodeStates.flatMap(openOperationRefusals),
     ...obstaclesToRefusals(node, [own.noEtcd, ...own.obstacles]),
     ...unfit(own),
-    ...harmful(node, clusterViewFromStates(nodeStates, unreached)),
+    ...harmful(own, { nodeStates, unreached }),
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
   const workloads = own.workloads.filter(isEtcd).map((each) => withOperationStashPath(id, each));
@@ -116,16 +116,11 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
   return [];
 }
 
-function harmful(node: string, view: ClusterView): Failure[] {
-  const what = whyUnsafeToStart(node, view);
-  return what === undefined
-    ? []
-    : [
-        refusalFailure({
-          reason: 'member-not-startable',
-          node,
-          what,
-          next: 'nothing was touched; kubectl etcd doctor',
-        }),
-      ];
+function harmful(own: NodeState, known: KnownNodes): Failure[] {
+  const { node } = own;
+  const hazard = findStartHazards([own], known).get(node);
+  // `unfit` reports missing data.
+  if (hazard === undefined || hazard.kind === 'no-data') return [];
+  const next = 'nothing was touched; kubectl etcd doctor';
+  return [refusalFailure({ reason: 'member-not-startable', node, what: hazard.why, next })];
 }

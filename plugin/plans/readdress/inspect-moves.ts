@@ -137,7 +137,7 @@ export async function inspectAddressChanges(
   for (const { node, restartsEtcd } of changing)
     if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
   for (const change of needsRecovery ? [] : changing) {
-    const why = whyMustStayDown(change.node.nodeState, nodeStates);
+    const why = whyMustStayDown(change.node.nodeState, nodeStates, unreached);
     if (why !== undefined || findMemberOfNode(change, members) === undefined)
       reasons.push(noMember(change.node.name, why));
   }

@@ -1,12 +1,11 @@
 /** The harm that a repair could do by starting or restarting etcd. Pure. */
-import { mayHaveUnmountedData, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
-import { hasMajority } from '../../../core/cluster-view/sides.ts';
-import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import { mayHaveUnmountedData } from '../../../core/cluster-view/hazards.ts';
 import { formatFailureSummary, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Component, ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { StartPlanInput } from '../member/plan-start.ts';
+import { findStartHazards } from '../start-guard.ts';
 import { faultText } from './explain.ts';
 
 /** `own` is the node's state with the manifest that etcd would start from. */
@@ -47,17 +46,11 @@ function harmOfApplyingEdit({ own: { node }, report, component }: RepairPlanInpu
   ];
 }
 
-/** kubeadm's first node founds a new cluster when it loses its data, and may serve it while the real one is down. */
 function harmOfSecondCluster(facts: RepairPlanInput): Failure[] {
-  const {
-    own: { node, status },
-    nodeStates,
-    unreached,
-  } = facts;
-  if (etcdToStart(facts) === undefined || status !== undefined) return [];
-  const { cluster, others } = clusterViewFromStates(nodeStates, unreached);
-  if (cluster === undefined || hasMajority(cluster)) return [];
-  const rivals = others.filter(hasMajority).flatMap(({ nodes }) => nodes);
+  const { own, nodeStates } = facts;
+  const { node } = own;
+  if (etcdToStart(facts) === undefined) return [];
+  const rivals = findStartHazards([own], facts).get(node)?.rivals ?? [];
   return nodeStates
     .filter((each) => rivals.includes(each.node))
     .map(({ node: rival, etcd }) =>
@@ -106,14 +99,14 @@ function whyEtcdMustNotStart(
   if (mayHaveUnmountedData(own.data)) return `nothing is mounted at ${own.data?.missingMount ?? ''}`;
   if (own.etcd?.initial?.forcesNewCluster === true) return 'it has --force-new-cluster';
   // An etcd that answers is running already.
-  return own.status === undefined
-    ? (whyDataUnusable(own) ?? whyUnsafeToStart(own.node, clusterViewFromStates(nodeStates, unreached)))
-    : undefined;
+  if (own.status !== undefined) return undefined;
+  const hazard = findStartHazards([own], { nodeStates, unreached }).get(own.node);
+  if (hazard?.kind === 'no-data') return hazard.why;
+  // A second cluster has a refusal of its own, with other advice.
+  return whyDataUnusable(own) ?? (hazard?.kind === 'second-cluster' ? undefined : hazard?.why);
 }
 
-function whyDataUnusable({ places, raft, noRaft, noEtcd }: NodeState): string | undefined {
-  // On an empty directory, etcd would create a new cluster, or vote without its log.
-  if (places?.hasMember === false) return `there is no data in ${places.dataDir}`;
+function whyDataUnusable({ raft, noRaft, noEtcd }: NodeState): string | undefined {
   if (raft !== undefined || harmlessDamage.has(noRaft?.reason ?? '')) return undefined;
   return formatFailureSummary(noRaft ?? noEtcd) || 'its data cannot be read';
 }

@@ -1,5 +1,6 @@
 /** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
 import { omitUndefined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -11,7 +12,7 @@ import {
   mutatingPhaseOptions,
   type PhaseSteps,
 } from '../../operation/planning.ts';
-import { wouldSplitCluster } from '../data-guards.ts';
+import { nodesUnsafeToRollBack } from '../start-guard.ts';
 import type { ExcludedNode } from './left-out.ts';
 import {
   stepsOnEachNode,
@@ -21,20 +22,27 @@ import {
   type RestorableNode,
 } from './ready-node.ts';
 
-/** @param apiServerNodes nodes without a member, whose control plane stops too. */
+/**
+ * @param apiServerNodes nodes without a member, whose control plane stops too.
+ * @param leftOut nodes whose members may run again after a rollback, which lifts their fence.
+ */
 export function controlPlaneStopPhases(
   id: string,
   nodes: readonly RestorableNode[],
   apiServerNodes: readonly NodeState[] = [],
+  leftOut: readonly ExcludedNode[] = [],
 ): Phase[] {
   const nodeStates = nodes.map(({ nodeState }) => nodeState);
+  const unseen = new Failure({ reason: 'node-not-reached', what: 'it is left out' });
+  const unreached = new Map(leftOut.map(({ node }) => [node, unseen]));
+  const unsafe = nodesUnsafeToRollBack(nodeStates, { nodeStates, unreached });
   const undoneInTurn = mustStartSequentially(nodes);
   const stop = (which: (workload: Workload) => boolean): PhaseSteps =>
     stepsOnEachNode(nodes, (node) => {
       const { nodeState, places } = node;
       const workloads = workloadsWithStashPaths(id, nodeState).filter(which);
       // A rollback must not start what a fence stopped, or an etcd that would split the cluster.
-      const wouldSplit = workloads.some(isEtcd) && wouldSplitCluster(nodeState, nodeStates);
+      const wouldSplit = workloads.some(isEtcd) && unsafe.includes(nodeState.node);
       const startsAgain = places.hasMember && nodeState.fencedBy === undefined && !wouldSplit;
       const serves = undoneInTurn && workloads.some(isEtcd) ? omitUndefined({ servesAt: readinessUrlOf(node) }) : {};
       return workloads.length === 0

@@ -1,0 +1,116 @@
+/** Decides whether etcd may be started on a set of nodes. Plans and their rollbacks all ask here. Pure. */
+import { haveParted } from '../../core/cluster-view/compare-data.ts';
+import { mayHaveUnmountedData, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
+import { observationFromState, ownPeerUrlProbes } from '../../core/cluster-view/read-account.ts';
+import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view/sides.ts';
+import { clusterViewFromStates, memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
+import type { Failure } from '../../core/failure.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
+import { quorumSize } from '../../core/quorum.ts';
+import { forceNewClusterRefusals } from '../operation/planning.ts';
+
+export interface KnownNodes {
+  /** All nodes that answer. */
+  readonly nodeStates: readonly NodeState[];
+  /** The nodes that don't answer, and may be running. */
+  readonly unreached?: ReadonlyMap<string, Failure> | undefined;
+}
+
+/**
+ * - `no-data`, `unmounted`: etcd would create a new cluster, or vote without its log.
+ * - `unfit-data`: the data is forced, restored or copied, or conflicts with that of a running member.
+ * - `second-cluster`: a separate cluster already serves on `rivals`.
+ * - `divided`: the started nodes would form several clusters.
+ * - `parted`: an election among the started nodes would overwrite committed writes.
+ */
+export interface StartHazard {
+  readonly kind: 'no-data' | 'unmounted' | 'unfit-data' | 'second-cluster' | 'divided' | 'parted';
+  readonly why: string;
+  readonly rivals?: readonly string[];
+}
+
+/** The nodes among `starting` whose etcd must stay stopped, by name. The rest may be started together. */
+export function findStartHazards(starting: readonly NodeState[], known: KnownNodes): Map<string, StartHazard> {
+  const view = clusterViewFromStates(known.nodeStates, known.unreached);
+  const alone = new Map(starting.map((each) => [each.node, hazardAlone(each, view)]));
+  const names = [...alone.keys()];
+  const fit = names.filter((node) => alone.get(node) === undefined);
+  return new Map(
+    names.flatMap((node) => {
+      const hazard = alone.get(node) ?? dividedHazard(node, names, view) ?? partedHazard(node, fit, view);
+      return hazard === undefined ? [] : [[node, hazard] as const];
+    }),
+  );
+}
+
+/** The nodes among `stopped` whose etcd a rollback must not start. */
+export function nodesUnsafeToRollBack(stopped: readonly NodeState[], known: KnownNodes): string[] {
+  const hazards = findStartHazards(stopped, known);
+  const staysStopped = (state: NodeState) => {
+    if (forceNewClusterRefusals(state).length > 0) return true;
+    const hazard = hazards.get(state.node);
+    if (hazard === undefined || (isEtcdUp(state) && hazard.kind !== 'no-data')) return false;
+    // Only forced data does more harm with each start.
+    return !isRestartedByKubelet(state) || state.data?.own?.log?.forcedAt !== undefined;
+  };
+  return stopped.filter(staysStopped).map(({ node }) => node);
+}
+
+/** Whether etcd runs and responds. If it rejects the agent, it may still serve clients that connected earlier. */
+export function isEtcdUp(state: NodeState): boolean {
+  const probes = ownPeerUrlProbes(observationFromState(state));
+  return state.status !== undefined || probes.some(({ result }) => result === 'answers' || result === 'rejects');
+}
+
+/** The obstacles that a node reports while its kubelet is down. */
+export const kubeletDownReasons = ['kubelet-not-running', 'runtime-without-pods'];
+
+/** Whether a kubelet keeps starting this etcd, with or without a plan. */
+export function isRestartedByKubelet({ etcd, obstacles }: NodeState): boolean {
+  return etcd?.host === 'static-pod' && !obstacles.some(({ reason }) => kubeletDownReasons.includes(reason));
+}
+
+/** Whether enough nodes have this side's data to form a quorum. */
+export function canServe(side: MemberGroup): boolean {
+  return side.members.length > 0 && side.holders.length >= quorumSize(votersOf(side).length);
+}
+
+function hazardAlone(state: NodeState, view: ClusterView): StartHazard | undefined {
+  const { node, status, places, data } = state;
+  // An etcd that answers is running already.
+  if (status !== undefined) return undefined;
+  if (mayHaveUnmountedData(data) && !isEtcdUp(state))
+    return { kind: 'unmounted', why: `nothing is mounted at ${data?.missingMount ?? ''}` };
+  if (places?.hasMember === false) return { kind: 'no-data', why: `there is no data in ${places.dataDir}` };
+  const why = whyUnsafeToStart(node, view);
+  return why === undefined ? secondClusterHazard(view) : { kind: 'unfit-data', why };
+}
+
+/** kubeadm's first node founds a new cluster when it loses its data, and may serve it while the real one is down. */
+function secondClusterHazard({ cluster, others }: ClusterView): StartHazard | undefined {
+  const rivals = others.filter(hasMajority).flatMap(({ nodes }) => nodes);
+  if (cluster === undefined || hasMajority(cluster) || rivals.length === 0) return undefined;
+  const why = `a separate cluster serves on ${rivals.join(', ')}, so two clusters could accept writes`;
+  return { kind: 'second-cluster', why, rivals };
+}
+
+/** Starting just one of the sides is how the user chooses it. */
+function dividedHazard(node: string, starting: readonly string[], view: ClusterView): StartHazard | undefined {
+  const own = memberGroupOfNode(node, view);
+  if (view.verdict !== 'divided' || own === undefined || hasMajority(own)) return undefined;
+  const rivals = [...view.others, ...view.stopped]
+    .filter((side) => side !== own && canServe(side))
+    .flatMap(({ holders }) => holders.filter((holder) => starting.includes(holder)));
+  if (rivals.length === 0) return undefined;
+  return { kind: 'divided', why: `its data is from another cluster than that on ${rivals.join(', ')}` };
+}
+
+/** Holds back the whole side, because its other members could elect a leader that lacks the writes of both logs. */
+function partedHazard(node: string, starting: readonly string[], view: ClusterView): StartHazard | undefined {
+  if (view.quorum?.state === 'kept') return undefined;
+  const copies = memberGroupOfNode(node, view)?.copies.filter((copy) => starting.includes(copy.node)) ?? [];
+  const parted = copies.filter((copy) => copies.some((other) => haveParted(copy, other))).map((copy) => copy.node);
+  if (parted.length === 0) return undefined;
+  const why = `${parted.sort().join(', ')} do not share one history, and an election would overwrite writes`;
+  return { kind: 'parted', why };
+}
