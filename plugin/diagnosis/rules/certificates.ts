@@ -13,7 +13,7 @@ import {
   type CertificateProblemKind,
 } from '../../inspect/certificates.ts';
 import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
-import { chooseRenewalScopes } from '../../plans/certs/renew-advice.ts';
+import { chooseRenewalScopes, wouldChooseSide } from '../../plans/certs/renew-advice.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 
 interface Judged extends CertificateProblem {
@@ -94,7 +94,8 @@ function repairCertificate(
           ]
         : [{ on: node, note: `replace ${report.file} with a certificate that has the right names and key usages` }],
     );
-  return where.length > 1 && where.length === nodes.length
+  const isChoice = fenced.length === 0 && where.some((node) => wouldChooseSide(node, inspection));
+  return isChoice || (where.length > 1 && where.length === nodes.length)
     ? [{ args: ['certs', 'renew'] }]
     : where.map((node) => ({ args: ['certs', 'renew', node] }));
 }

@@ -1,7 +1,6 @@
 /** Plans a certificate renewal from the inspection, or explains why it is refused. Pure. */
 import { omitUndefined } from '../../../core/defined.ts';
 import type { Phase, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, type ClusterFacts } from '../../inspect/facts.ts';
 import {
   withPreconditions,
@@ -14,12 +13,14 @@ import {
 import { electionWaitPhases } from '../member/settle-first.ts';
 import { participatingNodes } from '../participating-nodes.ts';
 import { apiServerNodes } from './external-etcd.ts';
+import { findLeftStopped } from './left-stopped.ts';
 import { extendedKubernetesCa, renewalFollowUps } from './renew-aftermath.ts';
 import {
   isController,
   certificateStagingSteps,
   kubeletRenewalSteps,
   workloadStartSteps,
+  workloadStopSteps,
   stopAndReplaceCertsSteps,
 } from './renew-steps.ts';
 import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPlanInput } from './renewed-nodes.ts';
@@ -46,10 +47,11 @@ export function planRenew(facts: RenewPlanInput): Plan {
   if (rolling) assertSafeToRestart(nodes, facts);
   if (rolling) assertFaultTolerance(nodes, seen);
   const second = rolling ? undefined : findSecondCluster(facts);
-  const leftStopped = names.filter((node) => second?.nodes.includes(node));
-  const empty = nodes.filter(isStoppedWithoutData).map(({ node }) => node.name);
-  const started = nodes.filter(({ node }) => ![...leftStopped, ...empty].includes(node.name));
-  const restart = { started, needed: second?.needed ?? votersNeeded(facts, seen) };
+  const leftStopped = rolling ? [] : findLeftStopped(nodes, facts, second);
+  const leftOf = ({ node }: NodeRenewal) => leftStopped.find((each) => each.node === node.name);
+  const started = nodes.filter((each) => leftOf(each) === undefined);
+  const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
+  const restart = { started, keptDown, needed: second?.needed ?? votersNeeded(facts, seen) };
   const { name, uid } = inspection.cluster;
   return {
     format: 1,
@@ -65,6 +67,12 @@ export function planRenew(facts: RenewPlanInput): Plan {
       ...preparePhases(nodes),
       ...(rolling ? stillSpare(nodes, seen) : []),
       createPhase(
+        'keep-stopped',
+        'etcd, where it is not safe to start',
+        onEach(keptDown, (renewed) => workloadStopSteps(id, renewed, isEtcd, false)),
+        mutatingPhaseOptions,
+      ),
+      createPhase(
         'kubelets',
         "replace the kubelets' certificates and restart them; pods keep running",
         onEach(nodes, kubeletRenewalSteps),
@@ -74,14 +82,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
       ...(rolling || willServe(restart) ? publish(started, rolling) : []),
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
-      ...leftStopped.map((node) => ({
-        what: `etcd and the API server on ${node} stay stopped, because the data there would serve a separate cluster`,
-        next: quotedCommand`kubectl etcd member rejoin ${node}`,
-      })),
-      ...empty.map((node) => ({
-        what: `etcd on ${node} stays stopped, because it has no data`,
-        next: 'kubectl etcd doctor',
-      })),
+      ...leftStopped.map(({ note }) => note),
       ...renewalFollowUps(facts, nodes),
       ...nodes
         .filter((each) => !hasEtcd(each) && each.pairs.length === 0 && each.node.details.certificates.length > 0)
@@ -94,11 +95,6 @@ export function planRenew(facts: RenewPlanInput): Plan {
 
 function hasEtcd({ node }: NodeRenewal): boolean {
   return node.details.etcd !== undefined;
-}
-
-/** Starting such an etcd could create an empty cluster. A static pod doesn't count: the kubelet starts it anyway. */
-function isStoppedWithoutData({ nodeState: { etcd, status, places } }: NodeRenewal): boolean {
-  return status === undefined && places?.hasMember === false && etcd?.host !== 'static-pod';
 }
 
 /**
@@ -142,6 +138,8 @@ function publish(nodes: readonly NodeRenewal[], rolling: boolean): Phase[] {
 /** The nodes that a renewal without a quorum starts again, and the number of voters that make a quorum. */
 interface Restart {
   readonly started: readonly NodeRenewal[];
+  /** The nodes whose etcd is stopped first, so that neither a revived kubelet nor a rollback starts it. */
+  readonly keptDown: readonly NodeRenewal[];
   readonly needed: number;
 }
 
@@ -226,7 +224,7 @@ function allAtOnce(
   restart: Restart,
 ): Phase[] {
   const { id, all } = facts;
-  const { started, needed } = restart;
+  const { started, keptDown, needed } = restart;
   const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(started, stepsOf);
   const serves = willServe(restart);
   // A member may be down for another reason too. That must not fail a renewal that brings the cluster back.
@@ -237,12 +235,12 @@ function allAtOnce(
     createPhase(
       'exchange',
       `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates`,
-      onEach(nodes, (renewed) => stopAndReplaceCertsSteps(id, renewed)),
+      onEach(nodes, (renewed) => stopAndReplaceCertsSteps(id, renewed, keptDown.includes(renewed))),
       mutatingPhaseOptions,
     ),
     createPhase(
       'start-etcd',
-      started.length === nodes.length ? 'etcd, on all of them' : 'etcd, except where it would serve a separate cluster',
+      started.length === nodes.length ? 'etcd, on all of them' : 'etcd, except where that is not safe',
       each((renewed) => workloadStartSteps(id, renewed, isEtcd)),
       mutatingPhaseOptions,
     ),

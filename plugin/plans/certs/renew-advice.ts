@@ -36,7 +36,16 @@ export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefin
 export function chooseRenewalScopes(inspection: Inspection, nodes: readonly string[]): RenewScope[] {
   const scope = minimalRenewalScope(inspection);
   if (scope === undefined) return [];
-  return takesAllNodes(inspection) ? [scope] : nodes.map((only) => ({ ...scope, only }));
+  const isChoice = scope.only !== undefined && wouldChooseSide(scope.only, inspection);
+  if (takesAllNodes(inspection)) return [isChoice ? { ...scope, only: undefined } : scope];
+  return nodes.filter((node) => !wouldChooseSide(node, inspection)).map((only) => ({ ...scope, only }));
+}
+
+/** Whether renewing only this node would start one of several clusters. That choice is the user's. */
+export function wouldChooseSide(node: string, inspection: Inspection): boolean {
+  const details = reachableNodes(inspection).find(({ name }) => name === node)?.details;
+  const isStopped = details?.etcd !== undefined && details.member === undefined && details.process?.state !== 'running';
+  return isStopped && deriveClusterFacts(inspection).view.verdict === 'divided';
 }
 
 /** Renewing all nodes is refused if a node is fenced, or if a node is unreachable while the cluster has a quorum. */

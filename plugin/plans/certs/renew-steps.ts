@@ -31,10 +31,21 @@ export function kubeletRenewalSteps(renewed: NodeRenewal): Step[] {
   ];
 }
 
-export function stopAndReplaceCertsSteps(id: string, renewed: NodeRenewal): Step[] {
+export function workloadStopSteps(
+  id: string,
+  renewed: NodeRenewal,
+  which: (workload: Workload) => boolean,
+  startsAgain: boolean,
+): Step[] {
+  const workloads = restartedWorkloads(id, renewed).filter(which);
+  return workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain }];
+}
+
+/** @param isEtcdStopped true if an earlier step has stopped etcd for good. */
+export function stopAndReplaceCertsSteps(id: string, renewed: NodeRenewal, isEtcdStopped = false): Step[] {
   const files = [...(hasKubelet(renewed) ? [] : authorityFiles(renewed)), ...(renewed.controlPlane?.otherFiles ?? [])];
   return [
-    { kind: 'stop', workloads: restarted(id, renewed), graceSeconds, startsAgain: true },
+    ...workloadStopSteps(id, renewed, (each) => !(isEtcdStopped && isEtcd(each)), true),
     { kind: 'exchange-certificates', pairs: renewed.exchanged },
     ...(files.length === 0 ? [] : [{ kind: 'exchange-files', files } as const]),
   ];
@@ -46,7 +57,7 @@ export function workloadStartSteps(
   which: (workload: Workload) => boolean,
   wait?: 'wait' | 'wait unless its member is out',
 ): Step[] {
-  const workloads = restarted(id, renewed).filter(which);
+  const workloads = restartedWorkloads(id, renewed).filter(which);
   if (workloads.length === 0) return [];
   const { apiServer, etcd } = renewed.nodeState;
   if (wait === undefined || apiServer === undefined) return [{ kind: 'start', workloads }];
@@ -55,7 +66,7 @@ export function workloadStartSteps(
 }
 
 /** The workloads to restart. The controller-manager and scheduler read their kubeconfigs only at startup. */
-function restarted(id: string, { nodeState, controlPlane }: NodeRenewal): Workload[] {
+export function restartedWorkloads(id: string, { nodeState, controlPlane }: NodeRenewal): Workload[] {
   return nodeState.workloads
     .filter((each) => controlPlane !== undefined || !isController(each))
     .map((each) => withOperationStashPath(id, each));

@@ -8,6 +8,7 @@ import { isFatalCertificateProblem, certificateProblems, type RenewScope } from 
 import { reachableNodes, type ClusterFacts, type Inspection, type ReachableNode } from '../../inspect/facts.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { forceNewClusterRefusals } from '../../operation/planning.ts';
+import { kubeletDownReasons } from '../start-guard.ts';
 import type { ExtendedCaCertificate } from './extended-authorities.ts';
 import { apiServerNodes, findIssuingEtcdNode } from './external-etcd.ts';
 import { controlPlaneRenewalFiles, type ControlPlaneRenewalFiles } from './renewed-control-plane.ts';
@@ -107,9 +108,6 @@ function renewedNode(
   return { node, nodeState, authorities, controlPlane, ...pairs };
 }
 
-/** The obstacles that a node reports while its kubelet is down. */
-const ofKubelet = ['kubelet-not-running', 'runtime-without-pods'];
-
 /**
  * Refuses if the node's workloads can't be restarted, ignoring obstacles that the renewal itself removes. With
  * `startsKubelet`, a stopped kubelet is ignored too, because the plan checks the kubelet before it stops anything.
@@ -120,14 +118,14 @@ function assertRestartable(
   { startsKubelet, nowMs }: { readonly startsKubelet: boolean; readonly nowMs: number },
 ): void {
   const obstacle = obstacles.find(
-    ({ reason }) => !reason.startsWith('certificate-') && !(startsKubelet && ofKubelet.includes(reason)),
+    ({ reason }) => !reason.startsWith('certificate-') && !(startsKubelet && kubeletDownReasons.includes(reason)),
   );
   if (obstacle === undefined) return;
   const kubelet = details.controlPlane?.find(({ role }) => role === 'kubelet-client');
   const broken =
     kubelet && certificateProblems(kubelet, nowMs).find(({ trouble }) => isFatalCertificateProblem(trouble));
   const cause =
-    broken !== undefined && ofKubelet.includes(obstacle.reason)
+    broken !== undefined && kubeletDownReasons.includes(obstacle.reason)
       ? { why: `its client certificate ${broken.text}`, next: 'kubectl etcd certs renew --all' }
       : {};
   throw failureFromRecord({ ...obstacle, ...cause, exit: exitCode.refused }, name);

@@ -4,7 +4,7 @@ import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { whyMustStayDown } from '../data-guards.ts';
+import { canServe, findStartHazards, isEtcdUp } from '../start-guard.ts';
 import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
 
 export interface SecondCluster {
@@ -12,12 +12,15 @@ export interface SecondCluster {
   readonly nodes: readonly string[];
   /** The quorum size of the real cluster. */
   readonly needed: number;
+  /** True if the disks don't show which cluster is real, and the user has named one of its nodes. */
+  readonly isChosen: boolean;
 }
 
 /**
  * kubeadm's first node founds a new cluster when it loses its data, and --force-new-cluster splits one off. Expired
  * certificates hide both, but the disks show them.
- * @throws {Failure} exit code 5 if the separate cluster serves now, or if only the user can say which one is real.
+ * @throws {Failure} exit code 5 if the separate cluster serves now, or if a member runs and only the user can say which
+ * cluster is real.
  */
 export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInput): SecondCluster | undefined {
   const { verdict, cluster, others, stopped } = clusterViewFromStates(nodeStates, unreached);
@@ -25,6 +28,8 @@ export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInpu
   const real = cluster ?? rivals.find(({ holders }) => only !== undefined && holders.includes(only));
   if (real === undefined) {
     if (verdict !== 'divided' || rivals.length < 2 || only !== undefined) return undefined;
+    // The start guard leaves every side stopped, which takes nothing away if none runs.
+    if (!nodeStates.some(isEtcdUp)) return undefined;
     throw refusalFailure({
       reason: 'two-clusters',
       what: 'the renewal would start separate clusters, and each could accept writes',
@@ -43,29 +48,29 @@ export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInpu
       next: `stop etcd on ${serving.join(', ')}, and then renew the others: ${renewEach(real)}`,
     });
   const nodes = separate.flatMap(({ holders }) => holders);
-  return nodes.length === 0 ? undefined : { nodes, needed: quorumSize(votersOf(real).length) };
+  return nodes.length === 0
+    ? undefined
+    : { nodes, needed: quorumSize(votersOf(real).length), isChosen: cluster === undefined };
 }
 
 /**
  * For a cluster that serves: new certificates may be all that keeps a forced, restored or copied member from running.
  * @throws {Failure} `member-not-startable`, exit code 5.
  */
-export function assertSafeToRestart(nodes: readonly NodeRenewal[], { nodeStates }: RenewPlanInput): void {
-  for (const { nodeState } of nodes) {
-    const why = whyMustStayDown(nodeState, nodeStates);
-    if (why === undefined) continue;
+export function assertSafeToRestart(nodes: readonly NodeRenewal[], facts: RenewPlanInput): void {
+  const states = nodes.map(({ nodeState }) => nodeState);
+  for (const [node, { kind, why }] of findStartHazards(states, facts)) {
     throw refusalFailure({
       reason: 'member-not-startable',
-      node: nodeState.node,
+      node,
       what: 'a renewal would start etcd on data that does not fit the running cluster',
       why,
-      next: `nothing was touched; give it the cluster's data first: ${quotedCommand`kubectl etcd member rejoin ${nodeState.node}`}`,
+      next:
+        kind === 'unmounted'
+          ? 'mount the disk, and try again'
+          : `nothing was touched; give it the cluster's data first: ${quotedCommand`kubectl etcd member rejoin ${node}`}`,
     });
   }
-}
-
-function canServe(side: MemberGroup): boolean {
-  return side.members.length > 0 && side.holders.length >= quorumSize(votersOf(side).length);
 }
 
 function renewEach({ holders }: MemberGroup): string {

@@ -16,7 +16,9 @@ import { renewSelfSigned } from '../../../../core/access/sign-certificate.ts';
 import { extendCaValidity } from '../../../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../../../core/certificates/kubeconfig.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
+import type { NodeDetails } from '../../../../core/protocol/inspection.ts';
 import { buildCertificatesDocument } from '../../../../plugin/commands/certs/check.ts';
 import { issuedCertificates } from '../../../../plugin/commands/certs/issued-certificates.ts';
 import { renewalPlanLines } from '../../../../plugin/commands/certs/view.ts';
@@ -26,22 +28,23 @@ import { minimalRenewalScope } from '../../../../plugin/inspect/renew-command.ts
 import { planCaValidityExtensions } from '../../../../plugin/plans/certs/extended-authorities.ts';
 import { planRenew } from '../../../../plugin/plans/certs/plan-renew.ts';
 import { filesBelow, kubeletPem, pki, writeKubeadmPki } from '../../../local/kubeadm-pki.ts';
-import { inspected } from '../../diagnosis/inspections.ts';
+import { exits, inspected } from '../../diagnosis/inspections.ts';
+import { nodeStateOf } from '../restore/facts.ts';
 
 let root = '';
 beforeEach(() => void (root = mkdtempSync('/tmp/renew-all-')));
 afterEach(() => rmSync(root, { recursive: true, force: true }));
 const read = (file: string) => readFileSync(join(root, file), 'utf8');
 
-async function inspect(): Promise<Inspection> {
+async function inspect(more: Partial<NodeDetails> = {}): Promise<Inspection> {
   const on = { root: new HostFilesystem(root), node: 'cp1' };
   const server = await findApiServer(await readManifests(on.root), on);
   const controlPlane = await controlPlaneCertificates(server, undefined, on);
-  const { nodes, ...rest } = inspected([{ certificates: [], controlPlane }], { nowMs: Date.now() });
+  const { nodes, ...rest } = inspected([{ ...more, certificates: [], controlPlane }], { nowMs: Date.now() });
   return { ...rest, nodes: nodes.slice(0, 1) };
 }
 
-function planOf(inspection: Inspection, all = true): Plan {
+function planOf(inspection: Inspection, all = true, state: Partial<NodeState> = {}): Plan {
   const scope = { all, only: undefined };
   const extended = planCaValidityExtensions(inspection, scope).map((each) => {
     const { file } = each.source;
@@ -54,7 +57,7 @@ function planOf(inspection: Inspection, all = true): Plan {
     (component) => ({ by: 'process', component }) as const,
   );
   const obstacles = [{ reason: 'kubelet-not-running', what: 'the kubelet is not running', exit: 1 } as const];
-  const nodeStates = [{ node: 'cp1', workloads, obstacles, apiServer: { url: 'https://x' } }];
+  const nodeStates = [{ node: 'cp1', workloads, obstacles, apiServer: { url: 'https://x' }, ...state }];
   return planRenew({
     id: 'c-test1',
     now: new Date(),
@@ -226,4 +229,31 @@ test('adds and removes alternative names when reissuing a certificate', () => {
   const first = change(read(`${pki}/apiserver.crt`), ['10.0.0.1', 'fd00::1'], []);
   const second = change(first, ['10.0.0.2', 'n'], ['10.0.0.1', 'fd00:0::1']);
   expect(new X509Certificate(second).subjectAltName).toBe('IP Address:10.0.0.2, DNS:n');
+});
+
+async function planWithoutData(more: Partial<NodeState> = {}): Promise<Plan> {
+  writeKubeadmPki(root, 'cp1', 'leaves');
+  const { etcd, places, workloads } = nodeStateOf('cp1');
+  return planOf(await inspect(exits('stopped by a signal')), true, {
+    etcd,
+    workloads,
+    places: places && { ...places, hasMember: false },
+    ...more,
+  });
+}
+
+test('stops an etcd without data for good before it revives the kubelet', async () => {
+  const { phases } = await planWithoutData();
+  expect(phases.map(({ name }) => name)).toEqual(['prepare', 'keep-stopped', 'kubelets', 'exchange']);
+  expect(phases[1]?.steps).toMatchObject([{ does: { workloads: [{ component: 'etcd' }], startsAgain: false } }]);
+});
+
+test.each<[string, Partial<NodeState>]>([
+  [
+    "etcd's disk isn't mounted",
+    { data: { missingMount: '/var/lib/etcd', setAside: [], listenPeerUrls: [], peers: [] } },
+  ],
+  ["an empty etcd can't be stopped", { obstacles: [{ reason: 'runtime-without-pods', what: 'no pods', exit: 1 }] }],
+])('refuses to revive the kubelet if %s', async (_, state) => {
+  await expect(planWithoutData(state)).rejects.toThrow(/the renewed kubelet would start etcd/);
 });

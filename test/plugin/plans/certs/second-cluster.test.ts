@@ -69,6 +69,10 @@ test('lets the user choose if each cluster has writes of its own', () => {
     removed: ['a002', 'a003'],
     lastEntry: { term: 8, index: 1500 },
   });
-  expect(() => plan(forced)).toThrow(/would start separate clusters/);
+  const peers = (forced.etcd?.peerUrls ?? []).map((url) => ({ url, result: 'rejects' as const }));
+  const running = { ...forced, data: forced.data && { ...forced.data, peers } };
+  expect(() => plan(running)).toThrow(/would start separate clusters/);
+  expect(nodesWith(plan(forced), 'start')).toEqual([]);
+  expect(nodesWith(plan(forced, 'cp1'), 'start')).toEqual(['cp1']);
   expect(nodesWith(plan(forced, 'cp2'), 'start')).toEqual(['cp2']);
 });

@@ -1,0 +1,82 @@
+/** Chooses the nodes that a renewal without a quorum renews but doesn't start, and says what to do with them. Pure. */
+import { posix } from 'node:path';
+import { refusalFailure } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { findStartHazards, isRestartedByKubelet, nodesUnsafeToRollBack, type StartHazard } from '../start-guard.ts';
+import { restartedWorkloads } from './renew-steps.ts';
+import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
+import type { SecondCluster } from './second-cluster.ts';
+
+export interface LeftStopped {
+  readonly node: string;
+  /** True if etcd is stopped before the kubelet is revived, and stays stopped after a rollback. */
+  readonly isForGood: boolean;
+  readonly note: NonNullable<Plan['aftermath']>[number];
+}
+
+/** @throws {Failure} `member-not-startable`, exit code 5, if a revived kubelet would start an unsafe etcd. */
+export function findLeftStopped(
+  nodes: readonly NodeRenewal[],
+  facts: RenewPlanInput,
+  second: SecondCluster | undefined,
+): LeftStopped[] {
+  const states = nodes.map(({ nodeState }) => nodeState).filter(({ etcd }) => etcd !== undefined);
+  const hazards = findStartHazards(states, facts);
+  const unsafe = nodesUnsafeToRollBack(states, facts);
+  return nodes.flatMap((renewed) => {
+    const { nodeState } = renewed;
+    const { node, etcd } = nodeState;
+    const isSeparate = second?.nodes.includes(node) === true;
+    const hazard = hazards.get(node) ?? (isSeparate ? separate : undefined);
+    if (hazard === undefined) return [];
+    // The user has chosen this side over the others, and no unseen member can be harmed.
+    if (hazard.kind === 'unfit-data' && second?.isChosen === true && facts.unreached.size === 0) return [];
+    // The kubelet starts it anyway, and a restore needs the manifest in place.
+    if (lacksData(hazard) && !isSeparate && isRestartedByKubelet(nodeState)) return [];
+    if (etcd?.host === 'static-pod' && !isRestartedByKubelet(nodeState)) assertKubeletMayStart(renewed, hazard);
+    const note = isSeparate ? rejoinNote(node) : hazardNote(facts.id, renewed, hazard);
+    return { node, isForGood: unsafe.includes(node), note };
+  });
+}
+
+const separate: StartHazard = { kind: 'unfit-data', why: 'the data there would serve a separate cluster' };
+
+function lacksData({ kind }: StartHazard): boolean {
+  return kind === 'no-data' || kind === 'unmounted';
+}
+
+/** Mounting a disk is easier than a rejoin. And the agent can't stop a static pod while the runtime has no pods at all. */
+function assertKubeletMayStart({ nodeState: { node, obstacles } }: NodeRenewal, { kind, why }: StartHazard): void {
+  if (kind !== 'unmounted' && !obstacles.some(({ reason }) => reason === 'runtime-without-pods')) return;
+  throw refusalFailure({
+    reason: 'member-not-startable',
+    node,
+    what: 'the renewed kubelet would start etcd, which is not safe',
+    why,
+    next:
+      kind === 'unmounted'
+        ? 'mount the disk, and try again'
+        : 'nothing was touched; renew the other nodes one by one: kubectl etcd certs renew NODE --all',
+  });
+}
+
+function rejoinNote(node: string): LeftStopped['note'] {
+  return {
+    what: `etcd and the API server on ${node} stay stopped, because ${separate.why}`,
+    next: quotedCommand`kubectl etcd member rejoin ${node}`,
+  };
+}
+
+function hazardNote(id: string, renewed: NodeRenewal, hazard: StartHazard): LeftStopped['note'] {
+  const { name } = renewed.node;
+  const what = `etcd on ${name} stays stopped, because ${hazard.kind === 'no-data' ? 'it has no data' : hazard.why}`;
+  const pods = restartedWorkloads(id, renewed).filter((each) => each.by === 'static-pod');
+  if (pods[0] === undefined || lacksData(hazard)) return { what, next: 'kubectl etcd doctor' };
+  // Only a rejoin finds manifests outside the kubelet's folder.
+  const move = quotedCommand`mv ${pods.map(({ aside }) => aside)} ${posix.dirname(pods[0].file)}`;
+  return {
+    what,
+    next: `only if ${name} has the data that you want to keep, run there: ${move}; then: kubectl etcd doctor`,
+  };
+}
