@@ -1,4 +1,4 @@
-import { lstat, stat } from 'node:fs/promises';
+import { lstat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { refusalFailure, type Failure } from '../../core/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
@@ -18,14 +18,13 @@ import { mountPointOf, findMissingMount } from './data-place.ts';
 import { deleteLastKnownMember, type LastKnownMember } from './known-member.ts';
 import type { DataGuardDependencies } from './memory-parts.ts';
 import { checkMembershipWithPeers } from './still-listed.ts';
+import { isUnusedMemberFolder } from './unused-member.ts';
 
 /**
  * How long to delay an etcd that is configured to start a new cluster: just enough for a booting node's network to come
  * up.
  */
 const founderWaitsMs = 30_000;
-/** Size limit for a database to count as empty. A really empty one is about a tenth of this size. */
-const emptyDatabaseBytes = 1024 ** 2;
 
 interface Found {
   readonly etcd: EtcdSetup;
@@ -91,10 +90,8 @@ export class EmptyDataGuard {
       return sortedSegments(log.files).length === 0;
     // etcd may have created these files in a start that then failed to join or was rejected, and may be about to
     // restart.
-    const size = (await stat(join(here, 'member/snap/db')).catch(() => undefined))?.size ?? 0;
     const isOurs = now === undefined || (now.memberId === known.memberId && now.clusterId === known.clusterId);
-    const isBegun = sortedSegments(log.files).every(({ sequence }) => sequence === 0);
-    if (walDir !== undefined || size > emptyDatabaseBytes || !isOurs || !isBegun) return false;
+    if (walDir !== undefined || !isOurs || !(await isUnusedMemberFolder(join(here, 'member'), log))) return false;
     await quarantineEmptyMemberData(here);
     return true;
   }

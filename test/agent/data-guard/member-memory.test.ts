@@ -9,6 +9,7 @@ import {
   existsSync,
   mkdirSync,
   mkdtempSync,
+  readdirSync,
   readFileSync,
   renameSync,
   rmSync,
@@ -184,6 +185,25 @@ describe('a member that lost its disk', () => {
     expect((await looked()).keptStopped()).toMatchObject({ reason: 'data-gone' });
     expect(await start()).toBe(false);
   }, 60_000);
+
+  test.each([
+    ['a small database without a log', 'truncate -s 512K snap/db; rm -r wal'],
+    ['a truncated database without a log', 'truncate -s 12K snap/db; rm -r wal'],
+    ['a log with a zeroed start', 'rm snap/db; dd if=/dev/zero of="$(ls wal/*.wal)" bs=512 count=1 conv=notrunc'],
+  ])(
+    'keeps %s',
+    async (_what, damage) => {
+      await remember();
+      await using _ = await emptied();
+      execFileSync('cp', ['-a', `${dataDir()}.aside`, dataDir()]);
+      execFileSync('sh', ['-ec', `rm -f snap/*.snap*; ${damage}`], { cwd: member(), stdio: 'pipe' });
+      const files = readdirSync(dataDir(), { recursive: true });
+      await looked();
+      await resetDataGuard(dataDir(), { root, stateDirectory: stateDirectory() });
+      expect(readdirSync(dataDir(), { recursive: true })).toEqual(files);
+    },
+    60_000,
+  );
 });
 
 describe('the data guard raises no alarm and lets etcd start', () => {
