@@ -38,18 +38,26 @@ export async function inspectDataCopy(
     folder,
     ...log?.ids,
     removed: [...new Set([...(summary?.removedMembers ?? []), ...(log?.forcedOut ?? [])])],
-    ...(summary?.members.some(({ id }) => log?.forcedOut.includes(id)) === true ? { hasGhostMembers: true } : {}),
+    ...(summary !== undefined && hasGhostMembers(summary, log?.forcedOut ?? []) ? { hasGhostMembers: true } : {}),
     newestRevision: (revision ?? 1) + unreadCount + (log?.unappliedCount ?? 0),
     ...omitUndefined({
       members: membersFromSummary(summary),
       uid,
       revision,
       appliedIndex,
+      appliedTerm: summary?.term,
       lastEntry: log?.lastEntry,
       log: log?.outline,
     }),
     ...omitUndefined({ writtenAt: written?.mtime.toISOString() }),
   };
+}
+
+function hasGhostMembers({ members, confState }: SnapshotSummary, forcedOut: readonly string[]): boolean {
+  // A restore leaves the old cluster's voters in the database until the membership changes. Forcing a lone member
+  // doesn't change it.
+  const hasOldVoters = members.length === 1 && confState?.voters.some((id) => id !== members[0]?.id) === true;
+  return hasOldVoters || members.some(({ id }) => forcedOut.includes(id));
 }
 
 /** Safe while etcd is writing: it takes milliseconds, and bbolt never overwrites the pages of its last commit. */

@@ -1,5 +1,7 @@
 /** Decides whether one copy of the data has writes that another lacks. DESIGN.md has the reasoning. Pure. */
-import type { MemberDataCopy, WalSummary } from '../protocol/node-data.ts';
+import type { MemberDataCopy, TermStart, WalSummary } from '../protocol/node-data.ts';
+
+type Write = WalSummary['lastWrites'][number];
 
 /** Whether nothing was ever written to this copy. */
 export function isEmptyCopy({ revision, newestRevision, uid, log }: MemberDataCopy): boolean {
@@ -17,7 +19,7 @@ export function mayShareRaftHistory(one: MemberDataCopy, other: MemberDataCopy):
 export function isDataSubset(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
   if (isEmptyCopy(copy)) return true;
   if (copy.uid !== undefined && (kept.uid ?? copy.uid) !== copy.uid) return false;
-  if ((copy.revision ?? 0) > kept.newestRevision) return false;
+  if ((copy.revision ?? 0) > kept.newestRevision || hasReplacedAppliedEntry(kept, copy)) return false;
   if (copy.lastEntry !== undefined && kept.lastEntry !== undefined && mayShareRaftHistory(copy, kept))
     return isInLog(copy, kept);
   if (copy.revision === undefined) return false;
@@ -52,20 +54,39 @@ function isInLog(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
     write.index > one.forcedAt;
   if (isAfterSplit(copy.log, kept.log) || isAfterSplit(kept.log, copy.log)) return false;
   if (hasRemovedMember(copy, kept) && write.index > (copy.log.forcedAt ?? 0)) return false;
+  if (hasReusedTerm(kept.log, copy.log, write)) return false;
   if (write.index < kept.log.from)
     return write.term <= end.term && listsMemberOf(copy, kept) && (isTogether || hasRemovedMember(kept, copy));
   return hasWrite(kept.log, write);
 }
 
 /**
- * Whether `later` would win an election against `copy`, although it lacks writes that `copy` has committed. Raft rules
+ * Whether `later` could lead `copy`, although it lacks writes that `copy` has committed. Raft rules
  * that out, unless most disks were reset to an earlier state.
  */
 export function wouldOverwrite(later: MemberDataCopy, copy: MemberDataCopy): boolean {
   const [write, { log, lastEntry }] = [copy.log?.lastCommittedWrite, later];
-  if (write === undefined || log === undefined || write.index < log.from || !mayShareRaftHistory(copy, later))
+  if (write === undefined || copy.log === undefined || log === undefined || !mayShareRaftHistory(copy, later))
     return false;
-  return (lastEntry?.term ?? 0) > write.term && !hasWrite(log, write);
+  if (hasReusedTerm(log, copy.log, write)) return true;
+  return write.index >= log.from && (lastEntry?.term ?? 0) > write.term && !hasWrite(log, write);
+}
+
+/** Disks that were reset elect a second leader for a term. Equal positions then hold different writes. */
+function hasReusedTerm(log: WalSummary, own: WalSummary, upTo: Write): boolean {
+  const differs = (one: TermStart, other: TermStart) =>
+    one.index !== other.index || (one.firstRequest ?? other.firstRequest) !== (other.firstRequest ?? one.firstRequest);
+  return (own.termStarts ?? [])
+    .filter(({ term }) => term <= upTo.term)
+    .some((start) => log.termStarts?.some((other) => other.term === start.term && differs(start, other)));
+}
+
+/** For a database whose log is gone or cut short: whether `kept` has a later term in place of its last entry. */
+function hasReplacedAppliedEntry(kept: MemberDataCopy, copy: MemberDataCopy): boolean {
+  const { appliedIndex = 0, appliedTerm = 0, lastEntry } = copy;
+  // A restore makes up a position in term 1.
+  if (appliedTerm < 2 || appliedIndex <= (lastEntry?.index ?? 0)) return false;
+  return (kept.log?.termStarts ?? []).some(({ term, index }) => term > appliedTerm && index <= appliedIndex);
 }
 
 /** Whether either copy would overwrite the other. False if one of them is unknown. */
@@ -73,7 +94,7 @@ export function haveParted(one: MemberDataCopy | undefined, other: MemberDataCop
   return one !== undefined && other !== undefined && (wouldOverwrite(one, other) || wouldOverwrite(other, one));
 }
 
-function hasWrite({ lastWrites }: WalSummary, write: WalSummary['lastWrites'][number]): boolean {
+function hasWrite({ lastWrites }: WalSummary, write: Write): boolean {
   return lastWrites.some(({ term, index }) => term === write.term && index >= write.index);
 }
 

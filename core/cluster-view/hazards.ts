@@ -66,19 +66,23 @@ export function findUnreplicatedWrites(
   kept: readonly NodeDataCopy[],
 ): UnreplicatedWrites | undefined {
   const [best] = kept;
+  const { index = 0 } = copy.log?.lastCommittedWrite ?? {};
+  const reachesBack = ({ log }: NodeDataCopy) => index >= (log?.from ?? Infinity);
+  // A log that begins after the write can't overrule one that shows that the write is missing.
+  const isShownMissing = kept.some((each) => wouldOverwrite(each, copy));
   const isKept = (each: NodeDataCopy) =>
-    (each.node === copy.node && each.folder === copy.folder) || isDataSubset(copy, each);
+    (each.node === copy.node && each.folder === copy.folder) ||
+    (isDataSubset(copy, each) && (reachesBack(each) || !isShownMissing));
   if (best === undefined || kept.some(isKept)) return undefined;
   const { node, folder, newestRevision, members = [] } = copy;
   if (copy.revision === undefined && (copy.lastEntry?.index ?? 0) === 0)
     return { copy, isAhead: false, text: `any writes that only the unreadable files on ${node} have` };
   // A member that ran alone has writes of its own. One that needed the others has writes that they acknowledged too.
   const ranAlone = members.filter(({ id }) => !copy.removed.includes(id)).length <= 1;
-  const { index = 0 } = copy.log?.lastCommittedWrite ?? {};
   // A wiped first node founds a cluster under the old IDs, so it may get the leader's entries on top of its own.
   const mayBeRefounded = logStartsFromEmptyCluster(copy) && logStartsFromEmptyCluster(best) && copy.uid === best.uid;
   const isMissing = mayShareRaftHistory(copy, best)
-    ? kept.some(({ log }) => index >= (log?.from ?? Infinity))
+    ? isShownMissing || kept.some(reachesBack)
     : index > 0 && !isFromNewerCluster(copy, best) && !mayBeRefounded;
   const isAhead = newestRevision > best.newestRevision || (!ranAlone && isMissing);
   return {

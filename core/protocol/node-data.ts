@@ -8,12 +8,18 @@ export const testWriteQueryParam = 'try-write';
 
 const position = v.object({ term: nonNegativeInt, index: nonNegativeInt });
 
+/** A leader's first entry, and a checksum of the first request that it logged. */
+const termStart = v.object({ ...position.entries, firstRequest: v.optional(nonNegativeInt) });
+export type TermStart = v.InferOutput<typeof termStart>;
+
 /** Enough of a write-ahead log to tell whether another log has all of its writes. */
 const logOutline = v.object({
   /** The entries from this index on were read. */
   from: nonNegativeInt,
   /** The last write of each term, oldest first. */
   lastWrites: v.array(position),
+  /** Oldest first. Older agents don't report them. */
+  termStarts: v.optional(v.array(termStart)),
   /** The last write that is known to be committed. */
   lastCommittedWrite: v.optional(position),
   writeCount: nonNegativeInt,
@@ -38,13 +44,15 @@ const dataCopy = v.object({
   ),
   /** The IDs of former members. etcd tells any of them that connects to exit. */
   removed: v.array(v.string()),
-  /** Set if --force-new-cluster removed members from the log, but the database still lists them. */
+  /** Set if the database still lists members that --force-new-cluster or a restore has dropped from the log. */
   hasGhostMembers: v.optional(v.boolean()),
   /** The UID of the kube-system namespace. */
   uid: v.optional(v.string()),
   /** The database's revision, and the last entry that it has applied. */
   revision: v.optional(nonNegativeInt),
   appliedIndex: v.optional(nonNegativeInt),
+  /** The term of that entry, since etcd 3.5. */
+  appliedTerm: v.optional(nonNegativeInt),
   /** An estimate of the revision once the whole log is applied. */
   newestRevision: nonNegativeInt,
   lastEntry: v.optional(position),

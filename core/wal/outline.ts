@@ -1,5 +1,4 @@
 /** Outlines the writes in a write-ahead log, so that two members' data can be compared without sending it anywhere. */
-import { crc32 } from 'node:zlib';
 import { omitUndefined } from '../defined.ts';
 import { tryDecodeProtobuf } from '../protobuf.ts';
 import type { WalSummary } from '../protocol/node-data.ts';
@@ -16,6 +15,7 @@ import {
 } from './record.ts';
 import { sortedSegments } from './segments.ts';
 import { scanRecords } from './sound-records.ts';
+import { requestChecksum, TermStarts } from './term-starts.ts';
 
 export interface WalOverview {
   readonly ids: { readonly memberId: string; readonly clusterId: string } | undefined;
@@ -54,13 +54,12 @@ export async function summarizeWal(
 
 /** The first byte of a request that puts, deletes or runs a transaction (fields 4 to 6 of InternalRaftRequest). */
 const writeTags = new Set([0x22, 0x2a, 0x32]);
-/** A request's unique ID is within this many bytes of its start. */
-const requestIdBytes = 32;
 
 class Outliner {
   readonly #appliedIndex: number;
   readonly #forcedOut: string[] = [];
   readonly #lastWrites: LogPosition[] = [];
+  readonly #termStarts = new TermStarts(mostTerms);
   /** The writes that a later leader may still replace. */
   #uncommitted: LogPosition[] = [];
   #ids: WalOverview['ids'];
@@ -70,6 +69,7 @@ class Outliner {
   #isFromOrigin = false;
   #firstRequest: { readonly index: number; readonly checksum: number } | undefined;
   #forcedAt: number | undefined;
+  #commitIndex = 0;
   #writeCount = 0;
   #unappliedCount = 0;
 
@@ -92,6 +92,7 @@ class Outliner {
     const outline = {
       from: this.#from ?? this.#last.index + 1,
       lastWrites: this.#lastWrites,
+      termStarts: this.#termStarts.found,
       writeCount: this.#writeCount,
       ...omitUndefined({
         lastCommittedWrite,
@@ -116,12 +117,14 @@ class Outliner {
     // The leader has sent its database in place of the entries.
     this.#last = at;
     this.#uncommitted = [];
+    this.#termStarts.interrupt(this.#commitIndex);
     this.#from = at.index + 1;
     this.#isFromOrigin = false;
   }
 
   #entry(bytes: Buffer): void {
     const { term, index, isRequest, data } = parsePartialEntryHeader(bytes);
+    this.#termStarts.take({ term, index }, isRequest ? data : undefined, this.#last);
     if (index === 1) [this.#origin, this.#isFromOrigin] = ['empty', true];
     if (index > this.#last.index + 1) [this.#from, this.#isFromOrigin] = [index, false];
     this.#from ??= index;
@@ -133,11 +136,12 @@ class Outliner {
       this.#forcedAt = index;
     }
     if (!isRequest || data.length === 0) return;
-    if (this.#isFromOrigin) this.#firstRequest ??= { index, checksum: crc32(data.subarray(0, requestIdBytes)) };
+    if (this.#isFromOrigin) this.#firstRequest ??= { index, checksum: requestChecksum(data) };
     if (writeTags.has(data[0] ?? 0)) this.#uncommitted.push(this.#last);
   }
 
   #commit(upTo: number): void {
+    this.#commitIndex = upTo;
     for (const write of this.#uncommitted.splice(
       0,
       this.#uncommitted.findLastIndex(({ index }) => index <= upTo) + 1,

@@ -267,7 +267,7 @@ function cannotBeForced(node: string): Failure {
   return refusalFailure({
     reason: 'not-a-survivor',
     node,
-    what: 'this node has the newest data, but an earlier --force-new-cluster has left removed members in its database',
+    what: 'this node has the newest data, but an earlier --force-new-cluster or restore has left removed members in its database',
     next: "nothing was touched; set the new addresses in etcd's configuration, if they aren't there yet; then: kubectl etcd recover",
   });
 }

@@ -1,7 +1,8 @@
 /** Finds the member whose files are most worth salvaging. Pure. */
-import { haveParted } from '../../../core/cluster-view/compare-data.ts';
+import { haveParted, isDataSubset } from '../../../core/cluster-view/compare-data.ts';
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { collectUnverifiedMemberLists } from '../restore/member-hints.ts';
@@ -122,7 +123,10 @@ export function whyLogMayBeIncomplete(
   const others = current
     .filter((each) => each !== state)
     .map((each) => ({ state: each, log: logOf(each, memberCount) }));
-  const parted = current.filter(({ data }) => haveParted(state?.data?.own, data?.own));
+  const kept = state?.data?.own;
+  // A forced member that took no write has left this history, but has nothing to add to it.
+  const addsNothing = (copy?: MemberDataCopy) => kept && copy?.log?.forcedAt !== undefined && isDataSubset(copy, kept);
+  const parted = current.filter(({ data }) => haveParted(kept, data?.own) && addsNothing(data?.own) !== true);
   if (parted.length > 0)
     return `${parted.map((each) => each.node).join(', ')} and ${node} have different histories, as after disks were reset`;
   const ofCluster = others.filter(({ log }) => log !== undefined && log.clusterId === (own ?? log).clusterId);

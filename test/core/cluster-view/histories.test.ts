@@ -1,7 +1,7 @@
 /** Tests what the model concludes from the data on the nodes' disks. */
 import { expect, test } from '@jest/globals';
 import type { NodeObservation } from '../../../core/cluster-view/account.ts';
-import { isDataSubset } from '../../../core/cluster-view/compare-data.ts';
+import { haveParted, isDataSubset } from '../../../core/cluster-view/compare-data.ts';
 import {
   findUnreplicatedWrites,
   unreachablePeerUrls,
@@ -125,6 +125,33 @@ test.each<[string, boolean, MemberDataCopy, MemberDataCopy]>([
   ],
 ])('the cluster has lost writes of %s: %s; either way, its data is not known to be kept', (_, isAhead, one, kept) => {
   expect(findUnreplicatedWrites({ ...one, node: 'one' }, [{ ...kept, node: 'kept' }])).toMatchObject({ isAhead });
+});
+
+const inTerm3 = (node: string, last: number, start: { index: number; firstRequest?: number }) =>
+  copy(node, { 2: 100, 3: last }, {}, { termStarts: [{ term: 3, ...start }] });
+const elected = inTerm3('n2', 200, { index: 101, firstRequest: 1 });
+
+test.each([
+  ['with the same request', true, { index: 101, firstRequest: 1 }],
+  ['with an unreadable request', true, { index: 101 }],
+  ['with another request', false, { index: 101, firstRequest: 2 }],
+  ['at another index', false, { index: 111 }],
+])('a term that begins %s is the same term: %s', (_, isSame, start) => {
+  const own = inTerm3('n1', 150, start);
+  expect([isDataSubset(own, elected), haveParted(own, elected)]).toEqual([isSame, !isSame]);
+});
+
+test.each([
+  [2, 100, true],
+  [2, 101, false],
+  [3, 150, true],
+])('a database without a log, in term %d at entry %d, is kept: %s', (appliedTerm, appliedIndex, expected) => {
+  expect(isDataSubset(copy('n1', { 2: 90 }, { ...withoutLog, appliedTerm, appliedIndex }), elected)).toBe(expected);
+});
+
+test('a log that begins after a write does not hide that another log lacks the write', () => {
+  const kept = [cluster, copy('n3', { 3: 200 }, {}, { from: 180 })].map((each) => ({ ...each, node: 'kept' }));
+  expect(findUnreplicatedWrites({ ...copy('n1', { 2: 150 }), node: 'n1' }, kept)).toMatchObject({ isAhead: true });
 });
 
 function stopped(node: string, own: MemberDataCopy, more: Partial<NodeData> = {}): NodeObservation {
