@@ -23,12 +23,8 @@ export function whyMustStayDown(
 }
 
 /** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */
-export function wouldSplitCluster(
-  nodeState: NodeState,
-  nodeStates: readonly NodeState[],
-  unreached?: KnownNodes['unreached'],
-): boolean {
-  return nodesUnsafeToRollBack([nodeState], { nodeStates, unreached }).length > 0;
+export function wouldSplitCluster(nodeState: NodeState, nodeStates: readonly NodeState[]): boolean {
+  return nodesUnsafeToRollBack([nodeState], { nodeStates }).length > 0;
 }
 
 /** The writes that a node would lose by joining the cluster that runs on `through`. */

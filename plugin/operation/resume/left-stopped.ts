@@ -4,8 +4,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { isEtcd } from '../planning.ts';
 
 /**
- * Nodes that a rollback leaves stopped: they had no data, or have or had --force-new-cluster, so starting etcd there would
- * create a new cluster. Pure.
+ * Nodes that a rollback leaves stopped, because their planner found it unsafe to start etcd there. Pure.
  * @param states the step states before the rollback.
  */
 export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepState>): string[] {
@@ -25,10 +24,13 @@ export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepSta
 export function leftStoppedNote(plan: Plan, node: string): string {
   const own = allSteps(plan).flatMap((step) => (step.node === node ? [step.does] : []));
   const hadNoData = own.some((does) => 'hadMember' in does && !does.hadMember);
-  const isForced = own.some((does) => does.kind === 'start' && does.etcdFlags?.['force-new-cluster'] === null);
-  if (!isForced && own.some((does) => 'hadMember' in does && does.hadMember))
-    return `etcd on ${node} stays stopped: its data would split the cluster. To see what to do: kubectl etcd doctor`;
-  if (!isForced || hadNoData)
+  // A join removes the flag whether or not it is set.
+  const isForced =
+    own.every(({ kind }) => kind !== 'set-aside') &&
+    own.some((does) => does.kind === 'start' && does.etcdFlags?.['force-new-cluster'] === null);
+  if (!isForced && !hadNoData)
+    return `etcd on ${node} stays stopped: starting it could split the cluster or overwrite writes. To see what to do: kubectl etcd doctor`;
+  if (hadNoData)
     return `${node} had no data before ${plan.id}, so nothing was started there, and its manifests stay outside the kubelet's folder. To copy the others' data to it: kubectl etcd member rejoin ${node}`;
   const etcd = own.flatMap((does) => (does.kind === 'stop' ? does.workloads : [])).find(isEtcd);
   // `member start` can't find a manifest that is outside the kubelet's folder.

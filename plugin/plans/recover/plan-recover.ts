@@ -44,7 +44,7 @@ export function planRecover(facts: RecoverPlanInput): Plan {
   const nodes = [survivor, ...facts.others].sort((one, other) => (one.name < other.name ? -1 : 1));
   const phases = [
     createPhase('rehearse', 'check that everything can be moved', rehearse(facts)),
-    ...controlPlaneStopPhases(id, nodes, apiServerNodes),
+    ...controlPlaneStopPhases(id, nodes, apiServerNodes, facts.leftOut),
     fencePhase(facts, nodes),
     createPhase(
       'force-new-cluster',

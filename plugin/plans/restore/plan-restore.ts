@@ -78,7 +78,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
   const last = stepsOnEachNode(nodes.slice(0, 1), () => recordClusterUid(cluster, snapshot));
   const phases = [
     ...preparingPhases(facts, nodes, identity),
-    ...controlPlaneStopPhases(id, nodes, apiServerNodes),
+    ...controlPlaneStopPhases(id, nodes, apiServerNodes, facts.leftOut),
     createPhase(
       'exchange',
       'move the old data aside, and the new data in',

@@ -82,7 +82,7 @@ describe.each([
     const data = { own, peers: [], setAside: [], listenPeerUrls: [] };
     const made = plan([{ ...forced, status: undefined, members, data }, other, wiped('cp3')]);
     expect(nodesLeftStopped(made, new Map(allSteps(made).map(({ id }) => [id, 'done'])))).toEqual(['cp1', 'cp3']);
-    expect(leftStoppedNote(made, 'cp1')).toContain('would split the cluster');
+    expect(leftStoppedNote(made, 'cp1')).toContain('could split the cluster');
   });
 
   test('restarts the only member of a cluster in a rollback', () => {
