@@ -7,9 +7,8 @@ import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/
 import { withEtcdFlag } from '../inspect/inspect-cluster.ts';
 import { broaderRenewalAdvice } from '../plans/certs/renew-advice.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
-import { findPreviousClusterEvidence } from './older-cluster.ts';
 import { formatRemedyCommand } from './remedy.ts';
-import { addRequiredJoinFlags } from './weigh-remedy.ts';
+import { addRequiredJoinFlags, mayJoinWrongData } from './weigh-remedy.ts';
 
 export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Inspection): ReportedFinding[] {
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
@@ -48,7 +47,7 @@ function joinStep(step: AdviceStep, inspection: Inspection): AdviceStep[] {
   if (step.args === undefined || !stepRunsAnyCommand(step, 'member rejoin', 'member add')) return [step];
   const { args, lost } = addRequiredJoinFlags(step.args, inspection);
   if (step.args.includes('--allow-data-loss')) return [{ ...step, args }];
-  if (lost?.isAhead === true || findPreviousClusterEvidence(inspection).length > 0) return [];
+  if (lost?.isAhead === true || mayJoinWrongData(args, inspection)) return [];
   return [{ ...step, args, ...omitUndefined({ note: lost && `give up the writes that only ${lost.copy.node} has` }) }];
 }
 

@@ -36,18 +36,21 @@ const rejoinAsAdvised: Proposer = ({ where, advice }) =>
     .map(rejoin);
 
 /**
- * Proposes a rejoin for members that differ from the majority. That may lose data, because the majority isn't always
- * newer: two members may have been restored from an old snapshot.
+ * Proposes a rejoin for members that differ from the majority. That needs consent, because the majority may be wrong:
+ * two members may have been restored from an old snapshot, or one may have copied the other's damage.
  */
-const rejoinOutvoted: Proposer = (finding, inspection, dead) => {
-  const revisionOf = ({ details }: ReachableNode) => details.member?.status.revision ?? 0;
-  return rejoinAsAdvised(finding, inspection, dead).map((remedy) => {
-    const own = reachableNodes(inspection).find(({ name }) => name === remedy.args.at(-1));
-    const others = reachableNodes(inspection).filter(({ name }) => name !== own?.name);
-    const isAhead = own !== undefined && others.every((other) => revisionOf(other) < revisionOf(own));
-    return isAhead ? { ...remedy, loses: `the revisions that only ${own.name} has` } : remedy;
-  });
-};
+const rejoinOutvoted: Proposer = (finding, inspection, dead) =>
+  rejoinAsAdvised(finding, inspection, dead).map((remedy) => ({
+    ...remedy,
+    loses: `the data in which ${remedy.args.at(-1) ?? ''} differs from the others`,
+  }));
+
+/** The planner compares a fenced node's data with what the cluster was rebuilt from, and may refuse the first remedy. */
+const rejoinFenced: Proposer = (finding, inspection, dead) =>
+  rejoinAsAdvised(finding, inspection, dead).flatMap(({ args }) => [
+    { args },
+    { args: [...args, '--allow-data-loss'], loses: `any writes that only the old data on ${args.at(-1) ?? ''} has` },
+  ]);
 
 /**
  * Proposes removing dead members. They still count towards quorum, and so block every repair that pauses another
@@ -84,7 +87,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
   'member-stays-behind': rejoinAsAdvised,
   'hashes-differ': rejoinOutvoted,
   'revisions-differ': rejoinOutvoted,
-  fenced: rejoinAsAdvised,
+  fenced: rejoinFenced,
   'cluster-of-its-own': (finding, inspection, dead) =>
     rejoinAsAdvised(finding, inspection, dead).map((remedy) => {
       const [node] = nodesAt(remedy.args.slice(2), inspection);

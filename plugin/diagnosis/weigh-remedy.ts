@@ -19,6 +19,7 @@ import { isConfigRejectedByEtcd } from './log-hints.ts';
 import { describeRecoveryLoss, unfencedNodeStates } from './new-cluster.ts';
 import { findPreviousClusterEvidence } from './older-cluster.ts';
 import type { Remedy } from './remedy.ts';
+import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 
 /** Whether the remedy stops every member, and starts a new cluster from one copy of the data. */
 export function recreatesCluster(remedy: Remedy, inspection: Inspection): boolean {
@@ -59,9 +60,13 @@ export function assessRemedyDataLoss(remedy: Remedy, inspection: Inspection): Re
   // A member that still has the flag would leave the new one behind at its next start.
   const isForced = answering.some(({ details }) => details.etcd?.initial?.forcesNewCluster);
   const isUnmounted = mayHaveUnmountedData(findNodeObservation(args[2] ?? '', view)?.data);
-  if (lost?.isAhead === true || isForced || isUnmounted || findPreviousClusterEvidence(inspection).length > 0)
-    return [];
+  if (lost?.isAhead === true || isForced || isUnmounted || mayJoinWrongData(args, inspection)) return [];
   return [withLosses({ ...remedy, args }, lost === undefined ? [] : [lost.text])];
+}
+
+/** Whether this `member rejoin` or `member add` must wait until the user has chosen the right data. */
+export function mayJoinWrongData([, , node = '']: readonly string[], inspection: Inspection): boolean {
+  return findPreviousClusterEvidence(inspection).length > 0 || wouldCopyDoubtfulData(node, inspection);
 }
 
 /** Adds the flags that `member rejoin` or `member add` needs in this cluster, and finds what it would lose. */

@@ -39,7 +39,7 @@ const usuallyReachedMs = 3_000;
  */
 export const busyAgentTimeoutMs = 15_000;
 /** etcd hashes about 200 MB per second and can't be interrupted, so routine checks skip larger databases. */
-const hashSmall: Hashing = { upToBytes: 256 * 1024 * 1024, withinMs: 2_500 };
+const hashSmall: Hashing = { upToBytes: 256 * 1024 * 1024, withinMs: busyAgentTimeoutMs };
 /** The delay before checking a lagging member again. One that is catching up will have made progress by then. */
 const askAgainAfterMs = 3_000;
 
@@ -222,7 +222,10 @@ async function hashesOf(
   const answering = nodes.flatMap(({ name, details }) =>
     details instanceof Failure || details.member === undefined ? [] : [{ name, ...details.member }],
   );
-  const ofCluster = [...Map.groupBy(answering, ({ etcdClusterId }) => etcdClusterId).values()].filter(
+  // A wiped first node keeps the cluster's ID, and its low revision would hide every difference between the others.
+  const clusterOf = ({ etcdClusterId, members }: (typeof answering)[number]) =>
+    `${etcdClusterId} ${members.length === 1}`;
+  const ofCluster = [...Map.groupBy(answering, clusterOf).values()].filter(
     (members) => members.length > 1 && members.every(({ status: { dbInUseBytes } }) => dbInUseBytes <= upToBytes),
   );
   const within = AbortSignal.any([signal, AbortSignal.timeout(withinMs)]);

@@ -201,6 +201,7 @@ export const oddData: readonly Disaster[] = [
     symptom: 'A value has changed in one database, which still opens',
     members: 3,
     cure: 'Compares the hashes, and rejoins the member that differs.',
+    lost: "That member's version of the value. Hashes can't show which one is right.",
     injure: async (scene) => {
       await scene.powerCut('n3');
       await scene.spoil(scene.database('n3'), keyOf(25), 'bytes');

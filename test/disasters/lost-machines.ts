@@ -1,4 +1,6 @@
 /** Disasters that can only be repaired from a backup, or after the user declares a machine dead. */
+import { access } from 'node:fs/promises';
+import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';
@@ -19,6 +21,26 @@ export const lostMachines: readonly Disaster[] = [
     lost: 'Writes that only the two had.',
     injure: async (scene) => {
       for (const node of ['n2', 'n3']) await scene.cluster.powerOff(node);
+    },
+  },
+  {
+    symptom: 'Two machines that were declared dead come back with newer data',
+    members: 3,
+    cure: 'Rejoins them.',
+    lost: 'Writes that only the two had.',
+    runs: /member rejoin n2 --allow-data-loss/,
+    needsAgents: true,
+    injure: async (scene) => {
+      await scene.powerCut('n1');
+      await scene.cluster.untilHealthy('n2', 'n3');
+      scene.mayLose(await scene.write(3, 'n2'));
+      for (const node of ['n2', 'n3']) await scene.cluster.powerOff(node);
+      done(await scene.plugin('recover', '--dead', 'n2,n3', '--yes', '--cluster-name', 'local'));
+      for (const node of ['n2', 'n3']) {
+        await scene.cluster.restartAgent(node);
+        const isFenced = () => access(scene.path(node, 'state/fence.json')).then(() => true as const, String);
+        await until(`${node} to be fenced`, isFenced, { timeoutMs: 30_000 });
+      }
     },
   },
   ...([1, 3] as const).map((members): Disaster => ({

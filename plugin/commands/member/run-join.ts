@@ -13,6 +13,7 @@ import { fetchOperationRecords } from '../../operation/session.ts';
 import { writeLossRefusal, writesLostByJoining } from '../../plans/data-guards.ts';
 import { checkRejoin, type RejoinCheckResult } from '../../plans/member/check-rejoin.ts';
 import {
+  assertFencedDataIsKept,
   inspectJoiningNode,
   findLeavingMember,
   planJoin,
@@ -108,14 +109,13 @@ async function planned(
   wanted: HandoverRequest,
   joinOf: (inspection: MembersInspection, reach: ClusterConnection) => JoinSpec,
 ) {
-  const { signal } = context;
   const { reach, inspection, joins, host } = await inspectAllNodes({ node, flags, context, open }, wanted, joinOf);
   const may = checkJoin(node, joins, host);
   const lostByLeaving =
     joins.leaving && writesLostByJoining(joins.leaving.node, may.facts.through.node, inspection.nodeStates);
   for (const lost of [may.lost, lostByLeaving]) requireDataLossConsent(lost, { flags, context });
   const nodeState = inspection.nodeStates.find((each) => each.node === node);
-  const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, signal);
+  const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, { flags, context });
   const { name, uid } = reach.cluster;
   const plan = planJoin(joins, {
     may,
@@ -188,15 +188,17 @@ function titleOf({ kind, leaving }: JoinSpec, node: string, cluster: string): st
 /**
  * Warns about writes that a node accepted while cut off from the cluster, before a recovery fenced it. Those writes are
  * set aside with the node's old data.
+ * @throws {Failure} if doctor runs this as a remedy that loses nothing, and it may lose something.
  */
 async function writtenWithoutOthers(
   reach: ClusterConnection,
   nodeState: NodeState | undefined,
-  signal: AbortSignal,
+  { flags, context }: Pick<Asked, 'flags' | 'context'>,
 ): Promise<string[]> {
   if (nodeState?.fencedBy === undefined) return [];
-  const { kept } = await fetchOperationRecords(reach, nodeState.fencedBy, signal);
+  const { kept } = await fetchOperationRecords(reach, nodeState.fencedBy, context.signal);
   const [fencing] = kept.values();
+  if (context.isNested === true && flags.allowDataLoss !== true) assertFencedDataIsKept(nodeState, fencing?.plan);
   const apart = fencing === undefined ? undefined : findDivergedWrites(nodeState, fencing.plan);
   return apart === undefined ? [] : [describeDivergedWrites(nodeState.node, apart)];
 }

@@ -1,15 +1,12 @@
 /** Whether the members hold the same keys. */
+import type { Advice } from '../../../core/advice.ts';
+import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { findRevisionMismatch } from '../../../core/cluster-view/same-data.ts';
 import { Failure } from '../../../core/failure.ts';
-import {
-  deriveClusterFacts,
-  memberDisplayName,
-  snapshotSourceNodes,
-  type ClusterFacts,
-  type Inspection,
-} from '../../inspect/facts.ts';
+import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes, type Inspection } from '../../inspect/facts.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
+import { recoverFromDataCopyCommands } from '../keep-copy.ts';
 
 /** Hashes are comparable only at the same revision and compaction point. */
 export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[] => {
@@ -17,7 +14,7 @@ export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[]
   const hashes = facts.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
   const groups = Map.groupBy(hashes, ({ revision, compactRevision }) => `${revision} ${compactRevision}`);
   return [...groups.values()].flatMap((group) =>
-    differ(facts, {
+    differ(inspection, {
       rule: 'hashes-differ',
       held: group.map(({ name, hash }) => ({ name, value: hash })),
       evidence: group.map(
@@ -44,12 +41,20 @@ export const revisionsDifferRule: Rule = (inspection) => {
     const member = facts.members.find((each) => each.id === id);
     return member === undefined ? [] : [{ name: memberDisplayName(member), value: revision }];
   });
-  return differ(facts, {
+  return differ(inspection, {
     rule: 'revisions-differ',
     held,
     evidence: held.map(({ name, value }) => `${name}: revision ${value} after applying entry ${found.appliedIndex}`),
   });
 };
+
+/** Whether a joining node would copy a leader whose data is in doubt, and so give that data a majority. */
+export function wouldCopyDoubtfulData(node: string, inspection: Inspection): boolean {
+  const leader = deriveClusterFacts(inspection).members.find(({ id, status }) => status?.leader === id)?.node ?? '';
+  return [dataHashMismatchRule(inspection), revisionsDifferRule(inspection)]
+    .flat()
+    .some(({ where }) => where.includes(leader) && !where.includes(node));
+}
 
 interface Held {
   readonly rule: string;
@@ -57,7 +62,8 @@ interface Held {
   readonly evidence: readonly string[];
 }
 
-function differ(facts: ClusterFacts, { rule, held, evidence }: Held): Findings {
+function differ(inspection: Inspection, { rule, held, evidence }: Held): Findings {
+  const facts = deriveClusterFacts(inspection);
   const alike = [...Map.groupBy(held, ({ value }) => value).values()].sort((one, other) => other.length - one.length);
   if (alike.length < 2) return [];
   const [most = [], ...others] = alike;
@@ -78,8 +84,26 @@ function differ(facts: ClusterFacts, { rule, held, evidence }: Held): Findings {
         ? odd.map((node) => ({ args: ['member', 'rejoin', node] }))
         : [
             { note: 'compare these snapshots', args: ['snapshot', 'diff', 'SNAPSHOT', 'OTHER'] },
-            { note: 'then rejoin the member whose data is wrong', args: ['member', 'rejoin', 'NODE'] },
+            ...chooseData(
+              alike.flatMap(([first]) => first?.name ?? []),
+              inspection,
+            ),
           ]),
     ],
   };
+}
+
+/** A rejoin needs the other members to be healthy. Otherwise only a restore can put one member's data everywhere. */
+function chooseData(nodes: readonly string[], inspection: Inspection): Advice[] {
+  const { view, voting, voters } = deriveClusterFacts(inspection);
+  if (voting === voters)
+    return [{ note: 'then rejoin the member whose data is wrong', args: ['member', 'rejoin', 'NODE'] }];
+  return listMemberDataCopies(view)
+    .filter(({ node }) => nodes.includes(node))
+    .flatMap((copy) =>
+      recoverFromDataCopyCommands(copy, inspection).map((args) => ({
+        when: `if you want only the data of ${copy.node}`,
+        args,
+      })),
+    );
 }

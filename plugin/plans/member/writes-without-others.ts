@@ -1,6 +1,8 @@
 /** Finds writes that a fenced node has on disk and the recovered cluster lacks. Pure. */
+import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 
 export interface DivergedWrites {
   /** Log entries beyond what the recovery's survivor knew to be committed. */
@@ -30,4 +32,29 @@ export function describeDivergedWrites(node: string, { entries, revision, recove
     `${node} has up to ${entries} ${entries === 1 ? 'entry' : 'entries'} of the old cluster's log that the new one lacks (its revision is ${revision}, ` +
     `and ${recoveredRevision} was recovered): they were written without the node used for the recovery, and stay in the old data`
   );
+}
+
+/**
+ * Checks that the cluster has every write of a fenced node. Whoever declared the node dead didn't expect its data back.
+ * @param fencing the plan that left the node out, if any node still has it.
+ * @throws {Failure} `would-lose-writes`, exit code 5, unless that can be shown.
+ */
+export function assertFencedDataIsKept(
+  nodeState: Pick<NodeState, 'node' | 'raft' | 'places'>,
+  fencing: Plan | undefined,
+): void {
+  const { node, raft, places } = nodeState;
+  if (places?.hasMember === false) return;
+  const steps = fencing && allSteps(fencing).map(({ does }) => does);
+  const wasRebuilt = steps?.some(({ kind }) => kind === 'exchange' || kind === 'force-new-cluster') ?? true;
+  const wasCompared = steps?.some((does) => does.kind === 'force-new-cluster' && does.clusterId === raft?.clusterId);
+  const diverged = fencing && findDivergedWrites(nodeState, fencing);
+  if (!wasRebuilt || (wasCompared === true && diverged === undefined)) return;
+  throw refusalFailure({
+    reason: 'would-lose-writes',
+    node,
+    what: 'its old data may have writes that the cluster lacks',
+    why: diverged ? describeDivergedWrites(node, diverged) : 'the cluster was rebuilt without reading that data',
+    next: quotedCommand`to set that data aside: kubectl etcd member rejoin ${node} --allow-data-loss`,
+  });
 }

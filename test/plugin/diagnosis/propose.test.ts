@@ -212,16 +212,16 @@ test.each<[string, string, Node[], string[]]>([
 });
 
 test.each([
-  ['lossless if the member is behind the others', -5, false],
-  ['lossy if the member is ahead of the others', 5, true],
-])('rejoining a member whose revision differs is %s', (_, ahead, isLoss) => {
+  ['lower', -5],
+  ['higher', 5],
+])('rejoining a member with a %s revision at the same entry needs consent', (_, ahead) => {
   const holding = (at: number, revision: number): Node => [
     { member: member(at, ['cp1', 'cp2', 'cp3'], { revision, raftIndex: 5000, raftAppliedIndex: 5000 }) },
   ];
   const findings = findingsOf([holding(0, 900), holding(1, 900), holding(2, 900 + ahead)]);
   const { remedies } = findings.find(({ rule }) => rule === 'revisions-differ') ?? {};
   expect(remedies?.map(({ args, loses }) => [args.join(' '), loses !== undefined])).toEqual([
-    ['member rejoin cp3', isLoss],
+    ['member rejoin cp3', true],
   ]);
 });
 

@@ -1,5 +1,9 @@
 import { describe, expect, test } from '@jest/globals';
-import { findDivergedWrites, describeDivergedWrites } from '../../../../plugin/plans/member/writes-without-others.ts';
+import {
+  assertFencedDataIsKept,
+  findDivergedWrites,
+  describeDivergedWrites,
+} from '../../../../plugin/plans/member/writes-without-others.ts';
 import { planRecover } from '../../../../plugin/plans/recover/plan-recover.ts';
 import type { RaftState } from '../../../../plugin/plans/recover/rank.ts';
 import { checkRecoverable } from '../../../../plugin/plans/recover/refusals.ts';
@@ -43,5 +47,26 @@ describe('when a member returns after a recovery', () => {
   test('reports no extra log entries if a restore fenced the node, because the histories are unrelated', () => {
     const phases = recovery.phases.filter(({ name }) => name !== 'force-new-cluster');
     expect(findDivergedWrites({ raft: raftOf('cp2', '9000/9.9000') }, { ...recovery, phases })).toBeUndefined();
+  });
+});
+
+describe("a fenced node's data", () => {
+  const check = (raft: RaftState, plan: typeof recovery | undefined) => () =>
+    assertFencedDataIsKept({ node: 'cp2', raft }, plan);
+  const [behind, ahead] = [raftOf('cp2', '4990/7.4990'), raftOf('cp2', '5120/8.5123')];
+
+  test.each([
+    ['it was behind the survivor', behind, recovery],
+    ['the cluster went on without being rebuilt', ahead, { ...recovery, phases: [] }],
+  ])('is known to be kept if %s', (_, raft, plan) => {
+    expect(check(raft, plan)).not.toThrow();
+  });
+
+  test.each([
+    ['it was ahead of the survivor', ahead, recovery],
+    ['it is from another cluster', { ...behind, clusterId: 'dead' }, recovery],
+    ['no node has the plan that fenced it', behind, undefined],
+  ])('needs consent if %s', (_, raft, plan) => {
+    expect(check(raft, plan)).toThrow('its old data may have writes that the cluster lacks');
   });
 });
