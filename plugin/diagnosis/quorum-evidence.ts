@@ -1,8 +1,8 @@
 /** Describes the members for the findings about quorum. Pure. */
 import type { Advice } from '../../core/advice.ts';
-import { wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
+import { mayShareRaftHistory, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import { findUnreplicatedWrites } from '../../core/cluster-view/hazards.ts';
-import { hasMajority } from '../../core/cluster-view/sides.ts';
+import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/sides.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
 import {
@@ -103,8 +103,17 @@ export function canRegainQuorum(inspection: Inspection): boolean {
   ];
   const outlined = main?.copies.filter(({ log }) => log !== undefined) ?? [];
   const kept = outlined.filter(({ node }) => returning.includes(node));
-  const isBehind =
-    kept.length === returning.length && outlined.some((copy) => findUnreplicatedWrites(copy, kept)?.isAhead);
+  const isBehind = kept.length === returning.length && findCopyAheadOf(kept, facts) !== undefined;
   const hasDiverged = outlined.some((copy) => kept.some((other) => wouldOverwrite(other, copy)));
   return returning.length >= needed && !isBehind && !hasDiverged && !view.others.some(hasMajority);
+}
+
+/** Data of this cluster with writes that `kept` lacks. It may have lost its log, or its member list. */
+export function findCopyAheadOf(kept: readonly NodeDataCopy[], { main, view }: ClusterFacts): NodeDataCopy | undefined {
+  const unplaced = view.stopped
+    .flatMap(({ members, copies }) => (members.length === 0 ? copies : []))
+    .filter((copy) => kept.some((each) => mayShareRaftHistory(copy, each)));
+  return [...(main?.copies ?? []), ...unplaced]
+    .filter(({ log, writtenAt }) => (log ?? writtenAt) !== undefined)
+    .find((copy) => findUnreplicatedWrites(copy, kept)?.isAhead);
 }

@@ -1,5 +1,6 @@
 /** Explains why a member is down, from its node's report and its files. Its log only adds a hint. Pure. */
 import type { Advice } from '../../core/advice.ts';
+import { isEmptyCopy } from '../../core/cluster-view/compare-data.ts';
 import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
@@ -89,10 +90,13 @@ function isStuck(node: string, view: ClusterView): boolean {
   );
 }
 
-function faultOfFiles({ state }: ReachableNode): StoppedMember | undefined {
+function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | undefined {
   const { places, noRaft } = state ?? {};
   if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
   if (noRaft !== undefined && damage.has(noRaft.reason)) return { ailment: 'data-damaged', text: noRaft.what };
+  // etcd leaves such files when it starts on a wiped disk. If it still runs, it may be receiving the leader's database.
+  if (data?.own?.lastEntry?.index === 0 && isEmptyCopy(data.own) && details.process?.state !== 'running')
+    return { ailment: 'data-missing', text: 'its database and its log are empty' };
   return undefined;
 }
 

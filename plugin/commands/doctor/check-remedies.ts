@@ -137,7 +137,8 @@ export async function filterRemediesByDryRun(
     const own = new Set([...remedies, ...advice.flatMap(remedyIn)].map(formatRemedyCommand));
     const refused = [...refusals].filter(([line]) => own.has(line));
     const instead = (step: AdviceStep): Advice[] => {
-      const refusal = refusals.get(remedyIn(step).map(formatRemedyCommand)[0] ?? '');
+      const refusal =
+        step.when === undefined ? refusals.get(formatRemedyCommand({ args: step.args ?? [] })) : undefined;
       return refusal === undefined ? [step] : adviceOf(refusal);
     };
     return {

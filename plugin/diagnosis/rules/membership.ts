@@ -11,6 +11,7 @@ import {
   type ClusterFacts,
 } from '../../inspect/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
+import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 
 /**
@@ -125,27 +126,30 @@ export const initialClusterStaleRule: Rule = (inspection) => {
   const facts = deriveClusterFacts(inspection);
   if (facts.main === undefined || facts.quorum !== 'kept') return [];
   // A member whose node still exists may return. Other rules cover that node.
-  const names = new Set([
-    ...facts.members.map(({ name }) => name),
-    ...inspection.nodes.map(({ name }) => name),
-    ...reachableNodes(inspection).flatMap(({ details: { etcd } }) => etcd?.name ?? []),
-  ]);
-  const stale = reachableNodes(inspection).flatMap(({ name, details: { etcd, openOperation } }) => {
-    const listed = (etcd?.initial?.cluster ?? '').split(',').flatMap((each) => /^(.+)=/.exec(each)?.[1] ?? []);
-    const gone = [...new Set(listed)].filter((each) => !names.has(each));
+  const stale = reachableNodes(inspection).flatMap((node) => {
+    const [{ name }, { etcd, openOperation }] = [node, node.details];
+    const gone = unknownPeersOf(node, inspection);
     return gone.length === 0 || openOperation !== undefined ? [] : [{ name, gone, source: etcd?.source ?? '' }];
   });
   if (stale.length === 0) return [];
+  // Members that were left out of a repair by hand aren't fenced, and may come back as a second cluster.
+  const mayReturn =
+    facts.main.copies.some(({ log }) => log?.forcedAt !== undefined || log?.origin === 'restored') &&
+    stale.some(({ gone }) => gone.length >= facts.voters);
+  const which = mayReturn ? 'that a restore or --force-new-cluster has left out' : 'that no longer exist';
+  const edit = 'remove those members from --initial-cluster at a quiet time, because the edit restarts etcd';
   return {
-    severity: 'info',
+    severity: mayReturn ? 'warning' : 'info',
     rule: 'initial-cluster-stale',
-    what: `the etcd configuration on ${stale.map(({ name }) => name).join(', ')} names members that no longer exist`,
+    what: `the etcd configuration on ${stale.map(({ name }) => name).join(', ')} names members ${which}`,
     where: stale.map(({ name }) => name),
     evidence: [
       ...stale.map(({ name, gone, source }) => `${name}: ${gone.join(', ')} in --initial-cluster of ${source}`),
       `members: ${facts.members.map(({ name, id }) => name || id).join(', ')}; etcd reads --initial-cluster only when it starts without data`,
     ],
-    commands: ['remove those members from --initial-cluster at a quiet time, because the edit restarts etcd'],
+    commands: mayReturn
+      ? [...checkUnknownPeersAdvice(inspection), { when: 'if they are gone for good', note: edit }]
+      : [edit],
   };
 };
 

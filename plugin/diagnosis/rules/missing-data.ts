@@ -15,6 +15,7 @@ import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands, findMovedMemberDirectories } from '../keep-copy.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster } from '../older-cluster.ts';
+import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 
 /** After this long, a folder that was moved aside is only a leftover. */
 const recentMs = 7 * 24 * 3_600_000;
@@ -92,6 +93,7 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
     commands: !isMounted
       ? ['mount the disks first, as shown above']
       : [
+          ...checkUnknownPeersAdvice(inspection),
           ...ways
             .slice(0, 3)
             .flatMap(({ revision, commands }, at) =>

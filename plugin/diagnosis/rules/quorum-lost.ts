@@ -4,13 +4,16 @@ import { deriveClusterFacts, reachableNodes, snapshotSourceNodes, type Inspectio
 import { intactDatabaseAdvice } from '../../plans/recover/survivors.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice, deadNodeArguments } from '../first-steps.ts';
+import { recoverFromDataCopyCommands } from '../keep-copy.ts';
 import {
   apiServerEvidenceLines,
   describeMembers,
+  findCopyAheadOf,
   findUnresponsiveVoters,
   type UnresponsiveVoter,
   canRegainQuorum,
 } from '../quorum-evidence.ts';
+import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 import { canRestartWithData, resumeOrRollbackAdvice, type StoppedMember } from '../why-stopped.ts';
 import { findBrokenEtcdDependency } from './chain/links.ts';
 import { canSuggestBackupRestore } from './found-backups.ts';
@@ -46,7 +49,9 @@ export const quorumLostRule: Rule = (inspection) => {
       ? []
       : [
           ...open.map(({ id }) => ({ args: ['operation', 'abandon', id] })),
-          ...(hasData ? recover(dead) : [...salvageFirst(inspection), ...sound, ...restore(inspection, dead)]),
+          ...(hasData
+            ? [...salvageNewer(inspection), ...recover(dead)]
+            : [...salvageFirst(inspection), ...sound, ...restore(inspection, dead)]),
         ];
   const mayHelp = canMend || open.length > 0;
   const finding: Finding = {
@@ -73,6 +78,7 @@ export const quorumLostRule: Rule = (inspection) => {
       ...(isExplained ? ['repair the causes shown above, and the members return by themselves'] : []),
       ...(canMend || unread.length > 0 ? combineRepairs(mendable) : []),
       ...(dead.length > 0 && !canMend ? powerOnAdvice(dead) : []),
+      ...(facts.main === undefined && !hasData ? checkUnknownPeersAdvice(inspection) : []),
       ...open.flatMap(resumeOrRollbackAdvice),
       ...lastResort.map((command) => (mayHelp ? withCondition('if that does not help', command) : command)),
     ],
@@ -106,6 +112,18 @@ function isUnread({ ailment }: StoppedMember): boolean {
  */
 function recover(dead: readonly string[]): Advice[] {
   return [{ ...off(dead), args: ['recover', ...deadNodeArguments(dead)] }];
+}
+
+/** `recover` uses only members that can start, but a damaged one may have newer data. */
+function salvageNewer(inspection: Inspection): Advice[] {
+  const facts = deriveClusterFacts(inspection);
+  const startable = (facts.main?.copies ?? []).filter(({ node }) =>
+    inspection.nodes.some(({ name, state }) => name === node && state?.raft !== undefined),
+  );
+  const newer = findCopyAheadOf(startable, facts);
+  if (newer === undefined) return [];
+  const when = `if you want the newer data in the damaged files on ${newer.node}`;
+  return recoverFromDataCopyCommands(newer, inspection).map((args) => ({ when, args }));
 }
 
 /** Reminds the user to check that nodes are really off before declaring them dead. */

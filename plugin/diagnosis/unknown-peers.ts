@@ -1,0 +1,28 @@
+/** Finds the machines that only --initial-cluster still knows of. Pure. */
+import type { Advice } from '../../core/advice.ts';
+import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode } from '../inspect/facts.ts';
+
+/** The names in this node's --initial-cluster that belong to no member and no known node. */
+export function unknownPeersOf({ details: { etcd } }: ReachableNode, inspection: Inspection): string[] {
+  const known = new Set([
+    ...deriveClusterFacts(inspection).members.map(({ name }) => name),
+    ...inspection.nodes.map(({ name }) => name),
+    ...reachableNodes(inspection).flatMap(({ details }) => details.etcd?.name ?? []),
+  ]);
+  const listed = (etcd?.initial?.cluster ?? '').split(',').flatMap((each) => /^(.+)=/.exec(each)?.[1] ?? []);
+  return [...new Set(listed)].filter((name) => !known.has(name));
+}
+
+/** Once the member list is lost with the data, nothing else points to a machine that is off. */
+export function checkUnknownPeersAdvice(inspection: Inspection): Advice[] {
+  const nodes = reachableNodes(inspection);
+  const names = [...new Set(nodes.flatMap((node) => unknownPeersOf(node, inspection)))].join(', ');
+  if (names === '') return [];
+  const care =
+    deriveClusterFacts(inspection).quorum === 'kept'
+      ? ' while clients are kept away, because a second cluster may start there. Then'
+      : ', and';
+  return [
+    `--initial-cluster also lists ${names}, where the newest data may be. If you can, switch ${names} on${care} check again with every machine in --ssh`,
+  ];
+}
