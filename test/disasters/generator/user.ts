@@ -67,6 +67,8 @@ export class User {
     const { chores, supervisor } = this.#world;
     const due = [...chores].filter(({ named }) => named.test(`${textOf(report)}\n${this.#lastRefusal}`));
     if (due.length === 0) return false;
+    // A command that was refused may work after the chore.
+    this.#tried.clear();
     await supervisor.paused(async () => {
       for (const chore of due) {
         this.#say(`by hand: ${chore.what}`);
@@ -113,11 +115,10 @@ export class User {
       return true;
     }
     const args = step.args.map((word) => (word === 'SNAPSHOT' ? scene.ownSnapshot : word));
-    const first = await this.#plugin([...args, ...confirmed]);
-    let { code } = first;
-    const override = code === exit.refused ? overrideIn(first.stderr) : [];
-    if (override.length > 0) ({ code } = await this.#plugin([...args, ...override, ...confirmed]));
-    this.#lastRefusal = code === exit.refused ? first.stderr : '';
+    let { code, stderr } = await this.#plugin([...args, ...confirmed]);
+    const override = code === exit.refused ? overrideIn(stderr) : [];
+    if (override.length > 0) ({ code, stderr } = await this.#plugin([...args, ...override, ...confirmed]));
+    this.#lastRefusal = code === exit.refused ? stderr : '';
     // A command that destroys nothing has no --yes.
     if (code === exit.wrongUsage) ({ code } = await this.#plugin(args));
     return code === exit.healthy || code === exit.warnings;
