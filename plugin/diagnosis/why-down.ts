@@ -94,8 +94,15 @@ function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | 
   const { places, noRaft } = state ?? {};
   if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
   if (noRaft !== undefined && damage.has(noRaft.reason)) return { ailment: 'data-damaged', text: noRaft.what };
-  // etcd leaves such files when it starts on a wiped disk. If it still runs, it may be receiving the leader's database.
-  if (data?.own?.lastEntry?.index === 0 && isEmptyCopy(data.own) && details.process?.state !== 'running')
+  // An etcd that starts on a wiped disk exits before it has an entry of any leader, whose terms begin at 2. If it still
+  // runs, it may be receiving the leader's database.
+  const { own } = data ?? {};
+  if (
+    own?.lastEntry !== undefined &&
+    own.lastEntry.term < 2 &&
+    isEmptyCopy(own) &&
+    details.process?.state !== 'running'
+  )
     return { ailment: 'data-missing', text: 'its database and its log are empty' };
   return undefined;
 }
