@@ -44,7 +44,7 @@ export interface NodeStateDependencies extends HostNode, VersionSources {
   readonly run: HostCommandRunner;
   readonly openOperation: () => Promise<string | undefined>;
   /**
-   * Workloads that a fence has stopped. They are inspected as configured, although their manifests were moved aside.
+   * Workloads that are fenced or held. They are inspected as configured, although their manifests were moved aside.
    */
   readonly stopped: () => Promise<readonly Workload[]>;
   /** A manifest that isn't written yet, to inspect as if it were. */

@@ -4,6 +4,7 @@ import { getFreeDiskSpace } from '../../core/files/room.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import { operationStateOf } from '../../core/operation/state.ts';
+import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
@@ -45,6 +46,7 @@ interface OperationsOnNode extends HostNode {
     readonly dataReplacedAt: () => Promise<string | undefined>;
     readonly snapshots: () => Promise<NodeDetails['snapshots']>;
   };
+  readonly heldPods: () => Promise<readonly Workload[]>;
   readonly fenceKeeper: { readonly fence: { readonly operation: string } | undefined };
 }
 

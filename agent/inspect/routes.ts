@@ -11,6 +11,7 @@ import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
 import { selectEtcdFromQuery, withCachedEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { readClusterIdentifiers } from './cluster-marks.ts';
+import { withHeldEtcd } from './held-etcd.ts';
 import { inspectMemberData, dropsWrites } from './inspect-data.ts';
 import { inspectNode, inspectSecondaryEtcd, type InspectionDependencies } from './inspect-node.ts';
 import { salvageFileRoutes } from './remains.ts';
@@ -36,12 +37,12 @@ export function inspectionRoutes(parts: InspectionDependencies): Routes {
     }),
 
     [nodeDataPath]: async ({ query }) => ({
-      json: await inspectMemberData(withCachedEtcd(parts), query.has(testWriteQueryParam)),
+      json: await inspectMemberData(await withHeldEtcd(withCachedEtcd(parts)), query.has(testWriteQueryParam)),
     }),
 
     [nodeDetailsPath]: async ({ query }) => {
       const wanted = query.get(etcdAddressQueryParam);
-      if (wanted === null) return { json: await inspectNode(withCachedEtcd(parts)) };
+      if (wanted === null) return { json: await inspectNode(await withHeldEtcd(withCachedEtcd(parts))) };
       return { json: await inspectSecondaryEtcd({ ...parts, etcd: selectEtcdFromQuery(parts.etcd, query) }, wanted) };
     },
 

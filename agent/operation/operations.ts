@@ -56,7 +56,7 @@ import { OperationStore } from './store.ts';
 import { listClusterReplacements } from './successions.ts';
 import { PhaseVerificationCache } from './verifications.ts';
 import { assertPlanAssumptionsHold } from './verify.ts';
-import { listDisabledStaticPods, explainMissingEtcd } from './workloads-set-aside.ts';
+import { listDisabledStaticPods, listHeldPods, explainMissingEtcd } from './workloads-set-aside.ts';
 
 /** Wires together this agent's operation store, step runner and fence keeper. */
 export class NodeOperationService implements NodeOperationContext {
@@ -130,6 +130,10 @@ export class NodeOperationService implements NodeOperationContext {
     return { ...host, survey: await this.#withOwn(host.survey) };
   };
 
+  /** Empty on a fenced node, where the fence accounts for what is stopped. */
+  readonly heldPods = async (): Promise<Workload[]> =>
+    this.fenceKeeper.fence === undefined ? await listHeldPods(this) : [];
+
   #nodeStateParts(): NodeStateDependencies {
     const { configuration, etcd } = this.parts;
     const { stateDirectory } = configuration;
@@ -144,7 +148,7 @@ export class NodeOperationService implements NodeOperationContext {
       keepTools: (found, answered) => this.#toolKeeper.keepNow(found, answered),
       log: (tailLines, signal) => etcd.logs({ tailLines, previous: false, follow: false }, signal),
       lastVersion: () => lastSeenEtcdVersion(stateDirectory),
-      stopped: () => this.fenceKeeper.stopped(),
+      stopped: async () => [...(await this.fenceKeeper.stopped()), ...(await this.heldPods())],
     };
   }
 

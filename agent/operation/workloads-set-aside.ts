@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
-import type { NodeState } from '../../core/operation/messages.ts';
+import { operationKinds } from '../../core/operation/kinds.ts';
+import type { NodeState, StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { quotedCommand } from '../../core/shell.ts';
@@ -28,10 +29,37 @@ export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts
   return { ...nodeState, noEtcd: { ...noEtcd, next } };
 }
 
+/**
+ * The pods that a rollback or a renewal has left stopped. Unlike a removed node, their node still belongs to the cluster,
+ * so the next repair must include it.
+ */
+export async function listHeldPods({ store, root, node }: Parts): Promise<Workload[]> {
+  const holds = (id: string, outcome: string | undefined) =>
+    outcome === 'rolled-back' || (outcome === 'done' && id.startsWith(`${operationKinds['certs-renew'].letter}-`));
+  // Read the whole history only if needed. A later operation may have started the pod, or stopped it for good.
+  const holding = await store.all(({ id, outcome }) => holds(id, outcome));
+  if ((await findParkedPods(holding, { root, node })).length === 0) return [];
+  return (await findParkedPods(await store.all(), { root, node }))
+    .filter(({ by }) => holds(by.plan.id, outcomeOf(by)))
+    .map(({ pod }) => ({ ...pod, isHeld: true }));
+}
+
 /** Manifests that finished operations have moved aside, and that nobody has put back or replaced. */
 export async function listDisabledStaticPods({ store, root, node }: Parts): Promise<Workload[]> {
-  const parked = new Map<string, Workload>();
-  for (const { plan, closed } of await store.all()) {
+  return (await findParkedPods(await store.all(), { root, node })).map(({ pod }) => pod);
+}
+
+interface ParkedPod {
+  readonly pod: Extract<Workload, { by: 'static-pod' }>;
+  readonly by: StoredOperation;
+}
+
+/** @param operations newest first. */
+async function findParkedPods(operations: readonly StoredOperation[], { root, node }: HostNode): Promise<ParkedPod[]> {
+  const parked = new Map<string, ParkedPod>();
+  // An operation that was withdrawn has stopped nothing.
+  for (const by of operations.filter((each) => outcomeOf(each) !== 'withdrawn')) {
+    const { plan, closed } = by;
     const stopped = allSteps(plan).flatMap((step) =>
       closed && step.node === node && step.does.kind === 'stop' ? step.does.workloads : [],
     );
@@ -40,7 +68,7 @@ export async function listDisabledStaticPods({ store, root, node }: Parts): Prom
       const [placed, aside] = await Promise.all(
         [each.file, each.aside].map(async (file) => pathExists(await root.here(file))),
       );
-      if (placed === false && aside === true) parked.set(each.file, each);
+      if (placed === false && aside === true) parked.set(each.file, { pod: each, by });
     }
   }
   return [...parked.values()];

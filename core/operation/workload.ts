@@ -20,6 +20,8 @@ export const workload = v.variant('by', [
      * Where the manifest is kept while the pod is stopped: on the same file system, outside the kubelet's directory.
      */
     aside: absolutePath,
+    /** Set if an earlier operation has left the manifest at `aside`, because etcd wasn't safe to start. */
+    isHeld: v.optional(v.literal(true)),
     namespace: v.string(),
     /** The mirror pod's name, which includes the node's name. */
     pod: v.string(),
@@ -43,6 +45,10 @@ export const workload = v.variant('by', [
   v.object({ by: v.literal('process'), component: v.string() }),
 ]);
 export type Workload = v.InferOutput<typeof workload>;
+
+export function isHeldPod(each: Workload): boolean {
+  return each.by === 'static-pod' && each.isHeld === true;
+}
 
 const held = `# Written by kubectl etcd while an operation keeps this stopped, and taken away when it is started again: kubectl etcd operation list
 [Unit]

@@ -62,7 +62,11 @@ export function withOperationStashPath(id: string, workload: Workload): Workload
   if (workload.by === 'process') return workload;
   const { configuration } = workload;
   const configured = configuration && { configuration: { ...configuration, aside: own(configuration.aside) } };
-  return { ...workload, ...(workload.by === 'static-pod' ? { aside: own(workload.aside) } : {}), ...configured };
+  return {
+    ...workload,
+    ...(workload.by === 'static-pod' && workload.isHeld !== true ? { aside: own(workload.aside) } : {}),
+    ...configured,
+  };
 }
 
 /** Adds the paths of this operation's folders, which are next to the data directories. */

@@ -6,8 +6,9 @@ import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view
 import { clusterViewFromStates, memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
 import type { Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import { isHeldPod } from '../../core/operation/workload.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { forceNewClusterRefusals } from '../operation/planning.ts';
+import { forceNewClusterRefusals, isEtcd } from '../operation/planning.ts';
 
 export interface KnownNodes {
   /** All nodes that answer. */
@@ -66,7 +67,8 @@ export function isEtcdUp(state: NodeState): boolean {
 export const kubeletDownReasons = ['kubelet-not-running', 'runtime-without-pods'];
 
 /** Whether a kubelet keeps starting this etcd, with or without a plan. */
-export function isRestartedByKubelet({ etcd, obstacles }: NodeState): boolean {
+export function isRestartedByKubelet({ etcd, obstacles, workloads }: NodeState): boolean {
+  if (workloads.filter(isEtcd).some(isHeldPod)) return false;
   return etcd?.host === 'static-pod' && !obstacles.some(({ reason }) => kubeletDownReasons.includes(reason));
 }
 

@@ -1,3 +1,4 @@
+import { isHeldPod } from '../../../core/operation/workload.ts';
 import { findWorkloadStopBlockers } from '../../control/stop-obstacles.ts';
 import type { StepDriver } from './step.ts';
 import { waitForHttp } from './until-serves.ts';
@@ -12,8 +13,9 @@ export const stopWorkloadsStep: StepDriver<'stop'> = {
   },
 
   undo: async ({ workloads, startsAgain, servesAt }, context) => {
-    if (!startsAgain) return;
-    await Promise.all(workloads.map((each) => context.control(each).start(context)));
+    const wereRunning = workloads.filter((each) => !isHeldPod(each));
+    if (!startsAgain || wereRunning.length === 0) return;
+    await Promise.all(wereRunning.map((each) => context.control(each).start(context)));
     if (servesAt !== undefined) await waitForHttp(servesAt, context);
   },
 };

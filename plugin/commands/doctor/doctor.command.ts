@@ -29,6 +29,7 @@ export const doctor = defineCommand({
     degraded: 'warnings; nothing is urgent',
     quorumLost: 'quorum lost',
     refused: '--fix was not confirmed, or stopped before a remedy that loses writes',
+    resumable: '--fix was interrupted during a remedy; run it again',
   },
   run: async (given: CommandHandlerInput<DoctorFlags>) => (await import('./run-doctor.ts')).runDoctor(given),
 });

@@ -89,7 +89,7 @@ function describeSide({ clusterId, holders, members, revision, copies }: MemberG
     .sort();
   return [
     `${holders.join(', ')}: cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}, revision ${revision}`,
-    ...(copies.some(({ log }) => log?.origin === 'restored') ? ['it was restored from a snapshot'] : []),
+    ...(copies.some(({ log }) => log?.origin === 'restored') ? ['it began with a restore or a recovery'] : []),
     ...(shutOut.length === 0 ? [] : [`it has removed ${shutOut.join(', ')}, which exit as long as it runs`]),
   ].join('; ');
 }

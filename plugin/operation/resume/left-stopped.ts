@@ -1,7 +1,6 @@
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import type { StepState } from '../../../core/operation/state.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { isEtcd } from '../planning.ts';
 
 /**
  * Nodes that a rollback leaves stopped, because their planner found it unsafe to start etcd there. Pure.
@@ -30,13 +29,8 @@ export function leftStoppedNote(plan: Plan, node: string): string {
     own.some((does) => does.kind === 'start' && does.etcdFlags?.['force-new-cluster'] === null);
   if (!isForced && !hadNoData)
     return `etcd on ${node} stays stopped: starting it could split the cluster or overwrite writes. To see what to do: kubectl etcd doctor`;
+  const next = `If the others have a quorum: kubectl etcd member rejoin ${node}; if not: kubectl etcd doctor --fix`;
   if (hadNoData)
-    return `${node} had no data before ${plan.id}, so nothing was started there, and its manifests stay outside the kubelet's folder. To copy the others' data to it: kubectl etcd member rejoin ${node}`;
-  const etcd = own.flatMap((does) => (does.kind === 'stop' ? does.workloads : [])).find(isEtcd);
-  // `member start` can't find a manifest that is outside the kubelet's folder.
-  const next =
-    etcd?.by === 'static-pod'
-      ? `On ${node}, remove that flag from ${etcd.aside}, and put the manifest back: ${quotedCommand`mv ${etcd.aside} ${etcd.file}`}`
-      : `To start it without that flag: ${quotedCommand`kubectl etcd member start ${node}`}`;
-  return `etcd on ${node} stays stopped: it has --force-new-cluster, and would expel the other members. ${next}`;
+    return `${node} had no data before ${plan.id}, so nothing was started there, and its manifests stay outside the kubelet's folder. ${next}`;
+  return `etcd on ${node} stays stopped: it has --force-new-cluster, and would expel the other members. To start it without that flag: ${quotedCommand`kubectl etcd member start ${node}`}`;
 }

@@ -1,10 +1,8 @@
 /** Chooses the nodes that a renewal without a quorum renews but doesn't start, and says what to do with them. Pure. */
-import { posix } from 'node:path';
 import { refusalFailure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { findStartHazards, isRestartedByKubelet, nodesUnsafeToRollBack, type StartHazard } from '../start-guard.ts';
-import { restartedWorkloads } from './renew-steps.ts';
 import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
 import type { SecondCluster } from './second-cluster.ts';
 
@@ -32,10 +30,10 @@ export function findLeftStopped(
     if (hazard === undefined) return [];
     // The user has chosen this side over the others, and no unseen member can be harmed.
     if (hazard.kind === 'unfit-data' && second?.isChosen === true && facts.unreached.size === 0) return [];
-    // The kubelet starts it anyway, and a restore needs the manifest in place.
+    // The kubelet starts it anyway.
     if (lacksData(hazard) && !isSeparate && isRestartedByKubelet(nodeState)) return [];
     if (etcd?.host === 'static-pod' && !isRestartedByKubelet(nodeState)) assertKubeletMayStart(renewed, hazard);
-    const note = isSeparate ? rejoinNote(node) : hazardNote(facts.id, renewed, hazard);
+    const note = isSeparate ? rejoinNote(node) : hazardNote(node, hazard);
     return { node, isForGood: unsafe.includes(node), note };
   });
 }
@@ -68,15 +66,7 @@ function rejoinNote(node: string): LeftStopped['note'] {
   };
 }
 
-function hazardNote(id: string, renewed: NodeRenewal, hazard: StartHazard): LeftStopped['note'] {
-  const { name } = renewed.node;
-  const what = `etcd on ${name} stays stopped, because ${hazard.kind === 'no-data' ? 'it has no data' : hazard.why}`;
-  const pods = restartedWorkloads(id, renewed).filter((each) => each.by === 'static-pod');
-  if (pods[0] === undefined || lacksData(hazard)) return { what, next: 'kubectl etcd doctor' };
-  // Only a rejoin finds manifests outside the kubelet's folder.
-  const move = quotedCommand`mv ${pods.map(({ aside }) => aside)} ${posix.dirname(pods[0].file)}`;
-  return {
-    what,
-    next: `only if ${name} has the data that you want to keep, run there: ${move}; then: kubectl etcd doctor`,
-  };
+function hazardNote(node: string, { kind, why }: StartHazard): LeftStopped['note'] {
+  const what = `etcd on ${node} stays stopped, because ${kind === 'no-data' ? 'it has no data' : why}`;
+  return { what, next: 'kubectl etcd doctor' };
 }

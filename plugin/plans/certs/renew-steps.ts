@@ -66,7 +66,7 @@ export function workloadStartSteps(
 }
 
 /** The workloads to restart. The controller-manager and scheduler read their kubeconfigs only at startup. */
-export function restartedWorkloads(id: string, { nodeState, controlPlane }: NodeRenewal): Workload[] {
+function restartedWorkloads(id: string, { nodeState, controlPlane }: NodeRenewal): Workload[] {
   return nodeState.workloads
     .filter((each) => controlPlane !== undefined || !isController(each))
     .map((each) => withOperationStashPath(id, each));

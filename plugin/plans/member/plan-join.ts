@@ -1,9 +1,12 @@
 /** Plans how a member joins on a node, from the checked facts. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import {
   membershipAssumptions,
   nodeUnchangedAssumptions,
+  operationDirectories,
   withPreconditions,
   sameMemberAssumptions,
 } from '../../operation/planning.ts';
@@ -68,7 +71,7 @@ export function planJoin(
       inspection.nodeStates,
     ),
     aftermath: [
-      ...apart.map((what) => ({ what })),
+      ...apart.map((what) => ({ what, next: compareOldDataAdvice(id, may.facts.node) })),
       ...may.aftermath,
       ...(leaving === undefined ? [] : aftermathOf(leaving, isExternal)),
       ...others.flatMap(({ aftermath }) => aftermath),
@@ -179,4 +182,9 @@ function aftermathOf({ node, nodeState }: LeavingMember, isExternal: boolean): N
       next: `to retire the node, run there: kubeadm reset; or: kubectl delete node ${node}`,
     },
   ];
+}
+
+function compareOldDataAdvice(id: string, { name, places }: RejoinCheckResult['facts']['node']): string {
+  const old = formatNodeFileUrl(name, `${operationDirectories(id, places).besideData}/old`);
+  return quotedCommand`see which objects differ: kubectl etcd snapshot diff ${old}; get one back: kubectl etcd snapshot put-back --snapshot ${old} KIND/NAME -n NAMESPACE`;
 }

@@ -4,6 +4,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan, Step } from '../../../core/operation/plan.ts';
+import { isHeldPod } from '../../../core/operation/workload.ts';
 import { isLoopback } from '../../../core/url.ts';
 import {
   withPreconditions,
@@ -58,6 +59,7 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
     graceSeconds: stopGracePeriodSeconds,
     startsAgain: true,
   };
+  const held = own.workloads.filter((each) => isHeldPod(each) && !isEtcd(each));
   const phases = [
     ...ofApiServer('stop-api-server', 'the API server, which has no other etcd', stopApiServer),
     phase('stop-etcd', 'etcd, if it hangs', {
@@ -71,6 +73,11 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
       : [phase('own-data', `give its files back to user ${denied.uid}`, { kind: 'own-data', ...denied })]),
     phase('start-etcd', 'etcd, on its own data', { kind: 'start', workloads, ...edit }),
     ...ofApiServer('start-api-server', 'the API server', { kind: 'start', workloads: apiServers }),
+    ...(held.length === 0
+      ? []
+      : [
+          phase('start-control-plane', 'the pods that were left stopped with etcd', { kind: 'start', workloads: held }),
+        ]),
   ];
   return {
     format: 1,
@@ -93,7 +100,9 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
 function dependentApiServers({ workloads, etcdServers }: NodeState): NodeState['workloads'] {
   const isPod = workloads.some((each) => isEtcd(each) && each.by === 'static-pod');
   const servers = etcdServers?.list.split(',') ?? [];
-  return isPod && servers.length === 1 && servers.every(isLoopback) ? workloads.filter(isApiServer) : [];
+  return isPod && servers.length === 1 && servers.every(isLoopback)
+    ? workloads.filter((each) => isApiServer(each) && !isHeldPod(each))
+    : [];
 }
 
 function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etcdFlagsFixed }: NodeState): Failure[] {

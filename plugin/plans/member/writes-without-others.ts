@@ -55,6 +55,6 @@ export function assertFencedDataIsKept(
     node,
     what: 'its old data may have writes that the cluster lacks',
     why: diverged ? describeDivergedWrites(node, diverged) : 'the cluster was rebuilt without reading that data',
-    next: quotedCommand`to set that data aside: kubectl etcd member rejoin ${node} --allow-data-loss`,
+    next: quotedCommand`to set that data aside, where you can still get objects from it: kubectl etcd member rejoin ${node} --allow-data-loss`,
   });
 }

@@ -24,6 +24,7 @@ test("inspecting a node's second etcd doesn't report the main etcd's API server 
     operations: {
       root: host.root,
       node: 'cp1',
+      heldPods: () => Promise.resolve([]),
       fenceKeeper: { fence: { operation: 'r-1' } },
       store: {
         open: () => Promise.resolve(undefined),

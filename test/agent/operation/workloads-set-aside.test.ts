@@ -3,7 +3,11 @@
  * file system.
  */
 import { describe, expect, test } from '@jest/globals';
-import { listDisabledStaticPods, explainMissingEtcd } from '../../../agent/operation/workloads-set-aside.ts';
+import {
+  listDisabledStaticPods,
+  listHeldPods,
+  explainMissingEtcd,
+} from '../../../agent/operation/workloads-set-aside.ts';
 import type { StoredOperation } from '../../../core/operation/messages.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -91,4 +95,22 @@ describe('when a node has no etcd manifest', () => {
   test("doesn't suggest putting the manifest back if the member was removed", async () => {
     expect(await next('done')).toBe('where is it?');
   });
+});
+
+test.each<[what: string, isHeld: boolean, newestFirst: Record<string, 'done' | 'rolled-back' | 'withdrawn'>]>([
+  ['a rollback', true, { 'v-23456': 'rolled-back' }],
+  ['a renewal', true, { 'c-23456': 'done' }],
+  ['a removal', false, { 'm-23456': 'done' }],
+  ['a removal after a rollback', false, { 'm-34567': 'done', 'v-23456': 'rolled-back' }],
+  ['a rollback before a withdrawn restore', true, { 'r-34567': 'withdrawn', 'v-23456': 'rolled-back' }],
+])('the next repair includes a pod that %s left stopped: %s', async (_, isHeld, outcomes) => {
+  await using host = await scratchRoot(
+    Object.fromEntries(Object.keys(outcomes).map((id) => [aside(id), 'a manifest'])),
+  );
+  const operations = Object.entries(outcomes).map(([id, outcome]): StoredOperation => ({
+    ...operation(id),
+    journal: [{ event: 'closed', outcome, at: '2026-11-27T08:01:00.000Z', by: 'root' }],
+  }));
+  const held = await listHeldPods({ store: { all: () => Promise.resolve(operations) }, root: host.root, node: 'cp3' });
+  expect(held).toMatchObject(isHeld ? [{ isHeld, file: manifest }] : []);
 });

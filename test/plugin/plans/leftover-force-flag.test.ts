@@ -56,7 +56,7 @@ describe.each([
   });
 
   test.each<[Workload, RegExp]>([
-    [podOf('etcd', 'cp1'), /remove that flag from (\S+), .*: mv \1 \/etc\/kubernetes\/manifests\/etcd.yaml$/],
+    [podOf('etcd', 'cp1'), /: kubectl etcd member start cp1$/],
     [{ by: 'process', component: 'etcd' }, /: kubectl etcd member start cp1$/],
   ])('leaves etcd stopped in a rollback, which puts the flag back (%#)', (workload, advice) => {
     const made = plan(withFlagOnFirst(workload));

@@ -1,4 +1,5 @@
 /** Names the first broken link on each node: disk, runtime, kubelet, etcd's manifest, API server, and what follows. */
+import { isHeldPod } from '../../../../core/operation/workload.ts';
 import { isComponentHealthy, type Component } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import {
@@ -14,7 +15,8 @@ import type { Finding, Findings, Rule } from '../../finding.ts';
 import { repairArgs, componentRepairAdvice } from './steps.ts';
 
 /** Leaves out what follows from a lost address or an expired certificate, because other rules have the cure for those. */
-export function findBrokenComponents({ chain, details }: ReachableNode, inspection: Inspection): Component[] {
+export function findBrokenComponents(node: ReachableNode, inspection: Inspection): Component[] {
+  const { chain, details } = node;
   if (chain === undefined || details.lostAddresses?.isListenedOn === true) return [];
   const hasExpired = [...details.certificates, ...(details.controlPlane ?? [])].some(
     ({ role, facts }) => !role.endsWith('admin.conf') && facts !== undefined && facts.notAfter < details.answeredAt,
@@ -22,9 +24,11 @@ export function findBrokenComponents({ chain, details }: ReachableNode, inspecti
   const { quorum, main } = deriveClusterFacts(inspection);
   const isMember = details.member !== undefined && main?.nodes.includes(details.node) === true;
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
-  return rootCauseComponents(chain, hasEtcd).filter(
-    ({ state, faults }) => !hasExpired || faults.length > 0 || state === 'stopped',
-  );
+  // The repair of the member puts back the manifests that we have left aside with etcd's.
+  const held = (node.state?.workloads ?? []).filter(isHeldPod).map(({ component }) => component);
+  return rootCauseComponents(chain, hasEtcd)
+    .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))
+    .filter(({ state, faults }) => !hasExpired || faults.length > 0 || state === 'stopped');
 }
 
 /** The link that keeps this node's etcd from starting. */
