@@ -65,13 +65,16 @@ export async function findFilesWithAddresses(
     ...(isLocalMode ? [] : await filesOfNode({ root, node })).map((path) => ({ path, kind: 'node' }) as const),
     ...(isLocalMode ? [] : foreignFiles).map((path) => ({ path, kind: 'foreign' }) as const),
   ];
+  const heldAt = new Map(
+    workloads.flatMap((each) => (each.by === 'static-pod' && each.isHeld === true ? [[each.file, each.aside]] : [])),
+  );
   const files: AddressesReply['files'] = [];
   const seen = new Set<string>();
   for (const { path, kind } of candidates) {
     const real = await root.canonical(path);
     if (seen.has(real)) continue;
     seen.add(real);
-    const text = (await root.readTextIfThere(path)) ?? '';
+    const text = (await root.readTextIfThere(heldAt.get(path) ?? path)) ?? '';
     const named = addresses.filter((address) => mentionsAddress(text, address));
     if (named.length > 0) files.push({ path, kind, addresses: named });
   }

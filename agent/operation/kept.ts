@@ -12,6 +12,7 @@ import { pathExists, pathSizeBytes } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { outcomeOf, retainedDataPathsOf } from './kept-places.ts';
 import type { NodeOperationContext } from './node-operations.ts';
+import { isRenewal } from './workloads-set-aside.ts';
 
 type Kept = RetainedDataReply['kept'][number];
 
@@ -115,7 +116,7 @@ export async function deleteRetainedData(
   const deleted: Kept[] = [];
   const needed: Failure[] = [];
   for (const each of doomed) {
-    const why = whyNeeded(outcomes.get(each.operation));
+    const why = whyNeeded(each.operation, outcomes.get(each.operation));
     const own = store.folderOf(each.operation);
     const here = each.path.startsWith(own) ? each.path : await root.here(each.path);
     const holds = served === undefined ? undefined : await whyNewer(here, clusters.get(each.operation), served);
@@ -132,14 +133,12 @@ export async function deleteRetainedData(
   return { deleted, needed };
 }
 
-/**
- * Why old data may be the only copy: the operation was abandoned halfway, or rolled back on a node that had no data.
- */
-function whyNeeded(outcome: OperationOutcome | undefined): string | undefined {
+/** Why the files that an operation has set aside may be the only copies. */
+function whyNeeded(id: string, outcome: OperationOutcome | undefined): string | undefined {
   if (outcome === 'abandoned') return 'was abandoned halfway here';
   if (outcome === 'rolled-back')
     return 'was rolled back, and a rollback leaves etcd stopped on a node that had no data or was fenced';
-  return undefined;
+  return isRenewal(id) ? 'is a renewal, which leaves a node stopped if its etcd is not safe to start' : undefined;
 }
 
 /**

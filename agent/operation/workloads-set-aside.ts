@@ -35,13 +35,25 @@ export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts
  */
 export async function listHeldPods({ store, root, node }: Parts): Promise<Workload[]> {
   const holds = (id: string, outcome: string | undefined) =>
-    outcome === 'rolled-back' || (outcome === 'done' && id.startsWith(`${operationKinds['certs-renew'].letter}-`));
+    outcome === 'rolled-back' || (outcome === 'done' && isRenewal(id));
   // Read the whole history only if needed. A later operation may have started the pod, or stopped it for good.
   const holding = await store.all(({ id, outcome }) => holds(id, outcome));
   if ((await findParkedPods(holding, { root, node })).length === 0) return [];
-  return (await findParkedPods(await store.all(), { root, node }))
-    .filter(({ by }) => holds(by.plan.id, outcomeOf(by)))
+  const all = await store.all();
+  // A start that edits the manifest leaves the original behind.
+  const wasStartedSince = ({ pod, by }: ParkedPod) =>
+    all
+      .slice(0, all.indexOf(by))
+      .flatMap((later) => (outcomeOf(later) === 'done' ? allSteps(later.plan) : []))
+      .flatMap((step) => (step.node === node && step.does.kind === 'start' ? step.does.workloads : []))
+      .some((each) => each.by === 'static-pod' && each.file === pod.file);
+  return (await findParkedPods(all, { root, node }))
+    .filter((parked) => holds(parked.by.plan.id, outcomeOf(parked.by)) && !wasStartedSince(parked))
     .map(({ pod }) => ({ ...pod, isHeld: true }));
+}
+
+export function isRenewal(id: string): boolean {
+  return id.startsWith(`${operationKinds['certs-renew'].letter}-`);
 }
 
 /** Manifests that finished operations have moved aside, and that nobody has put back or replaced. */

@@ -1,6 +1,6 @@
 /** The steps that renew one node. Pure. */
 import type { Step } from '../../../core/operation/plan.ts';
-import type { Workload } from '../../../core/operation/workload.ts';
+import { isHeldPod, type Workload } from '../../../core/operation/workload.ts';
 import { isApiServer, isEtcd, withOperationStashPath } from '../../operation/planning.ts';
 import type { NodeRenewal } from './renewed-nodes.ts';
 
@@ -68,7 +68,7 @@ export function workloadStartSteps(
 /** The workloads to restart. The controller-manager and scheduler read their kubeconfigs only at startup. */
 function restartedWorkloads(id: string, { nodeState, controlPlane }: NodeRenewal): Workload[] {
   return nodeState.workloads
-    .filter((each) => controlPlane !== undefined || !isController(each))
+    .filter((each) => controlPlane !== undefined || !isController(each) || isHeldPod(each))
     .map((each) => withOperationStashPath(id, each));
 }
 
