@@ -211,6 +211,16 @@ describe('deleting the data that operations have kept', () => {
   });
 });
 
+test('keeps the manifest of a node that a renewal left stopped', async () => {
+  const renewal = planNumber('c-3333');
+  const closed = { event: 'closed', at: renewal.createdAt, outcome: 'done', by: 'root' } as const;
+  await operations.store.append(two.id, closed);
+  await operations.store.takeUp(renewal);
+  await operations.store.append(renewal.id, closed);
+  left(renewal, 'manifest');
+  expect(await deleteRetainedData(operations, [renewal.id])).toMatchObject({ deleted: [], needed: [{}] });
+});
+
 describe('deleting kept data after a rollback', () => {
   beforeEach(() =>
     operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'rolled-back', by: 'anna' }),

@@ -3,6 +3,7 @@
  * file system.
  */
 import { describe, expect, test } from '@jest/globals';
+import { findFilesWithAddresses } from '../../../agent/inspect/addresses.ts';
 import {
   listDisabledStaticPods,
   listHeldPods,
@@ -113,4 +114,28 @@ test.each<[what: string, isHeld: boolean, newestFirst: Record<string, 'done' | '
   }));
   const held = await listHeldPods({ store: { all: () => Promise.resolve(operations) }, root: host.root, node: 'cp3' });
   expect(held).toMatchObject(isHeld ? [{ isHeld, file: manifest }] : []);
+});
+
+describe('a pod that a rollback left stopped', () => {
+  const closed = { event: 'closed', at: '2026-11-27T08:01:00.000Z', by: 'root' } as const;
+  const rollback: StoredOperation = { ...operation('v-23456'), journal: [{ ...closed, outcome: 'rolled-back' }] };
+  const files = { [aside('v-23456')]: '--listen-peer-urls=https://127.0.0.13:2380' };
+
+  test('is no longer held once a rejoin has started it', async () => {
+    await using host = await scratchRoot(files);
+    const phases = [createPhase('start', '', [{ node: 'cp3', does: { kind: 'start', workloads: [etcd] } }])];
+    const plan = { ...rollback.plan, id: 'j-34567', phases };
+    const rejoin: StoredOperation = { plan, closed: true, journal: [{ ...closed, outcome: 'done' }] };
+    const store = { all: () => Promise.resolve([rejoin, rollback]) };
+    expect(await listHeldPods({ store, root: host.root, node: 'cp3' })).toEqual([]);
+  });
+
+  test('has its manifest searched for old addresses', async () => {
+    await using host = await scratchRoot(files);
+    const on = { root: host.root, node: 'cp3' };
+    const workloads = await listHeldPods({ ...on, store: { all: () => Promise.resolve([rollback]) } });
+    expect(await findFilesWithAddresses(['127.0.0.13'], { workloads }, on)).toMatchObject({
+      files: [{ path: manifest }],
+    });
+  });
 });
