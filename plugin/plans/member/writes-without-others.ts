@@ -46,15 +46,17 @@ export function assertFencedDataIsKept(
   const { node, raft, places } = nodeState;
   if (places?.hasMember === false) return;
   const steps = fencing && allSteps(fencing).map(({ does }) => does);
-  const wasRebuilt = steps?.some(({ kind }) => kind === 'exchange' || kind === 'force-new-cluster') ?? true;
+  // A rejoin that is rolled back fences the node again under its own ID, which hides the original reason.
+  const mayBeRebuilt =
+    steps?.some(({ kind }) => ['exchange', 'force-new-cluster', 'lift-fence'].includes(kind)) ?? true;
   const wasCompared = steps?.some((does) => does.kind === 'force-new-cluster' && does.clusterId === raft?.clusterId);
   const diverged = fencing && findDivergedWrites(nodeState, fencing);
-  if (!wasRebuilt || (wasCompared === true && diverged === undefined)) return;
+  if (!mayBeRebuilt || (wasCompared === true && diverged === undefined)) return;
   throw refusalFailure({
     reason: 'would-lose-writes',
     node,
     what: 'its old data may have writes that the cluster lacks',
-    why: diverged ? describeDivergedWrites(node, diverged) : 'the cluster was rebuilt without reading that data',
+    why: diverged ? describeDivergedWrites(node, diverged) : 'that data was never compared with the cluster',
     next: quotedCommand`to set that data aside, where you can still get objects from it: kubectl etcd member rejoin ${node} --allow-data-loss`,
   });
 }

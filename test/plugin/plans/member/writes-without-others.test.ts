@@ -1,4 +1,5 @@
 import { describe, expect, test } from '@jest/globals';
+import { createPhase } from '../../../../plugin/operation/plan-parts.ts';
 import {
   assertFencedDataIsKept,
   findDivergedWrites,
@@ -65,6 +66,11 @@ describe("a fenced node's data", () => {
   test.each([
     ['it was ahead of the survivor', ahead, recovery],
     ['it is from another cluster', { ...behind, clusterId: 'dead' }, recovery],
+    [
+      'a rejoin was rolled back',
+      ahead,
+      { ...recovery, phases: [createPhase('lift', '', [{ node: 'cp2', does: { kind: 'lift-fence', by: 'root' } }])] },
+    ],
     ['no node has the plan that fenced it', behind, undefined],
   ])('needs consent if %s', (_, raft, plan) => {
     expect(check(raft, plan)).toThrow('its old data may have writes that the cluster lacks');
