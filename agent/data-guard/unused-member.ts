@@ -22,6 +22,7 @@ export async function isUnusedMemberFolder(member: string, log: WalFolder): Prom
   return (await isDatabaseEmpty(join(member, 'snap/db'))) && (await isLogEmpty(log));
 }
 
+/** @throws if `folder` is a file, which must not count as empty. */
 async function filesIn(folder: string): Promise<string[]> {
   try {
     return await readdir(folder);

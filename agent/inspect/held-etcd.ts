@@ -3,7 +3,7 @@ import { readManifests, withStoppedManifests } from '../runtime/manifest-directo
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
 import type { InspectionDependencies } from './inspect-node.ts';
 
-/** Makes an inspection see an etcd whose manifest we have left aside as stopped, instead of as missing. */
+/** Reports etcd as stopped rather than missing if one of our operations moved its manifest aside. */
 export async function withHeldEtcd(parts: InspectionDependencies): Promise<InspectionDependencies> {
   const { etcd, operations } = parts;
   const found = await catchFailure(etcd.find());

@@ -36,7 +36,7 @@ export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts
 export async function listHeldPods({ store, root, node }: Parts): Promise<Workload[]> {
   const holds = (id: string, outcome: string | undefined) =>
     outcome === 'rolled-back' || (outcome === 'done' && isRenewal(id));
-  // Read the whole history only if needed. A later operation may have started the pod, or stopped it for good.
+  // Check these operations first, because reading the whole history is slow.
   const holding = await store.all(({ id, outcome }) => holds(id, outcome));
   if ((await findParkedPods(holding, { root, node })).length === 0) return [];
   const all = await store.all();

@@ -61,7 +61,7 @@ function isInLog(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
 }
 
 /**
- * Whether `later` could lead `copy`, although it lacks writes that `copy` has committed. Raft rules
+ * Whether `later` could become the leader, although it lacks writes that `copy` has committed. Raft rules
  * that out, unless most disks were reset to an earlier state.
  */
 export function wouldOverwrite(later: MemberDataCopy, copy: MemberDataCopy): boolean {
@@ -81,7 +81,7 @@ function hasReusedTerm(log: WalSummary, own: WalSummary, upTo: Write): boolean {
     .some((start) => log.termStarts?.some((other) => other.term === start.term && differs(start, other)));
 }
 
-/** For a database whose log is gone or cut short: whether `kept` has a later term in place of its last entry. */
+/** For a database whose log is gone or cut short: whether a later term in `kept` replaced its last applied entry. */
 function hasReplacedAppliedEntry(kept: MemberDataCopy, copy: MemberDataCopy): boolean {
   const { appliedIndex = 0, appliedTerm = 0, lastEntry } = copy;
   // A restore makes up a position in term 1.

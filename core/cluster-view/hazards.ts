@@ -68,7 +68,7 @@ export function findUnreplicatedWrites(
   const [best] = kept;
   const { index = 0 } = copy.log?.lastCommittedWrite ?? {};
   const reachesBack = ({ log }: NodeDataCopy) => index >= (log?.from ?? Infinity);
-  // A log that begins after the write can't overrule one that shows that the write is missing.
+  // If one log proves that the write is missing, ignore logs that don't go back far enough to tell.
   const isShownMissing = kept.some((each) => wouldOverwrite(each, copy));
   const isKept = (each: NodeDataCopy) =>
     (each.node === copy.node && each.folder === copy.folder) ||

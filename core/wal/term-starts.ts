@@ -9,7 +9,7 @@ export function requestChecksum(request: Uint8Array): number {
   return crc32(request.subarray(0, requestIdBytes));
 }
 
-/** Collects how each term began. Skips a term whose beginning was purged, damaged or replaced by a raft snapshot. */
+/** Records the start of each term. Skips a term whose first entry was purged, damaged or replaced by a raft snapshot. */
 export class TermStarts {
   readonly found: TermStart[] = [];
   readonly #mostTerms: number;

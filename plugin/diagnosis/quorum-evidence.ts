@@ -108,7 +108,7 @@ export function canRegainQuorum(inspection: Inspection): boolean {
   return returning.length >= needed && !isBehind && !hasDiverged && !view.others.some(hasMajority);
 }
 
-/** Data of this cluster with writes that `kept` lacks. It may have lost its log, or its member list. */
+/** Finds a copy with writes that `kept` lacks, even if the copy has lost its log or its member list. */
 export function findCopyAheadOf(kept: readonly NodeDataCopy[], { main, view }: ClusterFacts): NodeDataCopy | undefined {
   const unplaced = view.stopped
     .flatMap(({ members, copies }) => (members.length === 0 ? copies : []))

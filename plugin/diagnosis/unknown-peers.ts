@@ -1,4 +1,4 @@
-/** Finds the machines that only --initial-cluster still knows of. Pure. */
+/** Finds machines that appear only in --initial-cluster. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode } from '../inspect/facts.ts';
 

@@ -94,7 +94,7 @@ function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | 
   const { places, noRaft } = state ?? {};
   if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
   if (noRaft !== undefined && damage.has(noRaft.reason)) return { ailment: 'data-damaged', text: noRaft.what };
-  // An etcd that starts on a wiped disk exits before it has an entry of any leader, whose terms begin at 2. If it still
+  // An etcd that starts on a wiped disk exits before it gets any entry from a leader (term 2 or later). If it still
   // runs, it may be receiving the leader's database.
   const { own } = data ?? {};
   if (

@@ -66,7 +66,7 @@ export function isEtcdUp(state: NodeState): boolean {
 /** The obstacles that a node reports while its kubelet is down. */
 export const kubeletDownReasons = ['kubelet-not-running', 'runtime-without-pods'];
 
-/** Whether a kubelet keeps starting this etcd, with or without a plan. */
+/** Whether the kubelet is already restarting this etcd by itself. */
 export function isRestartedByKubelet({ etcd, obstacles, workloads }: NodeState): boolean {
   if (workloads.filter(isEtcd).some(isHeldPod)) return false;
   return etcd?.host === 'static-pod' && !obstacles.some(({ reason }) => kubeletDownReasons.includes(reason));

@@ -188,7 +188,7 @@ function titleOf({ kind, leaving }: JoinSpec, node: string, cluster: string): st
 /**
  * Warns about writes that a node accepted while cut off from the cluster, before a recovery fenced it. Those writes are
  * set aside with the node's old data.
- * @throws {Failure} if doctor runs this as a remedy that loses nothing, and it may lose something.
+ * @throws {Failure} if doctor proposed this as lossless, but writes may be lost.
  */
 async function writtenWithoutOthers(
   reach: ClusterConnection,

@@ -48,7 +48,7 @@ export const revisionsDifferRule: Rule = (inspection) => {
   });
 };
 
-/** Whether a joining node would copy a leader whose data is in doubt, and so give that data a majority. */
+/** Whether a joining node would copy the leader's suspect data, which could then outvote the correct data. */
 export function wouldCopyDoubtfulData(node: string, inspection: Inspection): boolean {
   const leader = deriveClusterFacts(inspection).members.find(({ id, status }) => status?.leader === id)?.node ?? '';
   return [dataHashMismatchRule(inspection), revisionsDifferRule(inspection)]

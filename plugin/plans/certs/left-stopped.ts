@@ -50,7 +50,7 @@ function assertKubeletMayStart({ nodeState: { node, obstacles } }: NodeRenewal, 
   throw refusalFailure({
     reason: 'member-not-startable',
     node,
-    what: 'the renewed kubelet would start etcd, which is not safe',
+    what: 'restarting the kubelet would also start etcd, which is not safe',
     why,
     next:
       kind === 'unmounted'

@@ -28,7 +28,7 @@ export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInpu
   const real = cluster ?? rivals.find(({ holders }) => only !== undefined && holders.includes(only));
   if (real === undefined) {
     if (verdict !== 'divided' || rivals.length < 2 || only !== undefined) return undefined;
-    // The start guard leaves every side stopped, which takes nothing away if none runs.
+    // The start guard leaves every side stopped, which is harmless if nothing is running.
     if (!nodeStates.some(isEtcdUp)) return undefined;
     throw refusalFailure({
       reason: 'two-clusters',

@@ -35,7 +35,7 @@ export function describeDivergedWrites(node: string, { entries, revision, recove
 }
 
 /**
- * Checks that the cluster has every write of a fenced node. Whoever declared the node dead didn't expect its data back.
+ * Checks that the cluster has all of a fenced node's writes. Declaring a node dead isn't consent to discard them later.
  * @param fencing the plan that left the node out, if any node still has it.
  * @throws {Failure} `would-lose-writes`, exit code 5, unless that can be shown.
  */
@@ -57,6 +57,6 @@ export function assertFencedDataIsKept(
     node,
     what: 'its old data may have writes that the cluster lacks',
     why: diverged ? describeDivergedWrites(node, diverged) : 'that data was never compared with the cluster',
-    next: quotedCommand`to set that data aside, where you can still get objects from it: kubectl etcd member rejoin ${node} --allow-data-loss`,
+    next: quotedCommand`to rejoin anyway, keeping the old data on the node: kubectl etcd member rejoin ${node} --allow-data-loss`,
   });
 }

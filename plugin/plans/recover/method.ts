@@ -26,7 +26,7 @@ export function dropsWrites({ here }: RecoveryInput): boolean {
   return here.some(({ data }) => data?.writes === 'dropped');
 }
 
-/** --force-new-cluster removes only the members that the log knows, and the database may list more. */
+/** --force-new-cluster removes only the members that are in the log, and the database may list more. */
 export function listsRemovedMembers({ nodeState }: RecoveryInput['survivor']): boolean {
   return nodeState.data?.own?.hasGhostMembers === true;
 }

@@ -124,7 +124,7 @@ export function whyLogMayBeIncomplete(
     .filter((each) => each !== state)
     .map((each) => ({ state: each, log: logOf(each, memberCount) }));
   const kept = state?.data?.own;
-  // A forced member that took no write has left this history, but has nothing to add to it.
+  // Ignore a forced member that has accepted no writes of its own.
   const addsNothing = (copy?: MemberDataCopy) => kept && copy?.log?.forcedAt !== undefined && isDataSubset(copy, kept);
   const parted = current.filter(({ data }) => haveParted(kept, data?.own) && addsNothing(data?.own) !== true);
   if (parted.length > 0)

@@ -149,7 +149,7 @@ test.each([
   expect(isDataSubset(copy('n1', { 2: 90 }, { ...withoutLog, appliedTerm, appliedIndex }), elected)).toBe(expected);
 });
 
-test('a log that begins after a write does not hide that another log lacks the write', () => {
+test('reports a missing write even if one log is too short to show it', () => {
   const kept = [cluster, copy('n3', { 3: 200 }, {}, { from: 180 })].map((each) => ({ ...each, node: 'kept' }));
   expect(findUnreplicatedWrites({ ...copy('n1', { 2: 150 }), node: 'n1' }, kept)).toMatchObject({ isAhead: true });
 });

@@ -37,7 +37,7 @@ test.each([
   );
 });
 
-test('forgets uncommitted terms at a raft snapshot', () => {
+test('discards uncommitted terms when a raft snapshot arrives', () => {
   const starts = read('2.4a 3.5 4.6');
   starts.interrupt(5);
   starts.take({ term: 4, index: 91 }, Buffer.from('b'), { term: 4, index: 90 });

@@ -93,7 +93,7 @@ test('member start is refused while a separate cluster serves', () => {
 test.each<[string, Node[], string]>([
   ['one cluster', intact, 'certs renew cp1'],
   ['two clusters', divided, 'certs renew'],
-])('doctor names the node to renew only if that chooses no side: %s', (_, nodes, command) => {
+])('doctor renews a single node only if that does not pick one of several clusters: %s', (_, nodes, command) => {
   const expired = certificates(certificate('etcd-peer', { notAfter: inDays(-1) }));
   const broken = nodes.map((each, at) =>
     at === 0 ? { ...each, seen: { ...each.seen, certificates: expired } } : each,

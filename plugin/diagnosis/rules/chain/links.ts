@@ -24,7 +24,7 @@ export function findBrokenComponents(node: ReachableNode, inspection: Inspection
   const { quorum, main } = deriveClusterFacts(inspection);
   const isMember = details.member !== undefined && main?.nodes.includes(details.node) === true;
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
-  // The repair of the member puts back the manifests that we have left aside with etcd's.
+  // Skip held pods: repairing the member puts their manifests back.
   const held = (node.state?.workloads ?? []).filter(isHeldPod).map(({ component }) => component);
   return rootCauseComponents(chain, hasEtcd)
     .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))

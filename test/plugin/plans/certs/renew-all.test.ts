@@ -242,7 +242,7 @@ async function planWithoutData(more: Partial<NodeState> = {}): Promise<Plan> {
   });
 }
 
-test('stops an etcd without data for good before it revives the kubelet', async () => {
+test('keeps an empty etcd stopped when it restarts the kubelet', async () => {
   const { phases } = await planWithoutData();
   expect(phases.map(({ name }) => name)).toEqual(['prepare', 'keep-stopped', 'kubelets', 'exchange']);
   expect(phases[1]?.steps).toMatchObject([{ does: { workloads: [{ component: 'etcd' }], startsAgain: false } }]);
@@ -255,5 +255,5 @@ test.each<[string, Partial<NodeState>]>([
   ],
   ["an empty etcd can't be stopped", { obstacles: [{ reason: 'runtime-without-pods', what: 'no pods', exit: 1 }] }],
 ])('refuses to revive the kubelet if %s', async (_, state) => {
-  await expect(planWithoutData(state)).rejects.toThrow(/the renewed kubelet would start etcd/);
+  await expect(planWithoutData(state)).rejects.toThrow(/restarting the kubelet would also start etcd/);
 });
