@@ -3,6 +3,7 @@ import { join, posix } from 'node:path';
 import { readSummary, type SnapshotSummary } from '../../core/database/summary.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
 import type { RetainedDataReply, NodeState } from '../../core/operation/messages.ts';
@@ -12,7 +13,6 @@ import { pathExists, pathSizeBytes } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { outcomeOf, retainedDataPathsOf } from './kept-places.ts';
 import type { NodeOperationContext } from './node-operations.ts';
-import { isRenewal } from './workloads-set-aside.ts';
 
 type Kept = RetainedDataReply['kept'][number];
 
@@ -138,7 +138,9 @@ function whyNeeded(id: string, outcome: OperationOutcome | undefined): string | 
   if (outcome === 'abandoned') return 'was abandoned halfway here';
   if (outcome === 'rolled-back')
     return 'was rolled back, and a rollback leaves etcd stopped on a node that had no data or was fenced';
-  return isRenewal(id) ? 'is a renewal, which leaves a node stopped if its etcd is not safe to start' : undefined;
+  return isOperationIdOfKind('certs-renew', id)
+    ? 'is a renewal, which leaves a node stopped if its etcd is not safe to start'
+    : undefined;
 }
 
 /**

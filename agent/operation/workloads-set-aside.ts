@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import { operationKinds } from '../../core/operation/kinds.ts';
+import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { NodeState, StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
@@ -35,7 +35,7 @@ export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts
  */
 export async function listHeldPods({ store, root, node }: Parts): Promise<Workload[]> {
   const holds = (id: string, outcome: string | undefined) =>
-    outcome === 'rolled-back' || (outcome === 'done' && isRenewal(id));
+    outcome === 'rolled-back' || (outcome === 'done' && isOperationIdOfKind('certs-renew', id));
   // Check these operations first, because reading the whole history is slow.
   const holding = await store.all(({ id, outcome }) => holds(id, outcome));
   if ((await findParkedPods(holding, { root, node })).length === 0) return [];
@@ -50,10 +50,6 @@ export async function listHeldPods({ store, root, node }: Parts): Promise<Worklo
   return (await findParkedPods(all, { root, node }))
     .filter((parked) => holds(parked.by.plan.id, outcomeOf(parked.by)) && !wasStartedSince(parked))
     .map(({ pod }) => ({ ...pod, isHeld: true }));
-}
-
-export function isRenewal(id: string): boolean {
-  return id.startsWith(`${operationKinds['certs-renew'].letter}-`);
 }
 
 /** Manifests that finished operations have moved aside, and that nobody has put back or replaced. */

@@ -25,3 +25,7 @@ export const operationKinds = {
   // A defragmentation has nothing to undo.
   defrag: { letter: 'd', purpose: 'the defragmentation', done: 'Defragmented', finalOnce: 'removed' },
 } satisfies Readonly<Record<string, OperationKind>>;
+
+export function isOperationIdOfKind(kind: keyof typeof operationKinds, id: string): boolean {
+  return id.startsWith(`${operationKinds[kind].letter}-`);
+}

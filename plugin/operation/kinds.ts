@@ -48,7 +48,3 @@ export function newOperationId(kind: Plan['kind']): string {
   const letters = Array.from({ length: 5 }, () => idLetters[randomInt(idLetters.length)]).join('');
   return `${operationKinds[kind].letter}-${letters}`;
 }
-
-export function isOperationIdOfKind(kind: Plan['kind'], id: string): boolean {
-  return id.startsWith(`${operationKinds[kind].letter}-`);
-}

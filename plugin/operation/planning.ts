@@ -9,7 +9,8 @@ export {
   deadNodeAssumptions,
   type PresumedDeadNode,
 } from './assumptions.ts';
-export { isOperationIdOfKind, newOperationId } from './kinds.ts';
+export { isOperationIdOfKind } from '../../core/operation/kinds.ts';
+export { newOperationId } from './kinds.ts';
 export { renderPhaseTable } from './phase-table.ts';
 export {
   stopGracePeriodSeconds,
