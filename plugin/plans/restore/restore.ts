@@ -4,7 +4,7 @@ export { collectUnverifiedMemberLists } from './member-hints.ts';
 export { missingApiServerWarnings } from './no-api-server.ts';
 export { planRestore, type RestorePlanInput } from './plan-restore.ts';
 export { stepsOnEachNode, workloadsWithStashPaths, type RestorableNode } from './ready-node.ts';
-export { restoreWarnings } from './risks.ts';
+export { restoreWarnings, uncomparedDataWarnings } from './risks.ts';
 export {
   snapshotOriginWarning,
   needsClusterIdentifiers,

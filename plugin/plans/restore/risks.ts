@@ -1,4 +1,11 @@
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import {
+  findUnreplicatedWrites,
+  listMemberDataCopies,
+  dataOfServingMembers,
+} from '../../../core/cluster-view/hazards.ts';
+import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
 import type { RestorableNode } from './ready-node.ts';
@@ -19,4 +26,21 @@ export function restoreWarnings(
       stateBytes: sizeBytes + places.usedBytes,
     }),
   ]);
+}
+
+/**
+ * The plan compares the snapshot with one member. After a repair by hand, other nodes may have writes of their own.
+ * @param compared the node of that member.
+ */
+export function uncomparedDataWarnings(nodeStates: readonly NodeState[], compared: string): string[] {
+  const view = clusterViewFromStates(nodeStates);
+  const copies = listMemberDataCopies(view);
+  const kept = copies.filter(({ node }) => node === compared);
+  // Members that serve together differ only because they aren't read at the same moment.
+  const serving = dataOfServingMembers(view, memberGroupOfNode(compared, view)).map(({ node }) => node);
+  const inStep = serving.includes(compared) ? serving : [];
+  return copies
+    .filter(({ node }) => !inStep.includes(node))
+    .flatMap((copy) => findUnreplicatedWrites(copy, kept) ?? [])
+    .map(({ text }) => `the snapshot was compared only with ${compared}; the restore may also lose ${text}`);
 }

@@ -33,6 +33,7 @@ import {
   restoreWarnings,
   identifySnapshotCluster,
   missingApiServerWarnings,
+  uncomparedDataWarnings,
   type RestorableNode,
 } from '../../plans/restore/restore.ts';
 import { assertCanConfirm } from '../../report/ask.ts';
@@ -203,15 +204,17 @@ async function inspectAndPlan({
   const memberCount = nodes.length + leftOut.length;
   const losesNothing = hasAllAcknowledgedWrites(snapshot.manifest?.salvaged, { nodeStates, memberCount, salvagedNode });
   const doubt = snapshotOriginWarning(identities);
+  progress.wait('comparing with the current data');
+  const lost = await computeDataLoss(checked, { reach, nodes, keys, signal });
+  const replaced = nodes.map(({ nodeState }) => nodeState).filter(({ node }) => node !== salvagedNode);
   const warnings = [
     ...(doubt === undefined ? [] : [doubt]),
     ...(losesNothing ? [] : ofBump),
     ...missing.map(({ what, next }) => `${what}; ${next}`),
     ...restoreWarnings(nodes, snapshot),
+    ...(losesNothing || lost.live === null ? [] : uncomparedDataWarnings(replaced, lost.live.node)),
   ];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
-  progress.wait('comparing with the current data');
-  const lost = await computeDataLoss(checked, { reach, nodes, keys, signal });
   const first = firstNode(onNode?.node.name ?? reach.fromNode, nodes);
   const plan = planRestore({
     id: newOperationId('restore'),

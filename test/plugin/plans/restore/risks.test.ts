@@ -1,6 +1,7 @@
 /** Warnings about risks that don't block a restore. */
 import { expect, test } from '@jest/globals';
-import { restoreWarnings } from '../../../../plugin/plans/restore/risks.ts';
+import { restoreWarnings, uncomparedDataWarnings } from '../../../../plugin/plans/restore/risks.ts';
+import { copy, node, statesOf } from '../nodes-with-data.ts';
 import { readyOf, snapshotWith, nodeStateOf } from './facts.ts';
 
 const gib = 1024 ** 3;
@@ -33,5 +34,17 @@ test.each<[what: string, freeGib: number, more: object, warns: boolean]>([
   const risks = restoreWarnings([readyOf(nodeStateOf('cp1', { imageDisk }))], snapshot);
   expect(risks).toEqual(
     warns ? [expect.stringMatching(/^cp1: the kubelet may delete the images.*; free .*iB more first/)] : [],
+  );
+});
+
+test.each([
+  ['a stopped member has writes that the compared one lacks', 'stopped', 120, 1],
+  ['a stopped member is behind', 'stopped', 90, 0],
+  ['a member of the same quorum was read a moment later', 'serves', 120, 0],
+] as const)('counts the data that was not compared if %s', (_, how, lastWrite, count) => {
+  const nodes = [0, 1].map((at) => node(at, 'serves', copy(at, { 2: 100 })));
+  const warnings = uncomparedDataWarnings(statesOf([...nodes, node(2, how, copy(2, { 2: lastWrite }))]), 'cp1');
+  expect(warnings).toEqual(
+    Array.from({ length: count }, () => expect.stringContaining('the writes that only cp3 has')),
   );
 });
