@@ -1,7 +1,8 @@
 /** Reports the data on this node's disk, and tries the members' peer URLs. */
+import { stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
-import { findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
+import { clusterCreationTime, findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { MemberDataCopy, NodeData } from '../../core/protocol/node-data.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
@@ -15,6 +16,7 @@ import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import { findAlteredValues } from './altered-values.ts';
 import { backupLocations } from './found-backups/places.ts';
 import { searchLocationsForBackups } from './found-backups/search.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
@@ -41,20 +43,26 @@ export async function inspectMemberData(parts: InspectionDependencies, triesWrit
   ]);
   const credentials = await peerCredentials(tls, root).catch(() => ({}));
   const files = await resolveMemberPaths(etcd, root);
-  const [copy, setAside, missingMount, peers] = await Promise.all([
+  const [copy, alteredCount, setUpAt, setAside, missingMount, peers] = await Promise.all([
     hasData ? inspectDataCopy(folder, files, live !== undefined) : undefined,
+    hasData && live?.hasQuorum !== true ? findAlteredValues(files) : undefined,
+    readSetupTime(etcd, tls?.certFile, root),
     copiesSetAside(etcd, replacedAt, root).catch(() => []),
     findMissingMount(etcd, parts),
     Promise.all([...urls].filter((url) => /^https?:/.test(url)).map((url) => probePeer(url, credentials))),
   ]);
-  const own = copy && { ...copy, members, ...omitUndefined({ uid: live?.uid }) };
+  const own = copy && {
+    ...copy,
+    members,
+    ...omitUndefined({ uid: live?.uid, createdAt: live?.createdAt, alteredCount }),
+  };
   const writes = live?.hasQuorum === true ? await checkWrites(parts.etcd, own, triesWrite) : undefined;
   const listenPeerUrls = inEffect?.get('listen-peer-urls')?.split(',') ?? [];
   return {
     setAside,
     listenPeerUrls,
     peers,
-    ...omitUndefined({ own, missingMount, writes, isServing: live?.hasQuorum }),
+    ...omitUndefined({ own, setUpAt, missingMount, writes, isServing: live?.hasQuorum }),
   };
 }
 
@@ -80,7 +88,12 @@ async function askMember(etcd: LocalEtcdAccessor) {
       client.confirmRead(answerWithinMs),
       client.keyValue(Buffer.from(kubeSystemKey), answerWithinMs).catch(() => undefined),
     ]);
-    return { members, hasQuorum: 'revision' in read, uid: namespace && findClusterUidInChunk(namespace) };
+    return {
+      members,
+      hasQuorum: 'revision' in read,
+      uid: namespace && findClusterUidInChunk(namespace),
+      createdAt: namespace && clusterCreationTime(namespace),
+    };
   } catch {
     return undefined;
   }
@@ -136,6 +149,18 @@ async function copiesSetAside(
       copies.push(await inspectDataCopy(path, { member, wal: join(member, 'wal') }, false));
   }
   return copies;
+}
+
+/** Ignores a systemd unit, which may have the date of its package. */
+async function readSetupTime(
+  { host, source }: EtcdSetup,
+  certificate: string | undefined,
+  root: HostFilesystem,
+): Promise<string | undefined> {
+  const files = [certificate ?? [], host === 'static-pod' || host === 'process' ? source : []].flat();
+  const timeOf = async (file: string) => (await stat(await root.here(file))).mtime.toISOString();
+  const times = await Promise.all(files.map((file) => timeOf(file).catch(() => [])));
+  return times.flat().sort()[0];
 }
 
 async function findMissingMount(

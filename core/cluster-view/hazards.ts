@@ -92,6 +92,12 @@ export function findUnreplicatedWrites(
   };
 }
 
+/** The values that have changed on disk, as a phrase. A new cluster would keep them, unless it comes from a salvage. */
+export function describeAlteredValues({ node, alteredCount = 0 }: NodeDataCopy): string | undefined {
+  if (alteredCount === 0) return undefined;
+  return `${alteredCount} corrupt ${alteredCount === 1 ? 'value' : 'values'} in the database on ${node}`;
+}
+
 /** The writes on a node that the running members lack. */
 export function writesMissingFromCluster(
   node: string,

@@ -45,6 +45,13 @@ export function findClusterUidInChunk(piece: Buffer): string | undefined {
   return undefined;
 }
 
+/** When the cluster was created, from the namespace's record. Undefined if the value is encrypted or damaged. */
+export function clusterCreationTime(record: Buffer): string | undefined {
+  const value = firstBytesField(record.subarray(record.indexOf(keyField) + keyField.length));
+  const time = value && metadataOf(value)?.['creationTimestamp'];
+  return typeof time === 'string' ? time : undefined;
+}
+
 /** In both messages, only numbers lie between the key and the value. */
 function firstBytesField(fields: Buffer): Buffer | undefined {
   return tryDecodeProtobuf(() => {

@@ -48,6 +48,10 @@ const dataCopy = v.object({
   hasGhostMembers: v.optional(v.boolean()),
   /** The UID of the kube-system namespace. */
   uid: v.optional(v.string()),
+  /** When that namespace was created. Only a member that answers reports it. */
+  createdAt: v.optional(v.string()),
+  /** How many values in the database differ from the log. Checked only while the member has no quorum. */
+  alteredCount: v.optional(nonNegativeInt),
   /** The database's revision, and the last entry that it has applied. */
   revision: v.optional(nonNegativeInt),
   appliedIndex: v.optional(nonNegativeInt),
@@ -77,6 +81,8 @@ export const nodeData = v.object({
   own: v.optional(dataCopy),
   /** Copies that somebody moved aside since our last restore or recovery, newest first. */
   setAside: v.array(dataCopy),
+  /** When etcd's certificate or manifest was written, whichever is older. */
+  setUpAt: v.optional(v.string()),
   /** A file system that belongs at or above the data directory, but isn't mounted. */
   missingMount: v.optional(v.string()),
   /** `dropped`: the log is behind the database, so etcd skips every new entry. Absent without a quorum. */

@@ -49,6 +49,7 @@ import {
   mountMissingRule,
   dataNotInspectedRule,
 } from './rules/missing-data.ts';
+import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
 import { peersUnreachableRule, advertisedUrlsStaleRule } from './rules/peers.ts';
 import { pkiNotSavedRule } from './rules/pki.ts';
@@ -100,6 +101,7 @@ const rules: readonly Rule[] = [
   nodeRenamedRule,
   nodeResetRule,
   clusterStartedEmptyRule,
+  clusterNewerThanNodesRule,
   memberAheadOfClusterRule,
   writesDroppedRule,
   addressLostRule,

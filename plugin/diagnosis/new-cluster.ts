@@ -15,6 +15,8 @@ import {
 import { deadNodeArguments } from './first-steps.ts';
 import type { Remedy } from './remedy.ts';
 
+export const inexactSalvageLoss = 'the objects that its report lists as uncertain or lost';
+
 export function clusterRecreationRemedies(inspection: Inspection, dead: readonly string[]): Remedy[] {
   const without = deadNodeArguments(dead);
   const states = unfencedNodeStates(inspection);
@@ -25,6 +27,7 @@ export function clusterRecreationRemedies(inspection: Inspection, dead: readonly
     const { raft } = survivor;
     const loses = describeRecoveryLoss(inspection);
     if (loses !== undefined) remedies.push(...byNewerLog(survivor, bestNodeToSalvage(states), inspection, without));
+    remedies.push(...byCorrectingValues(survivor, loses, without));
     const kept = { keepsRevision: raft.revision, ...omitUndefined({ loses }) };
     remedies.push({ args: ['recover', ...without], ...kept });
     // A database above its quota can't be recovered as it is, but a restore compacts it.
@@ -50,6 +53,21 @@ export function describeRecoveryLoss(inspection: Inspection): string | undefined
 
 export function unfencedNodeStates({ nodes }: Inspection): NodeState[] {
   return nodes.flatMap(({ state }) => state ?? []).filter(({ fencedBy }) => fencedBy === undefined);
+}
+
+/** A salvage corrects the survivor's corrupt values from its log. @param loses what a recovery loses besides them. */
+function byCorrectingValues(
+  { node, raft, nodeState }: SurvivorCandidate,
+  loses: string | undefined,
+  without: readonly string[],
+): Remedy[] {
+  if (nodeState.data?.own?.alteredCount === undefined) return [];
+  const args = ['salvage', '--node', node, '--restore', ...without];
+  const keepsRevision = raft.revision + 1;
+  return [
+    { args: [...args, '--exact'], keepsRevision, ...omitUndefined({ loses }) },
+    { args, keepsRevision, loses: [loses ?? [], inexactSalvageLoss].flat().join(', and ') },
+  ];
 }
 
 /** Considers the log of a member that cannot start, since it may hold writes that the survivor lacks. */

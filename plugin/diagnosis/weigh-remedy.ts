@@ -2,6 +2,7 @@
 import { stepRunsAnyCommand } from '../../core/advice.ts';
 import { mayShareRaftHistory, isFromNewerCluster, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import {
+  describeAlteredValues,
   listMemberDataCopies,
   writesMissingFromCluster,
   findNodeObservation,
@@ -113,6 +114,9 @@ function lostByBuilding({ args }: Remedy, inspection: Inspection): string[] {
   const unseen = command === 'readdress' ? describeRecoveryLoss(inspection) : undefined;
   return [
     ...(unseen === undefined ? [] : [unseen]),
+    ...(command === 'salvage'
+      ? []
+      : kept.flatMap((copy) => describeAlteredValues(copy) ?? []).map((text) => `the original content of ${text}`)),
     ...others
       .filter(({ newestRevision }) => newestRevision > 1)
       .flatMap((copy) => findUnreplicatedWrites(copy, kept)?.text ?? []),

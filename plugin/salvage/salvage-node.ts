@@ -67,7 +67,9 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
 
 function refuseIfServing(node: string, nodeStates: readonly NodeState[], isRestored: boolean): void {
   const own = nodeStates.find((state) => state.node === node);
-  if (own?.status !== undefined)
+  // A snapshot would keep corrupt values. Without a leader, etcd doesn't change its database.
+  const needsLog = own?.status?.leader === '0' && own.data?.own?.alteredCount !== undefined;
+  if (own?.status !== undefined && !needsLog)
     throw refusalFailure({
       reason: 'data-in-use',
       what: 'etcd is running and answers, so its files keep changing',

@@ -8,6 +8,7 @@ testRows<[string, RegExp]>({
   usual: [
     ['1 late-agents: stop n1', /ran: member start n1/],
     ['1 late-agents idle: move-data-away n1', /cluster-started-empty/],
+    ['1 late-agents: wipe n1', /cluster-newer-than-nodes/],
     ['3 late-agents: force-and-undo n1', /ran: member rejoin n1/],
   ],
   others: [
@@ -60,6 +61,10 @@ testRows<[string, RegExp]>({
     ['3 late-agents: power-off n1 n2; restore-alone n3', /warning initial-cluster-stale/],
     ['3: force-and-undo n1; zero-meta-pages n2 n3', /^(?![^]*ran: member start n1)/],
     ['3 late-agents: change-value n2; wipe n1', /unknown which member is right/],
+    ['3: change-value n1; zero-page n2 n3', /ran: salvage --node n1 --restore --exact \(loses nothing/],
+    ['3 late-agents: change-value n1 + zero-page n2 n3', /altered records corrected from the log: 1/],
+    ['3: change-value n1 + stop n1', /ran: member rejoin n1 \(loses nothing/],
+    ['3 late-agents: power-off n2 n3; wipe n1', /cluster-newer-than-nodes[^]*by hand: switch n2 on/],
   ],
 })(
   "'%s' breaks no rule",

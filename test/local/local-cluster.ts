@@ -5,7 +5,7 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, renameSync } from 'node:fs';
-import { mkdir, open, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, open, readFile, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isSocketListening } from '../../agent/runtime/socket.ts';
@@ -218,6 +218,9 @@ export class LocalCluster implements AsyncDisposable {
     const described = await describeProcess([...description.command], logFile, member.etcd);
     // The agent may read the file at any time.
     await writeFile(`${file}.new`, JSON.stringify({ ...description, ...described, ...more }, null, 2));
+    // A start doesn't change a manifest, so keep the file's age.
+    const { atime, mtime } = await stat(file);
+    await utimes(`${file}.new`, atime, mtime);
     renameSync(`${file}.new`, file);
   }
 

@@ -1,10 +1,12 @@
 /** The rule for a lost quorum, which decides whether to recover, restore or do neither. */
 import { withCondition, type AdviceStep, type Advice } from '../../../core/advice.ts';
+import { describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
 import { deriveClusterFacts, reachableNodes, snapshotSourceNodes, type Inspection } from '../../inspect/facts.ts';
-import { intactDatabaseAdvice } from '../../plans/recover/survivors.ts';
+import { chooseSurvivor, intactDatabaseAdvice } from '../../plans/recover/survivors.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands } from '../keep-copy.ts';
+import { unfencedNodeStates } from '../new-cluster.ts';
 import {
   apiServerEvidenceLines,
   describeMembers,
@@ -50,7 +52,7 @@ export const quorumLostRule: Rule = (inspection) => {
       : [
           ...open.map(({ id }) => ({ args: ['operation', 'abandon', id] })),
           ...(hasData
-            ? [...salvageNewer(inspection), ...recover(dead)]
+            ? [...salvageNewer(inspection), ...recover(inspection, dead)]
             : [...salvageFirst(inspection), ...sound, ...restore(inspection, dead)]),
         ];
   const mayHelp = canMend || open.length > 0;
@@ -110,8 +112,14 @@ function isUnread({ ailment }: StoppedMember): boolean {
  * Advises `recover` without naming a survivor. The command also reads stopped members' disks to find the best survivor,
  * and would refuse a worse one.
  */
-function recover(dead: readonly string[]): Advice[] {
-  return [{ ...off(dead), args: ['recover', ...deadNodeArguments(dead)] }];
+function recover(inspection: Inspection, dead: readonly string[]): Advice[] {
+  const { node = '', nodeState } = chooseSurvivor(unfencedNodeStates(inspection), undefined).survivor ?? {};
+  const altered = nodeState?.data?.own && describeAlteredValues({ ...nodeState.data.own, node });
+  const args = altered === undefined ? ['recover'] : ['salvage', '--node', node, '--restore'];
+  return [
+    ...(altered === undefined ? [] : [`recover would keep ${altered}, but salvage corrects that from the log`]),
+    { ...off(dead), args: [...args, ...deadNodeArguments(dead)] },
+  ];
 }
 
 /** `recover` uses only members that can start, but a damaged one may have newer data. */

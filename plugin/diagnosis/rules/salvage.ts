@@ -3,6 +3,7 @@ import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { reachableNodes, deriveClusterFacts, unreachableNodesNotMarkedDead } from '../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
 import { deadNodeArguments } from '../first-steps.ts';
+import { inexactSalvageLoss as loses } from '../new-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
 export const salvageableRule: Rule = (inspection) => {
@@ -28,7 +29,6 @@ export const salvageableRule: Rule = (inspection) => {
   const { voters, needed } = deriveClusterFacts(inspection);
   const mayBeWhole = voters === 1 || logs.length >= needed;
   const args = ['salvage', '--restore', ...deadNodeArguments(inspection.dead ?? [])];
-  const loses = 'the objects that its report lists as uncertain or lost';
   return {
     severity: 'critical',
     rule: 'salvageable',

@@ -6,7 +6,7 @@ export type RaftState = NonNullable<NodeState['raft']>;
 export interface Survivor {
   readonly node: string;
   readonly raft: RaftState;
-  readonly nodeState?: Pick<NodeState, 'damage'>;
+  readonly nodeState?: Pick<NodeState, 'damage' | 'data'>;
 }
 
 /** The last entry that the member knows to be committed, from its log or because it applied it. */
@@ -52,7 +52,8 @@ export function compareLogFreshness(candidates: readonly Survivor[]): (one: Surv
 /** Best first. Among members that hold the same data, those with a damaged database come last. */
 export function rankSurvivors<Candidate extends Survivor>(candidates: readonly Candidate[]): Candidate[] {
   const compared = compareLogFreshness(candidates);
-  const damage = ({ nodeState }: Survivor) => Number(nodeState?.damage !== undefined);
+  const damage = ({ nodeState }: Survivor) =>
+    Number((nodeState?.damage ?? nodeState?.data?.own?.alteredCount) !== undefined);
   return candidates.toSorted(
     (one, other) =>
       compared(one, other) ||

@@ -59,7 +59,11 @@ export const injuries: Readonly<Record<InjuryName, Injury>> = {
       // Also installs an agent on a machine that was off when the others got theirs.
       await (world.scene.hasAgents ? world.scene.cluster.restartAgent(node) : world.scene.cluster.installAgents(node));
     };
-    world.chores.add({ what: `switch ${node} on`, named: new RegExp(`switch .*${node}.* on\\b`), perform });
+    world.chores.add({
+      what: `switch ${node} on`,
+      named: new RegExp(`switch (?:.*${node}.*|those nodes) on\\b`),
+      perform,
+    });
   }),
   'lose-machine': whileOff(async (world, node) => {
     await powerOff(world, node);

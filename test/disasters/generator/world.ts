@@ -1,7 +1,7 @@
 /** A scenario's cluster, with its supervisor, its clients and the record of their writes. */
 import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
-import { chmod, mkdtemp, rm } from 'node:fs/promises';
+import { chmod, mkdtemp, rm, utimes } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -95,9 +95,9 @@ export class World {
   }
 
   /** Writes as an API server would, which gives an empty cluster a new identity. */
-  async write(node: string, count: number): Promise<void> {
+  async write(node: string, count: number, now = new Date()): Promise<void> {
     const key = base64(kubeSystemKey);
-    const metadata = { name: 'kube-system', uid: randomUUID() };
+    const metadata = { name: 'kube-system', uid: randomUUID(), creationTimestamp: now.toISOString() };
     const value = base64(JSON.stringify({ apiVersion: 'v1', kind: 'Namespace', metadata }));
     await callEtcd(this.scene.cluster.member(node), 'kv/txn', {
       compare: [{ key, target: 'CREATE', create_revision: 0 }],
@@ -113,7 +113,7 @@ export class World {
 }
 
 /**
- * Starts a healthy cluster. Its user has a snapshot from etcdctl, which lacks the last ten writes, as do the backup and
+ * Starts a healthy cluster that looks a month old. Its user has a snapshot from etcdctl, which lacks the last ten writes, as do the backup and
  * the copies of the disks.
  */
 export async function openWorld(scenario: Scenario, stack: AsyncDisposableStack): Promise<World> {
@@ -141,7 +141,9 @@ export async function openWorld(scenario: Scenario, stack: AsyncDisposableStack)
   const world = new World(scene, stack.use(new Supervisor(cluster)));
   const flushed = () => Promise.all(scene.nodes.map((node) => scene.flushed(node)));
 
-  await world.write('n1', 50);
+  const monthAgo = new Date(Date.now() - 30 * 24 * 3_600_000);
+  for (const node of scene.nodes) await utimes(scene.path(node, 'etcd.json'), monthAgo, monthAgo);
+  await world.write('n1', 50, monthAgo);
   await flushed();
   await scene.etcdctl('n1', ['snapshot', 'save', scene.ownSnapshot]);
   if (uses('reset-disk'))

@@ -65,3 +65,16 @@ test.each<[string, boolean, Partial<MemberDataCopy>]>([
 ])('forced data whose database %s needs a restore: %s', (_, expected, more) => {
   expect(needsRestoreMethod(planned(endingAt('cp1', 2, 80, more, { forcedAt: 70 })).may)).toBe(expected);
 });
+
+test('recovers from a member without corrupt values if it has the same writes', () => {
+  const { may, shown } = planned(endingAt('cp1', 2, 80, { alteredCount: 1 }), endingAt('cp2', 2, 80));
+  expect(may.survivor.name).toBe('cp2');
+  expect(shown).not.toContain('corrupt');
+});
+
+test("warns about the survivor's corrupt values, and gives the salvage that corrects them", () => {
+  const { shown } = planned(endingAt('cp1', 2, 80, { alteredCount: 2 }), endingAt('cp2', 2, 78));
+  expect(shown).toMatch(
+    /this keeps 2 corrupt values .* cp1; .*: kubectl etcd salvage --node cp1 --restore --dead=cp3\n/,
+  );
+});

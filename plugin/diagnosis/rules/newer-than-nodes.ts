@@ -1,0 +1,55 @@
+/** The rule for a cluster that may have replaced an older one without leaving any other sign. */
+import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
+import { dataOfServingMembers } from '../../../core/cluster-view/hazards.ts';
+import { deriveClusterFacts, reachableNodes } from '../../inspect/facts.ts';
+import { formatAge } from '../../report/units.ts';
+import type { Rule } from '../finding.ts';
+import { deadNodeArguments } from '../first-steps.ts';
+import { findPreviousClusterEvidence } from '../older-cluster.ts';
+
+const dayMs = 24 * 3_600_000;
+/** After this long, the administrator has evidently accepted the new cluster. */
+const recentMs = 7 * dayMs;
+
+/**
+ * Installers create the cluster right after they write etcd's certificate and manifest. A cluster that is much newer
+ * than those was probably started on an emptied disk. It may also have been set up slowly, so this is only a warning.
+ */
+export const clusterNewerThanNodesRule: Rule = (inspection) => {
+  const { view, quorum } = deriveClusterFacts(inspection);
+  const served = dataOfServingMembers(view);
+  if (quorum !== 'kept' || served.length === 0 || findPreviousClusterEvidence(inspection).length > 0) return [];
+  const { nowMs } = inspection;
+  const isEmpty = served.every(isEmptyCopy);
+  const createdMs = isEmpty ? nowMs : Date.parse(served.find(({ createdAt }) => createdAt)?.createdAt ?? '');
+  const older = reachableNodes(inspection)
+    .map(({ name, data }) => ({ name, setUpMs: Date.parse(data?.setUpAt ?? '') }))
+    .filter(({ name, setUpMs }) => served.some(({ node }) => node === name) && createdMs - setUpMs > dayMs);
+  if (older.length === 0 || nowMs - createdMs > recentMs) return [];
+  const where = older.map(({ name }) => name);
+  return {
+    severity: 'warning',
+    rule: 'cluster-newer-than-nodes',
+    what: `etcd on ${where.join(', ')} may have lost its data and started a new cluster`,
+    where,
+    evidence: [
+      isEmpty ? 'etcd has no keys' : `the kube-system namespace was created ${formatAge(nowMs - createdMs)} ago`,
+      ...older.map(({ name, setUpMs }) => `etcd on ${name} was set up ${formatAge(nowMs - setUpMs)} ago`),
+    ],
+    commands: [
+      {
+        when: 'if the old cluster had more etcd nodes',
+        note: 'they may still have its data. Keep clients away, switch those nodes on, and check again with every machine in --ssh',
+      },
+      {
+        when: 'if the old data is gone from all nodes',
+        note: 'restore your newest snapshot',
+        args: ['restore', 'SNAPSHOT', ...deadNodeArguments(inspection.dead ?? [])],
+      },
+      {
+        when: 'if the cluster is new on purpose',
+        note: 'ignore this warning, which ends once the cluster is a week old',
+      },
+    ],
+  };
+};

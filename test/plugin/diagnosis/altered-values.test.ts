@@ -1,0 +1,40 @@
+/** What doctor proposes for a member whose database has values that differ from its log. */
+import { expect, test } from '@jest/globals';
+import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
+import { copy, inspectionOf, node, remediesFor, type Node } from '../plans/nodes-with-data.ts';
+import { found } from './inspections.ts';
+
+type How = Parameters<typeof node>[1];
+const sound = (at: number, how: How) => node(at, how, copy(at, { 2: 100 }));
+const altered = (at: number, how: How) => node(at, how, { ...copy(at, { 2: 100 }), alteredCount: 1 });
+const damaged = [sound(1, 'damaged'), sound(2, 'damaged')];
+
+test.each<[string, Node[], string[]]>([
+  [
+    'salvages the only survivor, and counts a recovery from it as a loss',
+    [altered(0, 'leaderless'), ...damaged],
+    ['salvage --node cp1 --restore --exact', 'salvage --node cp1 --restore, with loss', 'recover, with loss'],
+  ],
+  ['recovers from a sound survivor', [sound(0, 'leaderless'), ...damaged], ['recover']],
+  [
+    'rejoins a stopped member instead of starting it',
+    [altered(0, 'stopped'), sound(1, 'serves'), sound(2, 'serves')],
+    ['member rejoin cp1'],
+  ],
+  [
+    'starts only the sound members',
+    [altered(0, 'stopped'), sound(1, 'stopped'), sound(2, 'stopped')],
+    ['member start cp2', 'member start cp3'],
+  ],
+])('doctor %s', (_, nodes, expected) => {
+  const remedies = sortByDataLoss(remediesFor(nodes));
+  expect(remedies.map(({ args, loses }) => args.join(' ') + (loses === undefined ? '' : ', with loss'))).toEqual(
+    expected,
+  );
+});
+
+test('doctor prints the salvage in place of the recovery, and says why', () => {
+  const steps = found(inspectionOf([altered(0, 'leaderless'), ...damaged]), 'quorum-lost').commands.join('\n');
+  expect(steps).toMatch(/1 corrupt value in the database on cp1.*\nkubectl etcd salvage --node cp1 --restore$/);
+  expect(steps).not.toContain('kubectl etcd recover');
+});
