@@ -18,6 +18,12 @@ export function parseObjectArguments(
   resource: string,
   name: string | undefined,
 ): { readonly resource: string; readonly name: string } {
+  if (resource.includes('/') && name?.includes('/') === true)
+    throw wrongUsageFailure({
+      reason: 'wrong-usage',
+      what: `this command takes one object, but got ${JSON.stringify(resource)} and ${JSON.stringify(name)}`,
+      next: 'run it once for each object',
+    });
   if (name !== undefined) return { resource, name };
   const [before = '', after = '', ...more] = resource.split('/');
   if (before !== '' && after !== '' && more.length === 0) return { resource: before, name: after };

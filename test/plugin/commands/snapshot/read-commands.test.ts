@@ -72,6 +72,7 @@ describe('kubectl etcd snapshot', () => {
     ],
     others: [
       [['get', kubernetes, 'pod'], 2, /"pod" is not an object name/],
+      [['get', kubernetes, 'pod/a', 'pod/b'], 2, /takes one object, but got "pod\/a" and "pod\/b"/],
       [['get', kubernetes, 'pod', 'none', '-o', 'yml'], 2, /-o takes yaml, json, raw\n/],
       [['get', kubernetes, 'deploy', 'cart', '-A'], 2, /-A cannot be used with the name of an object/],
       [['ls', kubernetes, '-n', 'none'], 1, /has no objects in namespace none/],
