@@ -16,7 +16,7 @@ import { findLockHolderPid } from '../host/fs/lock-holder.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../serve/routes.ts';
-import { findAlteredValues } from './altered-values.ts';
+import { countAlteredValues } from './altered-values.ts';
 import { backupLocations } from './found-backups/places.ts';
 import { searchLocationsForBackups } from './found-backups/search.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
@@ -45,7 +45,7 @@ export async function inspectMemberData(parts: InspectionDependencies, triesWrit
   const files = await resolveMemberPaths(etcd, root);
   const [copy, alteredCount, setUpAt, setAside, missingMount, peers] = await Promise.all([
     hasData ? inspectDataCopy(folder, files, live !== undefined) : undefined,
-    hasData && live?.hasQuorum !== true ? findAlteredValues(files) : undefined,
+    hasData && live?.hasQuorum !== true ? countAlteredValues(files) : undefined,
     readSetupTime(etcd, tls?.certFile, root),
     copiesSetAside(etcd, replacedAt, root).catch(() => []),
     findMissingMount(etcd, parts),

@@ -1,6 +1,6 @@
 /**
- * Finds values that have changed on disk. Database pages have no checksums, but the write-ahead log has, and it holds
- * the recent puts in the order of their revisions. This is much cheaper than a replay, and only counts the damage.
+ * Finds values that have changed on disk. Database pages have no checksums, but the write-ahead log does, and it holds
+ * the recent puts in the order of their revisions. Unlike a replay, this also works below the compacted revision.
  */
 import { crc32 } from 'node:zlib';
 import type { Database } from '../bbolt/database.ts';
@@ -8,89 +8,137 @@ import { scanLeaves } from '../bbolt/scan.ts';
 import { KeyValueParser } from '../database/key-value.ts';
 import { revisionKeyBytes } from '../database/revision.ts';
 import { summarizeDatabase } from '../database/summary.ts';
-import { tryDecodeProtobuf } from '../protobuf.ts';
 import { readEntries } from '../wal/entries.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
-import { decodeRequest, listPossibleWrites } from '../wal/request.ts';
+import { listPossibleWrites } from '../wal/request.ts';
+import { sortedSegments } from '../wal/segments.ts';
+import { decodeLogEntryRequest } from './inspect-log.ts';
 
-interface Put {
+/** A put in a database or a log. The offsets are within `file`. */
+export interface StoredPut {
+  readonly file: string;
+  readonly keyAt: number;
+  readonly keyBytes: number;
   readonly keyChecksum: number;
-  readonly valueChecksum: number;
-  readonly sizeBytes: number;
+  readonly valueAt: number;
+  readonly valueBytes: number;
+  /** Undefined for a put that keeps the key's value. */
+  readonly valueChecksum: number | undefined;
 }
 
-/** Limits memory to a few MiB. */
+export interface AlteredValue {
+  readonly stored: StoredPut;
+  /** The put that the log has in its place. Undefined if several different puts fit. */
+  readonly original: StoredPut | undefined;
+}
+
+/** The last segment may be nearly empty, so this covers at least 64 MB. */
+const mostSegments = 2;
+/** Limits memory to about 12 MiB. */
 const mostPuts = 100_000;
 /** After this many revisions in a row that the log lacks, the rest of the database is older than the log. */
-const mostMisses = 16;
+const mostMisses = 32;
 
 /**
- * Counts the revisions whose key or value differs from the put that the log has in their place. The log also has puts
- * that failed or were compacted, so a revision counts only if such a put has the same size, and lies between the puts
- * of the revision's neighbours. Revisions that are older than the log aren't checked.
- * @throws {Failure} if the database is damaged; the signal's reason.
+ * Finds the revisions whose key or value differs from the log. The log also has puts that failed or were compacted, so
+ * a revision counts only if such a put has the same size, and lies between the puts of the revision's neighbours.
+ * Revisions that are older than the log aren't checked, and damaged pages are skipped.
+ * @throws {Failure} if the database's buckets can't be read; the signal's reason.
  */
-export async function countAlteredValues(database: Database, log: WalFolder, signal: AbortSignal): Promise<number> {
-  const { consistentIndex = 0 } = await summarizeDatabase(database);
+export async function findAlteredValues(
+  database: Database,
+  log: WalFolder,
+  signal?: AbortSignal,
+): Promise<AlteredValue[]> {
+  const { consistentIndex = 0 } = await summarizeDatabase(database, () => Promise.resolve(0));
   const puts = await appliedPuts(log, consistentIndex, signal);
-  let [count, misses] = [0, 0];
-  let suspects: number[] = [];
+  const found: AlteredValue[] = [];
+  let unconfirmed: AlteredValue[] = [];
+  let missed: StoredPut[] = [];
   for await (const stored of storedPuts(database)) {
-    signal.throwIfAborted();
+    signal?.throwIfAborted();
     const at = puts.findLastIndex((put) => differences(put, stored) === 0);
     if (at === -1) {
-      if (++misses > mostMisses) break;
-      suspects.push(puts.findLastIndex((put) => differences(put, stored) === 1));
+      if (missed.push(stored) > mostMisses) break;
       continue;
     }
-    count += suspects.filter((suspect) => suspect > at).length;
-    [puts.length, suspects, misses] = [at, [], 0];
+    // One match may be a failed put that repeats an old value. A second shows that the log reaches back this far.
+    found.push(...unconfirmed);
+    const between = puts.splice(at).slice(1);
+    unconfirmed = missed.flatMap((each) => explain(each, between));
+    missed = [];
   }
-  return count;
+  return found;
 }
 
-/** 0 if the puts are equal, 1 if only their keys or only their values differ, and else 2. */
-function differences(one: Put, other: Put): number {
-  if (one.sizeBytes !== other.sizeBytes) return 2;
-  return Number(one.keyChecksum !== other.keyChecksum) + Number(one.valueChecksum !== other.valueChecksum);
+function explain(stored: StoredPut, puts: readonly StoredPut[]): AlteredValue[] {
+  const [first, ...others] = puts.filter((put) => differences(put, stored) === 1);
+  if (first === undefined) return [];
+  return [{ stored, original: others.every((other) => differences(other, first) === 0) ? first : undefined }];
 }
 
-function toPut(key: Buffer, value: Buffer): Put {
-  // Signed integers take less memory than unsigned ones.
-  return { keyChecksum: crc32(key) | 0, valueChecksum: crc32(value) | 0, sizeBytes: key.length + value.length };
+/** 0 if the puts are equal, 1 if only their keys or only their values differ, and otherwise 2. */
+function differences(logged: StoredPut, stored: StoredPut): number {
+  const isSameKey = logged.keyChecksum === stored.keyChecksum;
+  if (logged.valueChecksum === undefined) return isSameKey ? 0 : 2;
+  if (logged.keyBytes !== stored.keyBytes || logged.valueBytes !== stored.valueBytes) return 2;
+  return Number(!isSameKey) + Number(logged.valueChecksum !== stored.valueChecksum);
+}
+
+/** @param start where the memory that `key` and `value` point into begins in the file. */
+function describePut(file: string, start: number, key: Buffer, value: Buffer): StoredPut {
+  return {
+    file,
+    keyAt: start + key.byteOffset,
+    keyBytes: key.length,
+    // Signed integers take less memory than unsigned ones.
+    keyChecksum: crc32(key) | 0,
+    valueAt: start + value.byteOffset,
+    valueBytes: value.length,
+    valueChecksum: value.length === 0 ? 0 : crc32(value) | 0,
+  };
 }
 
 /** The puts of the entries that lead up to `appliedIndex` without a gap, oldest first. */
-async function appliedPuts(log: WalFolder, appliedIndex: number, signal: AbortSignal): Promise<Put[]> {
-  let puts: Put[] = [];
+async function appliedPuts(log: WalFolder, appliedIndex: number, signal?: AbortSignal): Promise<StoredPut[]> {
+  const segments = sortedSegments(log.files).filter(({ firstIndex }) => firstIndex <= appliedIndex);
+  let puts: StoredPut[] = [];
   let lastIndex = 0;
-  for await (const event of readEntries(log)) {
-    signal.throwIfAborted();
+  for await (const event of readEntries({ ...log, files: segments.slice(-mostSegments).map(({ file }) => file) })) {
+    signal?.throwIfAborted();
     if (event.kind !== 'entry' || event.index > appliedIndex) continue;
-    if (event.index !== lastIndex + 1) puts = [];
-    lastIndex = event.index;
-    const request = tryDecodeProtobuf(() => decodeRequest(event.data));
-    for (const write of request === undefined ? [] : listPossibleWrites(request))
-      if (write.kind === 'put') puts.push(toPut(Buffer.from(write.key, 'latin1'), write.value));
-    if (puts.length >= 2 * mostPuts) puts = puts.slice(-mostPuts);
+    const { index, data, file, offset } = event;
+    if (index !== lastIndex + 1) puts = [];
+    lastIndex = index;
+    for (const write of listPossibleWrites(decodeLogEntryRequest(event))) {
+      if (write.kind !== 'put') continue;
+      const keyAt = data.indexOf(write.key, 0, 'latin1');
+      const put = describePut(
+        file,
+        offset - data.byteOffset,
+        data.subarray(keyAt, keyAt + write.key.length),
+        write.value,
+      );
+      puts.push(write.keepsValue ? { ...put, valueChecksum: undefined } : put);
+    }
+    if (puts.length > 1.2 * mostPuts) puts = puts.slice(-mostPuts);
   }
   return lastIndex === appliedIndex ? puts : [];
 }
 
 /** The database's revisions without the deletions, newest first. */
-async function* storedPuts(database: Database): AsyncGenerator<Put, void, undefined> {
+async function* storedPuts(database: Database): AsyncGenerator<StoredPut, void, undefined> {
   const revisions = await database.bucket('key');
   if (revisions === undefined) return;
   const record = new KeyValueParser();
-  for await (const leaves of scanLeaves(database.pages, revisions, { reverse: true }))
+  for await (const leaves of scanLeaves(database.pages, revisions, { reverse: true, onDamage: () => undefined }))
     for (const page of leaves)
       for (let index = page.count - 1; index >= 0; index--) {
-        const { bytes } = page;
+        const { bytes, place } = page;
         const isDeletion = page.keyEnd(index) - page.keyStart(index) !== revisionKeyBytes;
-        if (!isDeletion && record.parse(bytes, page.keyEnd(index), page.valueEnd(index)))
-          yield toPut(
-            bytes.subarray(record.keyStart, record.keyEnd),
-            bytes.subarray(record.valueStart, record.valueEnd),
-          );
+        if (isDeletion || !record.parse(bytes, page.keyEnd(index), page.valueEnd(index))) continue;
+        const key = bytes.subarray(record.keyStart, record.keyEnd);
+        const value = bytes.subarray(record.valueStart, record.valueEnd);
+        yield describePut(place.file, place.offset - bytes.byteOffset, key, value);
       }
 }

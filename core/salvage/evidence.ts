@@ -1,5 +1,6 @@
 /** Merges the changes from all database files into one list, ordered by revision. */
 import type { RandomAccessSource } from '../files/source.ts';
+import { markDoubtedValues } from './correct-values.ts';
 import type { DiskBackedNumberList } from './numbers.ts';
 import { readDatabase, type SalvagedDatabase, type DatabaseAtCommit } from './read-database.ts';
 import { changeFlag, type MvccChangeRecord, type ChangeTable } from './records.ts';
@@ -35,6 +36,8 @@ const doubts = changeFlag.suspect | changeFlag.broken;
 export async function scanSalvageSources(options: {
   readonly records: ChangeTable;
   readonly database: RandomAccessSource | undefined;
+  /** Where `database` has values that are known to be altered. */
+  readonly doubtedOffsets: ReadonlySet<number>;
   readonly donors: readonly RandomAccessSource[];
   readonly log: WalInspection;
   /** See `ReadOptions`. Doesn't apply to the donors. */
@@ -43,6 +46,7 @@ export async function scanSalvageSources(options: {
 }): Promise<SalvageScanResult> {
   const { records, database, log, ignoresRoot, onBytes } = options;
   const own = database && (await readDatabase(database, { records, bit: 1, ignoresRoot, onBytes }));
+  markDoubtedValues(records, options.doubtedOffsets);
   const trees = [...(own?.trees ?? [])];
   let changes = merged(records, addedSince(0, records));
   const donors: FallbackCopyUsage[] = [];

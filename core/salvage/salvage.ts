@@ -9,6 +9,7 @@ import type { WalFolder } from '../wal/read-wal.ts';
 import { sortedSegments } from '../wal/segments.ts';
 import { BlockCache } from './block-cache.ts';
 import { salvageWarningsOf } from './consequences.ts';
+import { correctAlteredValues } from './correct-values.ts';
 import { scanSalvageSources } from './evidence.ts';
 import { inspectWal, createValueLocator } from './inspect-log.ts';
 import { assessSalvage, type SalvageAssessment } from './judge.ts';
@@ -74,9 +75,11 @@ async function attempt(remains: SalvageFiles, options: SalvageOptions, ignoresRo
   for (const { file } of sortedSegments(folder.files)) segments.set(file, await folder.open(file));
 
   const log = await inspectWal(folder, phase('reading the log'));
+  const corrected = database && log.last > 0 ? await correctAlteredValues(database, folder, signal) : undefined;
   const evidence = await scanSalvageSources({
     records,
-    database,
+    database: corrected?.source ?? database,
+    doubtedOffsets: corrected?.doubtedOffsets ?? new Set(),
     donors,
     log,
     ignoresRoot,
@@ -90,6 +93,7 @@ async function attempt(remains: SalvageFiles, options: SalvageOptions, ignoresRo
   if (!ignoresRoot && (await hasStaleRootPage({ evidence, records, log, folder }, phase('checking the tree'))))
     return await againWithoutRoot();
   const replay = new WalReplayer(records, evidence, log);
+  replay.repaired = corrected?.correctedCount ?? 0;
   const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;
   const isAlone = log.isFromCreation ? log.membershipChanges === 1 : members === 1;
   const onEntry = phase('replaying the log');

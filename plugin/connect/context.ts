@@ -58,3 +58,9 @@ export interface CommandInput<Flags extends object = { readonly output?: string 
   /** Connects to the agents. */
   readonly open: () => Promise<ClusterConnection>;
 }
+
+/** The context for an operation that must not begin unless these facts still hold, besides its caller's. */
+export function withAssumptions(context: CommandContext, more: readonly NodeAssumption[]): CommandContext {
+  const { assumes = [], recheck = () => Promise.resolve() } = context.grounds ?? {};
+  return { ...context, grounds: { assumes: [...assumes, ...more], recheck } };
+}

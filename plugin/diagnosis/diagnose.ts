@@ -49,6 +49,7 @@ import {
   mountMissingRule,
   dataNotInspectedRule,
 } from './rules/missing-data.ts';
+import { corruptValuesRule } from './rules/corrupt-values.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
 import { peersUnreachableRule, advertisedUrlsStaleRule } from './rules/peers.ts';
@@ -104,6 +105,7 @@ const rules: readonly Rule[] = [
   clusterNewerThanNodesRule,
   memberAheadOfClusterRule,
   writesDroppedRule,
+  corruptValuesRule,
   addressLostRule,
   memberListOutdatedRule,
   peersUnreachableRule,

@@ -1,12 +1,7 @@
 /** Explains why a member is down, from its node's report and its files. Its log only adds a hint. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import { isEmptyCopy } from '../../core/cluster-view/compare-data.ts';
-import {
-  describeAlteredValues,
-  unreachablePeerUrls,
-  findNodeObservation,
-  whyUnsafeToStart,
-} from '../../core/cluster-view/hazards.ts';
+import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { componentDisplayName } from '../inspect/control-plane.ts';
@@ -95,16 +90,13 @@ function isStuck(node: string, view: ClusterView): boolean {
   );
 }
 
-function faultOfFiles({ name, state, data, details }: ReachableNode): StoppedMember | undefined {
+function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | undefined {
   const { places, noRaft } = state ?? {};
   if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
   if (noRaft !== undefined && damage.has(noRaft.reason)) return { ailment: 'data-damaged', text: noRaft.what };
-  const { own } = data ?? {};
-  const altered = own && describeAlteredValues({ ...own, node: name });
-  if (altered !== undefined)
-    return { ailment: 'data-damaged', text: `a comparison with the write-ahead log found ${altered}` };
   // An etcd that starts on a wiped disk exits before it gets any entry from a leader (term 2 or later). If it still
   // runs, it may be receiving the leader's database.
+  const { own } = data ?? {};
   if (
     own?.lastEntry !== undefined &&
     own.lastEntry.term < 2 &&
@@ -123,6 +115,7 @@ function lagBehindCluster(node: ReachableNode, inspection: Inspection): StoppedM
   if (hazard !== undefined) return { ailment: 'not-a-member', text: hazard };
   // Without a quorum, these files may be the best that are left.
   if (quorum !== 'kept' || state?.raft === undefined) return undefined;
+  if (node.data?.own?.alteredCount !== undefined) return { ailment: 'data-damaged', text: 'its database is corrupt' };
   const { lastEntry } = state.raft;
   const had = details.setBack?.had.index ?? 0;
   if (lastEntry === undefined || lastEntry.index >= had) return undefined;

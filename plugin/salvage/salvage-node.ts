@@ -5,6 +5,7 @@ import { memberGroupOfNode, clusterViewFromStates } from '../../core/cluster-vie
 import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import { anyMemberId, type NodeAssumption } from '../../core/operation/plan.ts';
 import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
@@ -26,8 +27,13 @@ interface Asked {
   readonly isOfMemberOnly?: boolean | undefined;
 }
 
+export interface NodeSalvageResult extends SalvageResult {
+  /** What must still hold when the result is restored. Members that have regained a quorum may have newer writes. */
+  readonly assumes?: readonly NodeAssumption[];
+}
+
 /** @throws {Failure} `data-in-use`, `quorum-exists`, `nothing-to-salvage`; the failures of the connection. */
-export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<SalvageResult> {
+export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<NodeSalvageResult> {
   const { context, progress } = parts;
   const reach = await parts.open();
   if (asked.node !== undefined) getNodeByName(reach, asked.node);
@@ -52,8 +58,13 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
       ? undefined
       : whyLogMayBeIncomplete(node, { nodeStates, unreached: [...unreached.keys()] });
   const remains = { ...fetched, doubt, hasNewestLog: hasNewestLog(node, nodeStates) };
-  const withDonors = (donors: readonly RandomAccessSource[]) =>
-    salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts);
+  const assumes = (view.quorum?.state === 'kept' ? [] : nodeStates)
+    .filter(({ etcd, status }) => etcd !== undefined && (status?.leader ?? '0') === '0')
+    .map((state): NodeAssumption => ({ node: state.node, assumes: { that: 'no-quorum', memberId: anyMemberId } }));
+  const withDonors = async (donors: readonly RandomAccessSource[]) => ({
+    ...(await salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts)),
+    assumes,
+  });
   if (asked.donors !== undefined) return await withDonors(asked.donors);
 
   const alone = await catchFailure(withDonors([]));

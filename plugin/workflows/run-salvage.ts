@@ -3,10 +3,9 @@ import { sep } from 'node:path';
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../core/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
 import { once } from '../../core/once.ts';
-import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { requireUnusedPath } from '../backups/take-snapshot.ts';
-import type { CommandInput, ClusterAccessFlags } from '../connect/context.ts';
+import { withAssumptions, type CommandInput, type ClusterAccessFlags } from '../connect/context.ts';
 import type { PlanFlags } from '../operation/confirm-and-run.ts';
 import { assertCanConfirm, validateConfirmationFlags } from '../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
@@ -19,7 +18,7 @@ import {
   salvageWithProgress,
   type SalvageContext,
 } from '../salvage/find-remains.ts';
-import { salvageNode } from '../salvage/salvage-node.ts';
+import { salvageNode, type NodeSalvageResult } from '../salvage/salvage-node.ts';
 import { salvageReportToJsonOutput, formatSalvageReport } from '../salvage/show-report.ts';
 import { requireExactSalvage, writeSalvagedSnapshot } from '../salvage/write-salvaged.ts';
 import type { DecryptionKeyFlags } from '../snapshot-source/flags.ts';
@@ -86,7 +85,7 @@ export async function runSalvage(
     const salvagedNode = source === undefined ? salvaged.name : undefined;
     const restored = await runRestore({
       flags: { ...flags, bumpRevision: 'auto' },
-      context,
+      context: withAssumptions(context, salvaged.assumes ?? []),
       open,
       given: file,
       salvagedNode,
@@ -117,7 +116,7 @@ function checkFlags(source: string | undefined, flags: SalvageFlags): void {
 async function salvageSource(
   source: string | undefined,
   parts: SalvageContext & { flags: SalvageFlags },
-): Promise<SalvageResult> {
+): Promise<NodeSalvageResult> {
   const { flags, held, progress } = parts;
   const donors: RandomAccessSource[] = [];
   for (const given of flags.fillFrom ?? [])

@@ -21,6 +21,7 @@ import { findExpiredLogin } from './expired-login.ts';
 import { applyRemedies, type DiagnosisResult } from './fix.ts';
 import { addNodeBackupsToInspection } from './found-backups.ts';
 import { findKubeconfigProblem } from './own-kubeconfig.ts';
+import { withEarlierCorruption } from './remember-corruption.ts';
 import { fetchUnreadableObjects } from './unreadable-objects.ts';
 import { renderDiagnosis } from './view.ts';
 
@@ -43,8 +44,12 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     format === 'table' || format === 'wide'
       ? context.terminal
       : capturingTerminal((text) => context.terminal.note(text));
-  let isFirstLook = true;
-  const look = () => inspectAndDiagnose(input, isFirstLook).finally(() => (isFirstLook = false));
+  let earlier: Inspection | undefined;
+  const look = async () => {
+    const result = await inspectAndDiagnose(input, earlier);
+    earlier = result.inspection;
+    return result;
+  };
   const fixed = flags.fix === true ? await applyRemedies({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
   const last = fixed?.last ?? (await look());
   const findings = fixed === undefined ? await filterRemediesByDryRun(last.findings, input) : last.findings;
@@ -66,12 +71,13 @@ function checkFlags(flags: Input['flags']): void {
     throw wrong('--fix with --output cannot ask for confirmation', 'add --yes --cluster-name NAME');
 }
 
-/** @param isFirstLook later, a remedy may have removed a member that `--dead` names. */
-async function inspectAndDiagnose(input: Input, isFirstLook: boolean): Promise<DiagnosisResult> {
+/** @param earlier the previous inspection of this run. */
+async function inspectAndDiagnose(input: Input, earlier: Inspection | undefined): Promise<DiagnosisResult> {
   const declared = input.flags.dead ?? [];
-  const ofCluster = await inspect(input);
+  const ofCluster = withEarlierCorruption(await inspect(input), earlier);
   const unknown = declared.filter((name) => !isKnown(name, ofCluster));
-  if (isFirstLook) for (const name of unknown) getNodeByName(await input.open(), name);
+  // Later, a remedy may have removed a member that `--dead` names.
+  if (earlier === undefined) for (const name of unknown) getNodeByName(await input.open(), name);
   const dead = declared.filter((name) => !unknown.includes(name));
   const inspection = {
     ...ofCluster,

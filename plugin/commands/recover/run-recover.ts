@@ -3,7 +3,12 @@ import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { saveSnapshot } from '../../backups/take-snapshot.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
-import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import {
+  withAssumptions,
+  type CommandContext,
+  type CommandInput,
+  type ClusterAccessFlags,
+} from '../../connect/context.ts';
 import {
   confirmAndRun,
   buildPreflightRequests,
@@ -178,14 +183,13 @@ export async function recoverByRestore(parts: {
     await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
   }
   const { yes, clusterName, output } = flags;
-  const { assumes = [], recheck = () => Promise.resolve() } = context.grounds ?? {};
   // Members that drop writes still confirm reads, as if they had a quorum.
   const stillLost = dropsWrites(may) ? [] : noQuorumAssumptions(may);
   return await runRestore({
     given: file,
     isJustSaved: true,
     flags: { bumpRevision: 'auto', nodes: onto, dead: flags.dead, ...omitUndefined({ yes, clusterName, output }) },
-    context: { ...context, grounds: { assumes: [...assumes, ...stillLost], recheck } },
+    context: withAssumptions(context, stillLost),
     open: () => Promise.resolve(reach),
   });
 }

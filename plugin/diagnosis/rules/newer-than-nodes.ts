@@ -48,7 +48,7 @@ export const clusterNewerThanNodesRule: Rule = (inspection) => {
       },
       {
         when: 'if the cluster is new on purpose',
-        note: 'ignore this warning, which ends once the cluster is a week old',
+        note: `ignore this warning, which ends ${isEmpty ? 'a week after Kubernetes is installed' : 'once the cluster is a week old'}`,
       },
     ],
   };

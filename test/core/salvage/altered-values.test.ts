@@ -1,13 +1,14 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { Database } from '../../../core/bbolt/database.ts';
 import { inMemorySource } from '../../../core/files/source.ts';
-import { countAlteredValues } from '../../../core/salvage/altered-values.ts';
+import { findAlteredValues } from '../../../core/salvage/altered-values.ts';
+import { freePort } from '../../local/free-ports.ts';
 import { describeEach } from '../../local/tier.ts';
-import { walInMemory } from '../wal/real-wal.ts';
-import { logInjuries, type Files } from './injuries.ts';
+import { segmentsOf, walInMemory } from '../wal/real-wal.ts';
+import { logInjuries, purged, type Files } from './injuries.ts';
 import { filesOf, salvaged } from './try-injury.ts';
-import { seeded, work, type Worked } from './workload.ts';
+import { call, coded, restoredContent, seeded, started, work, type Worked } from './workload.ts';
 
 const scratch = mkdtempSync('/tmp/altered-');
 afterAll(() => rmSync(scratch, { recursive: true, force: true }));
@@ -21,7 +22,7 @@ describeEach(['3.4', '3.5'], ['3.5'])('comparing the database of etcd %s with it
   async function count({ database = Buffer.alloc(0), log }: Files, signal = new AbortController().signal) {
     const [name = ''] = worked.segments.keys();
     const opened = await Database.open(inMemorySource('db', database));
-    return await countAlteredValues(opened, walInMemory(new Map([[name, log]])), signal);
+    return (await findAlteredValues(opened, walInMemory(new Map([[name, log]])), signal)).length;
   }
 
   /** Flips a bit in the key or the value of the objects at these positions, counted from the newest. */
@@ -60,14 +61,55 @@ describeEach(['3.4', '3.5'], ['3.5'])('comparing the database of etcd %s with it
     expect(await count(altered(part, positions))).toBe(positions.length);
   });
 
-  test('finds nothing once a salvage has corrected the values', async () => {
-    const files = altered('value', [5, 70]);
-    const { report, snapshot } = await salvaged(worked, files);
+  test.each<[string, 'key' | 'value', number[]]>([
+    ['values from before and after the last compaction', 'value', [5, 70]],
+    ['many values in a row', 'value', [3, 4, 5, 6, 7, 8, 9, 10, 11, 12]],
+    ['a key from before the last compaction', 'key', [70]],
+  ])('a salvage corrects %s, although the log was purged', async (_, part, positions) => {
+    const files = altered(part, positions);
+    const { report, snapshot } = await salvaged(worked, { ...files, log: purged(files.log, 2000) });
     expect(report.isExact).toBe(true);
-    expect(await count({ ...files, database: snapshot.subarray(0, -32) })).toBe(0);
+    expect(report.findings).toContain(`altered records corrected from the log: ${positions.length}`);
+    expect((await restoredContent(version, snapshot, scratch)).kvs).toEqual(worked.truth.kvs);
   });
 
   test('stops when it is aborted', async () => {
     await expect(count(filesOf(worked), AbortSignal.abort(new Error('too slow')))).rejects.toThrow('too slow');
   });
+});
+
+/** Sends the puts to a real etcd, compacts, and returns its files without the start of the log. */
+async function afterPuts(puts: readonly (readonly [key: string, value: string | undefined])[]) {
+  const data = mkdtempSync(`${scratch}/data-`);
+  {
+    await using etcd = await started('3.5', data, `http://127.0.0.1:${await freePort()}`);
+    for (const [key, value] of puts)
+      await call(etcd, 'kv/put', {
+        key: coded(key),
+        ...(value === undefined ? { ignore_value: true } : { value: coded(value) }),
+      });
+    await call(etcd, 'kv/compaction', { revision: puts.length + 1, physical: true });
+  }
+  const segments = segmentsOf(`${data}/member/wal`);
+  const log = purged(Buffer.concat([...segments.values()]), 300);
+  return { segments, log, database: readFileSync(`${data}/member/snap/db`) };
+}
+
+const first = [
+  ['/a', '1'],
+  ['/b', '2'],
+] as const;
+
+test('accepts a put that kept the value of its key', async () => {
+  const { database, segments } = await afterPuts([...first, ['/k', 'v'], ['/c', '3'], ['/k', undefined]]);
+  expect(await findAlteredValues(await Database.open(inMemorySource('db', database)), walInMemory(segments))).toEqual(
+    [],
+  );
+});
+
+test('a salvage reports an altered value as uncertain if several puts could be its original', async () => {
+  const files = await afterPuts([...first, ['/k', 'first value'], ['/k', 'other value'], ['/c', '3']]);
+  const database = Buffer.from(files.database.toString('latin1').replaceAll('other value', 'other valu?'), 'latin1');
+  const { report } = await salvaged(files, { database, log: files.log });
+  expect(report).toMatchObject({ isExact: false, keys: [{ key: '/k', verdict: 'possibly-stale' }] });
 });

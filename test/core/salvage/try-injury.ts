@@ -20,7 +20,7 @@ export function filesOf({ database, segments }: Worked): Files {
  * @param residentBytes the memory limit. The default is so low that even this small member needs the temporary file.
  */
 export async function salvaged(
-  { segments }: Worked,
+  { segments }: Pick<Worked, 'segments'>,
   { database, log }: Files,
   donors: readonly Buffer[] = [],
   residentBytes = 160 * 1024,

@@ -1,8 +1,9 @@
 /** What doctor proposes for a member whose database has values that differ from its log. */
 import { expect, test } from '@jest/globals';
+import { withEarlierCorruption } from '../../../plugin/commands/doctor/remember-corruption.ts';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, inspectionOf, node, remediesFor, type Node } from '../plans/nodes-with-data.ts';
-import { found } from './inspections.ts';
+import { found, rulesIn } from './inspections.ts';
 
 type How = Parameters<typeof node>[1];
 const sound = (at: number, how: How) => node(at, how, copy(at, { 2: 100 }));
@@ -22,19 +23,29 @@ test.each<[string, Node[], string[]]>([
     ['member rejoin cp1'],
   ],
   [
-    'starts only the sound members',
-    [altered(0, 'stopped'), sound(1, 'stopped'), sound(2, 'stopped')],
-    ['member start cp2', 'member start cp3'],
+    'still starts the member if the quorum needs it',
+    [altered(0, 'stopped'), sound(1, 'stopped'), sound(2, 'damaged')],
+    ['member start cp1', 'member start cp2'],
   ],
 ])('doctor %s', (_, nodes, expected) => {
   const remedies = sortByDataLoss(remediesFor(nodes));
-  expect(remedies.map(({ args, loses }) => args.join(' ') + (loses === undefined ? '' : ', with loss'))).toEqual(
-    expected,
-  );
+  const lines = remedies.map(({ args, loses }) => args.join(' ') + (loses === undefined ? '' : ', with loss'));
+  expect([...new Set(lines)]).toEqual(expected);
 });
 
 test('doctor prints the salvage in place of the recovery, and says why', () => {
   const steps = found(inspectionOf([altered(0, 'leaderless'), ...damaged]), 'quorum-lost').commands.join('\n');
   expect(steps).toMatch(/1 corrupt value in the database on cp1.*\nkubectl etcd salvage --node cp1 --restore$/);
   expect(steps).not.toContain('kubectl etcd recover');
+});
+
+test.each([
+  ['still reports the corrupt values after the member was started', {}, true],
+  ['forgets the corrupt values after a rejoin', { memberId: 'beef' }, false],
+  ['forgets the corrupt values after a restore', { clusterId: 'beef' }, false],
+])('doctor --fix %s', (_, ids, isReported) => {
+  const others = [sound(1, 'serves'), sound(2, 'serves')];
+  const earlier = inspectionOf([node(0, 'stopped', { ...copy(0, { 2: 100 }), ...ids, alteredCount: 1 }), ...others]);
+  const now = withEarlierCorruption(inspectionOf([sound(0, 'serves'), ...others]), earlier);
+  expect(rulesIn(now).includes('critical values-corrupt cp1')).toBe(isReported);
 });

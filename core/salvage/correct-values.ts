@@ -1,0 +1,69 @@
+/** Lets a salvage read the log's bytes in place of those that have changed in the database. */
+import { Database } from '../bbolt/database.ts';
+import { Failure, catchFailure } from '../failure.ts';
+import type { RandomAccessSource } from '../files/source.ts';
+import type { WalFolder } from '../wal/read-wal.ts';
+import { findAlteredValues, type AlteredValue } from './altered-values.ts';
+import { changeFlag, type ChangeTable } from './records.ts';
+
+export interface CorrectedDatabase {
+  readonly source: RandomAccessSource;
+  readonly correctedCount: number;
+  /** The offsets of the altered values whose original is unclear. */
+  readonly doubtedOffsets: ReadonlySet<number>;
+}
+
+export async function correctAlteredValues(
+  database: RandomAccessSource,
+  log: WalFolder,
+  signal: AbortSignal | undefined,
+): Promise<CorrectedDatabase> {
+  const found = await catchFailure(Database.open(database).then((opened) => findAlteredValues(opened, log, signal)));
+  signal?.throwIfAborted();
+  // If the database can't even be opened, only the replay can correct it.
+  const altered = found instanceof Failure ? [] : found;
+  const doubted = altered.filter(({ original }) => original === undefined);
+  const patches = await patchesFor(altered, log);
+  const source: RandomAccessSource = {
+    name: database.name,
+    sizeBytes: database.sizeBytes,
+    read: async (offset, lengthBytes, into) => {
+      const bytes = await database.read(offset, lengthBytes, into);
+      for (const patch of patches) {
+        const [start, end] = [Math.max(offset, patch.at), Math.min(offset + lengthBytes, patch.at + patch.lengthBytes)];
+        if (start < end)
+          bytes.set(await patch.segment.read(patch.from + start - patch.at, end - start), start - offset);
+      }
+      return bytes;
+    },
+    assertUnchanged: () => database.assertUnchanged(),
+    [Symbol.asyncDispose]: () => Promise.resolve(),
+  };
+  return {
+    source: patches.length === 0 ? database : source,
+    correctedCount: altered.length - doubted.length,
+    doubtedOffsets: new Set(doubted.map(({ stored }) => stored.valueAt)),
+  };
+}
+
+async function patchesFor(altered: readonly AlteredValue[], log: WalFolder) {
+  const patches = [];
+  for (const { stored, original } of altered) {
+    if (original === undefined) continue;
+    const segment = await log.open(original.file);
+    patches.push(
+      stored.keyChecksum === original.keyChecksum
+        ? { segment, at: stored.valueAt, from: original.valueAt, lengthBytes: stored.valueBytes }
+        : { segment, at: stored.keyAt, from: original.keyAt, lengthBytes: stored.keyBytes },
+    );
+  }
+  return patches;
+}
+
+/** Marks the changes whose values couldn't be corrected, so that another copy or the replay takes their place. */
+export function markDoubtedValues(records: ChangeTable, offsets: ReadonlySet<number>): void {
+  for (let id = 0; offsets.size > 0 && id < records.count; id++) {
+    const change = records.get(id);
+    if (offsets.has(change.offset)) records.set(id, { ...change, flags: change.flags | changeFlag.suspect });
+  }
+}

@@ -1,0 +1,14 @@
+/** An agent finds corrupt values only while its member has no quorum. They don't go away when a remedy starts it. Pure. */
+import type { Inspection } from '../../inspect/facts.ts';
+
+/** Copies the earlier findings to the members that still have the same data. A rejoin or a restore changes the IDs. */
+export function withEarlierCorruption(inspection: Inspection, earlier: Inspection | undefined): Inspection {
+  const nodes = inspection.nodes.map((node) => {
+    const { data } = node;
+    const before = earlier?.nodes.find(({ name }) => name === node.name)?.data?.own;
+    if (data?.own === undefined || before?.alteredCount === undefined) return node;
+    const isSame = before.clusterId === data.own.clusterId && before.memberId === data.own.memberId;
+    return isSame ? { ...node, data: { ...data, own: { alteredCount: before.alteredCount, ...data.own } } } : node;
+  });
+  return { ...inspection, nodes };
+}
