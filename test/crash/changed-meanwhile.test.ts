@@ -148,6 +148,23 @@ describe('a cluster of three', () => {
   );
 
   test(
+    'refuses to restore a salvage if the members regain their quorum during the prompt',
+    async () => {
+      await Promise.all(scene.names.map(async (name) => scene.cluster.killEtcd(name)));
+      const { code, screen } = await typedLate(scene, ['salvage', '--node', 'n1', '--restore'], async () => {
+        await Promise.all(['n2', 'n3'].map(async (name) => scene.cluster.restartEtcd(name)));
+        await untilWritten(scene, 'n2', '/after-salvage');
+      });
+      expect(screen).toContain('the cluster has changed since this was planned');
+      expect(code).toBe(5);
+      await scene.cluster.restartEtcd('n1');
+      expect(scene.keysOn('n1')).toContain('/after-salvage');
+      await scene.untilWell();
+    },
+    3 * minutes,
+  );
+
+  test(
     'rolls back all nodes consistently when a colleague resumes during the rollback prompt',
     async () => {
       const snapshot = join(scene.work, 'again.db');
