@@ -33,12 +33,14 @@ interface Claim extends Omit<Membership, 'clusterId'> {
   readonly node: string;
   readonly clusterId: string | undefined;
   readonly status?: MemberStatus;
+  /** Set if the member runs on another machine, so that several nodes may report on it. */
+  readonly isRemote?: boolean | undefined;
   readonly copy: MemberDataCopy | undefined;
 }
 
 export function memberGroupsOf(accounts: readonly NodeObservation[]): MemberGroup[] {
-  const answers = accounts.flatMap(({ node, etcd, data }): Claim[] =>
-    etcd.state === 'answering' ? [{ ...etcd, node, copy: data?.own }] : [],
+  const answers = accounts.flatMap(({ node, etcd, data, isRemote }): Claim[] =>
+    etcd.state === 'answering' ? [{ ...etcd, node, isRemote, copy: data?.own }] : [],
   );
   const groups = together(answers);
   // Files may be old or incomplete, so they join one group and never link two.
@@ -110,8 +112,11 @@ function together(claims: readonly Claim[]): Claim[][] {
 }
 
 function listEachOther(one: Claim, other: Claim): boolean {
-  // A copy and its original share an ID, so they seem to list each other even after --force-new-cluster.
-  if (one.memberId === other.memberId && (one.members.length === 1) !== (other.members.length === 1)) return false;
+  // A member that lists only itself is a cluster of its own, even if another node has its ID. That happens with a copy,
+  // and when a snapshot is restored with etcdutl's default flags on several nodes.
+  const isAlone = one.members.length === 1 || other.members.length === 1;
+  const isSameProcess = one.isRemote === true && other.isRemote === true && one.members.length === other.members.length;
+  if (one.memberId === other.memberId && isAlone && !isSameProcess) return false;
   // A learner returns no member list, so it only has to appear in the other member's list.
   const lists = ({ members }: Claim, { memberId }: Claim) =>
     members.length === 0 || members.some(({ id }) => id === memberId);

@@ -92,7 +92,13 @@ function onNodes(young: NodeDataCopy, inspection: Inspection): PreviousClusterEv
   const { uid = young.uid } = inspection.cluster;
   const { members } = deriveClusterFacts(inspection);
   const wasAlwaysAlone = members.length === 1 && young.removed.length === 0;
-  const texts = reachableNodes(inspection).flatMap(({ name, data, details: { etcd, setBack } }) => [
+  const texts = reachableNodes(inspection).flatMap(({ name, data, chain, details: { etcd, setBack } }) => [
+    // An API server creates kube-system only when it starts.
+    ...(young.uid === undefined ? (chain?.components ?? []) : [])
+      .flatMap(({ faults }) => faults)
+      .flatMap((fault) =>
+        fault.kind === 'cache-ahead' ? `the API server on ${name} has seen revision ${fault.cached}` : [],
+      ),
     ...(data?.missingMount !== undefined && (wasAlwaysAlone || name === young.node)
       ? [`on ${name}, nothing is mounted at ${data.missingMount}`]
       : []),

@@ -13,6 +13,7 @@ testRows<[string, RegExp]>({
   ],
   others: [
     ['3 founded-together late-agents idle: restore-with-wrong-flags n1 n2 n3', /ran: readdress[^]*ran: member rejoin/],
+    ['3: restore-with-wrong-flags n1 n2 n3', /there are 3 clusters[^]*the writes that only n\d has/],
     ['3 late-agents: misspell-flag n3; wipe n3', /correct n3's flag[^]*ran: member rejoin n3/],
     ['3 late-agents idle: stop n3', /ran: member start n3/],
     ['1 late-agents: delete-log n1', /writes-dropped/],

@@ -1,34 +1,37 @@
 /** The rule for a member whose database has values that differ from its write-ahead log. */
-import type { Advice } from '../../../core/advice.ts';
 import { describeAlteredValues, listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
-import { deriveClusterFacts } from '../../inspect/facts.ts';
-import type { Findings, Rule } from '../finding.ts';
-import type { Remedy } from '../remedy.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import type { Finding, Findings, Rule } from '../finding.ts';
 
 export const corruptValuesRule: Rule = (inspection) => {
-  const { view, quorum, voters } = deriveClusterFacts(inspection);
-  const altered = listMemberDataCopies(view).filter(({ alteredCount }) => alteredCount !== undefined);
+  const copies = listMemberDataCopies(deriveClusterFacts(inspection).view);
+  const altered = copies.filter(({ alteredCount }) => alteredCount !== undefined);
   return altered.flatMap((copy): Findings => {
-    const { node } = copy;
-    const salvage = ['salvage', '--node', node, '--restore'];
-    const rejoin = { args: ['member', 'rejoin', node] };
-    // With several corrupt members, the hashes decide who is right.
-    const [steps, remedies]: [Advice[], Remedy[]] =
-      quorum === 'kept' && voters > 1
-        ? [[rejoin], altered.length === 1 ? [rejoin] : []]
-        : quorum === 'kept'
-          ? [[{ on: node, note: 'stop etcd, because a salvage needs its files at rest' }, { args: salvage }], []]
-          : voters === 1
-            ? [[{ args: salvage }], [{ args: [...salvage, '--exact'] }]]
-            : [['repair the quorum first, as shown below'], []];
+    const { commands, remedies = [] } = cure(copy.node, inspection);
     return {
       severity: 'critical',
       rule: 'values-corrupt',
       what: `found ${describeAlteredValues(copy) ?? ''}`,
-      where: [node],
-      evidence: ['the write-ahead log has checksums, and holds other bytes than the database'],
-      commands: [{ on: node, note: 'check the disk', run: 'journalctl -k -p err' }, ...steps],
-      remedies,
+      where: [copy.node],
+      evidence: ['the database differs from the write-ahead log, which has checksums'],
+      commands: [{ on: copy.node, note: 'check the disk', run: 'journalctl -k -p err' }, ...commands],
+      // With several corrupt members, the hashes decide who is right.
+      remedies: altered.length === 1 ? remedies : [],
     };
   });
 };
+
+function cure(node: string, inspection: Inspection): Pick<Finding, 'commands' | 'remedies'> {
+  const { quorum, voters } = deriveClusterFacts(inspection);
+  const rejoin = { args: ['member', 'rejoin', node] };
+  const salvage = { args: ['salvage', '--node', node, '--restore'] };
+  if (voters > 1)
+    return quorum === 'kept'
+      ? { commands: [rejoin], remedies: [rejoin] }
+      : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
+  if (quorum !== 'kept') return { commands: [salvage], remedies: [{ args: [...salvage.args, '--exact'] }] };
+  const { etcd } = reachableNodes(inspection).find(({ name }) => name === node)?.details ?? {};
+  const stop = etcd?.host === 'static-pod' ? { run: quotedCommand`mv ${etcd.source} /etc/kubernetes/` } : {};
+  return { commands: [{ on: node, note: 'stop etcd', ...stop }, salvage] };
+}

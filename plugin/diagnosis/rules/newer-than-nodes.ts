@@ -43,7 +43,7 @@ export const clusterNewerThanNodesRule: Rule = (inspection) => {
       },
       {
         when: 'if the old data is gone from all nodes',
-        note: 'restore your newest snapshot',
+        note: 'restore your newest snapshot, with --different-cluster if it asks for that',
         args: ['restore', 'SNAPSHOT', ...deadNodeArguments(inspection.dead ?? [])],
       },
       {

@@ -1,6 +1,5 @@
 /** The rule for a lost quorum, which decides whether to recover, restore or do neither. */
 import { withCondition, type AdviceStep, type Advice } from '../../../core/advice.ts';
-import { describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
 import { deriveClusterFacts, reachableNodes, snapshotSourceNodes, type Inspection } from '../../inspect/facts.ts';
 import { chooseSurvivor, intactDatabaseAdvice } from '../../plans/recover/survivors.ts';
 import type { Finding, Rule } from '../finding.ts';
@@ -70,7 +69,7 @@ export const quorumLostRule: Rule = (inspection) => {
         : canMend
           ? 'why no recover or restore: enough members have their data and return once the cause is fixed'
           : hasData
-            ? 'why recover, not restore: a member has its data, which is newer than any snapshot'
+            ? `why ${corruptSurvivor(inspection) === undefined ? 'recover' : 'salvage'}, not restore: a member has its data, which is newer than any snapshot`
             : sound.length > 0
               ? 'no member can start, but a database file is sound'
               : 'why restore: no node that answers has usable data',
@@ -113,13 +112,15 @@ function isUnread({ ailment }: StoppedMember): boolean {
  * and would refuse a worse one.
  */
 function recover(inspection: Inspection, dead: readonly string[]): Advice[] {
-  const { node = '', nodeState } = chooseSurvivor(unfencedNodeStates(inspection), undefined).survivor ?? {};
-  const altered = nodeState?.data?.own && describeAlteredValues({ ...nodeState.data.own, node });
-  const args = altered === undefined ? ['recover'] : ['salvage', '--node', node, '--restore'];
-  return [
-    ...(altered === undefined ? [] : [`recover would keep ${altered}, but salvage corrects that from the log`]),
-    { ...off(dead), args: [...args, ...deadNodeArguments(dead)] },
-  ];
+  const node = corruptSurvivor(inspection);
+  const args = node === undefined ? ['recover'] : ['salvage', '--node', node, '--restore'];
+  return [{ ...off(dead), args: [...args, ...deadNodeArguments(dead)] }];
+}
+
+/** The survivor's node, if its database has corrupt values. A recovery would keep them, and a salvage corrects them. */
+function corruptSurvivor(inspection: Inspection): string | undefined {
+  const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
+  return survivor?.nodeState.data?.own?.alteredCount === undefined ? undefined : survivor.node;
 }
 
 /** `recover` uses only members that can start, but a damaged one may have newer data. */

@@ -212,3 +212,13 @@ test.each([
     unreachablePeerUrls(buildClusterView([first, ...others(state)])).map(({ from, to }) => `${from} ${to}`),
   ).toEqual(expected);
 });
+
+test.each<[string, typeof stopped, boolean, number]>([
+  ['serve', serving, false, 2],
+  ['are stopped', stopped, false, 2],
+  ['report on the same external etcd', serving, true, 1],
+])('counts the clusters if two nodes with the same lone member %s', (_, state, isRemote, expected) => {
+  const own = { ...restored(50, 3), members: [{ id: 'a1', name: '', peerUrls: ['http://localhost:2380'] }] };
+  const view = buildClusterView(['n1', 'n2'].map((node) => ({ ...state(node, own), isRemote })));
+  expect([view.cluster ?? [], view.others, view.stopped].flat()).toHaveLength(expected);
+});

@@ -114,10 +114,10 @@ export const injuries: Readonly<Record<InjuryName, Injury>> = {
   }),
   'restore-alone': traceless(whileOff(({ scene }, node) => restore(scene, node, [node]))),
   'restore-as-member': traceless(whileOff(({ scene }, node) => restore(scene, node, scene.nodes))),
-  // Like etcdutl's defaults, but at a port that the test owns.
+  // Like etcdutl's defaults, which give every node the same IDs, but at a port that the test owns.
   'restore-with-wrong-flags': traceless(
-    whileOff(async ({ scene }, node) => {
-      const url = `http://127.0.0.1:${await freePort()}`;
+    whileOff(async ({ scene, unusedPort }, node) => {
+      const url = `http://127.0.0.1:${await unusedPort()}`;
       await restoreWith(scene, node, { name: 'default', url, cluster: `default=${url}` });
     }),
   ),

@@ -8,9 +8,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { readLastKnownMember } from '../../../agent/data-guard/known-member.ts';
 import { kubeSystemKey } from '../../../core/keyspace/cluster-uid.ts';
+import { once } from '../../../core/once.ts';
 import { until } from '../../lab/command.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { base64, callEtcd } from '../../local/call-etcd.ts';
+import { freePort } from '../../local/free-ports.ts';
 import { startLocalCluster } from '../../local/local-cluster.ts';
 import { Scene } from '../scene.ts';
 import { listed, type Observation, type Serving } from './judge.ts';
@@ -40,6 +42,8 @@ export class World {
   /** The nodes whose members the user has removed. doctor may leave them out. */
   readonly removed = new Set<string>();
   readonly chores = new Set<Chore>();
+  /** A port on which nothing listens. It is the same at every call. */
+  readonly unusedPort = once(() => freePort());
   /** The writes that the backup in the store has. */
   backedUp: readonly string[] = [];
 

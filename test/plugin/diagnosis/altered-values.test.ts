@@ -33,9 +33,9 @@ test.each<[string, Node[], string[]]>([
   expect([...new Set(lines)]).toEqual(expected);
 });
 
-test('doctor prints the salvage in place of the recovery, and says why', () => {
+test('doctor prints the salvage in place of the recovery', () => {
   const steps = found(inspectionOf([altered(0, 'leaderless'), ...damaged]), 'quorum-lost').commands.join('\n');
-  expect(steps).toMatch(/1 corrupt value in the database on cp1.*\nkubectl etcd salvage --node cp1 --restore$/);
+  expect(steps).toMatch(/\nkubectl etcd salvage --node cp1 --restore$/);
   expect(steps).not.toContain('kubectl etcd recover');
 });
 

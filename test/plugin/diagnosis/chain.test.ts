@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { emptyManifest, type ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { copy, node } from '../plans/nodes-with-data.ts';
 import { chainOf, edited } from '../plans/repair/chains.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
 
@@ -74,4 +75,28 @@ test('says how to write an emptied manifest again', () => {
   const faults = [{ kind: 'file-invalid' as const, file: '/m.yaml', why: emptyManifest }];
   const inspection = onAll(chainOf({ 'kube-apiserver': { state: 'stopped', faults } }), apiDown);
   expect(found(inspection, 'api-server-not-ready').commands.join('\n')).toContain('phase control-plane apiserver');
+});
+
+test.each([
+  ['sound', 'stopped', true],
+  ['damaged', 'damaged', false],
+] as const)('says that etcd is starting only if its files are sound: %s', (_, how, expected) => {
+  const { seen, state } = node(0, how, copy(0, { 2: 100 }));
+  const inspection = inspected([{ ...seen, ...apiDown }, apiDown, apiDown], {
+    ofNodes: [{ state, chain: chainOf({ etcd: { state: 'starting' }, 'kube-apiserver': exiting }) }],
+  });
+  expect(rulesIn(inspection).some((line) => line.includes('component-starting'))).toBe(expected);
+});
+
+test.each([
+  ['has no kube-system namespace', undefined, true],
+  ['has the namespace', '91fe22b0', false],
+])('takes a newer cache as a sign of an emptied etcd only without kube-system: the cluster %s', (_, uid, expected) => {
+  const chain = chainOf({ 'kube-apiserver': { faults: [{ kind: 'cache-ahead', cached: 466, revision: 16 }] } });
+  const nodes = [0, 1, 2].map((at) => node(at, 'serves', { ...copy(at, { 2: 25 }), uid }));
+  const inspection = inspected(
+    nodes.map(({ seen }) => seen),
+    { ofNodes: nodes.map(({ data }) => ({ chain, data })) },
+  );
+  expect(rulesIn(inspection).some((line) => line.includes('cluster-started-empty'))).toBe(expected);
 });

@@ -91,6 +91,8 @@ export function describeComponentState({ state, faults: [fault] }: Component): s
 export const componentBrokenRule: Rule = (inspection) =>
   reachableNodes(inspection).flatMap((node) =>
     findBrokenComponents(node, inspection)
+      // An etcd with damaged files only looks as if it were starting, between two crashes.
+      .filter((each) => !isStarting(each) || each.role !== 'etcd' || node.state?.remains === undefined)
       // Nobody has to wait for the others.
       .filter((each) => !isStarting(each) || each.role === 'kube-apiserver' || hasNoReadyApiServer(inspection))
       .map((component) => findingFor(component, node, inspection)),
