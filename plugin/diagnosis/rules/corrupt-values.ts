@@ -1,5 +1,6 @@
 /** The rule for a member whose database has values that differ from its write-ahead log. */
 import { describeAlteredValues, listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
+import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
@@ -32,6 +33,15 @@ function cure(node: string, inspection: Inspection): Pick<Finding, 'commands' | 
       : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
   if (quorum !== 'kept') return { commands: [salvage], remedies: [{ args: [...salvage.args, '--exact'] }] };
   const { etcd } = reachableNodes(inspection).find(({ name }) => name === node)?.details ?? {};
-  const stop = etcd?.host === 'static-pod' ? { run: quotedCommand`mv ${etcd.source} /etc/kubernetes/` } : {};
-  return { commands: [{ on: node, note: 'stop etcd', ...stop }, salvage] };
+  if (etcd?.host !== 'static-pod') return { commands: [{ on: node, note: 'stop etcd' }, salvage] };
+  // A restore needs the manifest, so it has to come back first.
+  const aside = '/etc/kubernetes/etcd.yaml.stopped';
+  return {
+    commands: [
+      { on: node, note: 'stop etcd', run: quotedCommand`mv ${etcd.source} ${aside}` },
+      { args: ['salvage', formatNodeFileUrl(node, `${etcd.dataDir}/member`), '--to', 'corrected.db'] },
+      { on: node, note: 'start etcd again', run: quotedCommand`mv ${aside} ${etcd.source}` },
+      { args: ['restore', 'corrected.db'] },
+    ],
+  };
 }

@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import { withEarlierCorruption } from '../../../plugin/commands/doctor/remember-corruption.ts';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, inspectionOf, node, remediesFor, type Node } from '../plans/nodes-with-data.ts';
-import { found, rulesIn } from './inspections.ts';
+import { found, member, rulesIn } from './inspections.ts';
 
 type How = Parameters<typeof node>[1];
 const sound = (at: number, how: How) => node(at, how, copy(at, { 2: 100 }));
@@ -48,4 +48,15 @@ test.each([
   const earlier = inspectionOf([node(0, 'stopped', { ...copy(0, { 2: 100 }), ...ids, alteredCount: 1 }), ...others]);
   const now = withEarlierCorruption(inspectionOf([sound(0, 'serves'), ...others]), earlier);
   expect(rulesIn(now).includes('critical values-corrupt cp1')).toBe(isReported);
+});
+
+test('doctor has the only member stopped for a salvage, and its manifest put back before the restore', () => {
+  const only = altered(0, 'serves');
+  const inspection = inspectionOf([{ ...only, seen: { member: member(0, ['cp1']) } }]);
+  expect(found({ ...inspection, nodes: inspection.nodes.slice(0, 1) }, 'values-corrupt').commands.slice(1)).toEqual([
+    'on cp1, stop etcd: mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/etcd.yaml.stopped',
+    'kubectl etcd salvage node://cp1/var/lib/etcd/member --to corrected.db',
+    'on cp1, start etcd again: mv /etc/kubernetes/etcd.yaml.stopped /etc/kubernetes/manifests/etcd.yaml',
+    'kubectl etcd restore corrected.db',
+  ]);
 });
