@@ -49,6 +49,7 @@ export function lacksDataMount({ faults }: Component): boolean {
 
 /** An etcd without its mount looks like one that has lost its data, but no restore or rejoin is needed. */
 const ofLostData = new Set([
+  'cluster-newer-than-nodes',
   'cluster-started-empty',
   'cluster-of-its-own',
   'member-set-back',
