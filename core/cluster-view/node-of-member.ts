@@ -70,12 +70,20 @@ function guessMovedNode(member: KnownMember, accounts: readonly NodeIdentity[]):
  */
 function guessNode(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
   // The node of a member that has never started may not be configured for it yet.
-  const possible = accounts.filter((account) => member.name === '' || !usesOtherPort(member, account));
+  const possible = accounts.filter(
+    (account) => !usesOtherPort(member, account) || (member.name === '' && !holdsPeerOf(member, account)),
+  );
   return (
     nodeWithPeerUrl(member, accounts) ??
     nodeByAddress(member, possible.map(addressesOf)) ??
     nodeWithData(member, accounts)
   );
+}
+
+/** Whether the node has the data of another member of the same cluster. */
+function holdsPeerOf({ id }: KnownMember, { data }: NodeIdentity): boolean {
+  const { memberId = id, members = [] } = data?.own ?? {};
+  return memberId !== id && [id, memberId].every((listed) => members.some((each) => each.id === listed));
 }
 
 function isNameListedTwice({ id, name }: KnownMember, accounts: readonly NodeIdentity[]): boolean {

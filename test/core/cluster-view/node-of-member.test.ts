@@ -149,3 +149,13 @@ test('only guesses that a nameless member has moved if two nodes have swapped ad
   expect(nodeOfMember(member(''), accounts)).toBe('cp2');
   expect(nodeOfMember(member(''), accounts, { mayGuess: false })).toBe('cp1');
 });
+
+test('does not place a nameless member on another port of a node that has the data of its peer', () => {
+  const [own, added] = [
+    { id: 'a1', name: 'cp1', peerUrls: [url(1)] },
+    { id: 'a2', name: '', peerUrls: [url(1, 2480)] },
+  ];
+  const data = { own: { memberId: own.id, members: [own, added] } };
+  expect(nodeOfMember(added, [{ ...node(1), data }])).toBeUndefined();
+  expect(nodeOfMember(added, [node(1)])).toBe('cp1');
+});
