@@ -52,6 +52,7 @@ export async function findAlteredValues(
 ): Promise<AlteredValue[]> {
   const { consistentIndex = 0 } = await summarizeDatabase(database, () => Promise.resolve(0));
   const puts = await appliedPuts(log, consistentIndex, signal);
+  const all = [...puts];
   const found: AlteredValue[] = [];
   let unconfirmed: AlteredValue[] = [];
   let missed: StoredPut[] = [];
@@ -65,7 +66,10 @@ export async function findAlteredValues(
     // One match may be a failed put that repeats an old value. A second shows that the log reaches back this far.
     found.push(...unconfirmed);
     const between = puts.splice(at).slice(1);
-    unconfirmed = missed.flatMap((each) => explain(each, between));
+    // A corrupt value may equal an older put, and so make us skip the puts of sound revisions.
+    unconfirmed = missed
+      .flatMap((each) => explain(each, between))
+      .filter((each) => all.every((put) => differences(put, each.stored) > 0));
     missed = [];
   }
   return found;

@@ -4,7 +4,7 @@ import { Failure, catchFailure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import type { WalFolder } from '../wal/read-wal.ts';
 import { findAlteredValues, type AlteredValue } from './altered-values.ts';
-import { changeFlag, type ChangeTable } from './records.ts';
+import { changeFlag, type ChangeTable, type MvccChangeRecord } from './records.ts';
 
 export interface CorrectedDatabase {
   readonly source: RandomAccessSource;
@@ -60,10 +60,22 @@ async function patchesFor(altered: readonly AlteredValue[], log: WalFolder) {
   return patches;
 }
 
-/** Marks the changes whose values couldn't be corrected, so that another copy or the replay takes their place. */
-export function markDoubtedValues(records: ChangeTable, offsets: ReadonlySet<number>): void {
-  for (let id = 0; offsets.size > 0 && id < records.count; id++) {
-    const change = records.get(id);
-    if (offsets.has(change.offset)) records.set(id, { ...change, flags: change.flags | changeFlag.suspect });
-  }
+/**
+ * Marks the changes whose values couldn't be corrected, so that a sound copy or the replay takes their place.
+ * @param records must hold only the database's own changes so far.
+ * @returns a function that marks the same corrupt values among the changes from this ID on. A backup may have them too.
+ */
+export function markDoubtedValues(records: ChangeTable, offsets: ReadonlySet<number>): (firstId: number) => void {
+  const identify = ({ main, hash }: MvccChangeRecord) => `${main} ${hash}`;
+  const doubted = new Set<string>();
+  const mark = (firstId: number, isDoubted: (change: MvccChangeRecord) => boolean) => {
+    for (let id = firstId; offsets.size > 0 && id < records.count; id++) {
+      const change = records.get(id);
+      if (!isDoubted(change)) continue;
+      doubted.add(identify(change));
+      records.set(id, { ...change, flags: change.flags | changeFlag.suspect });
+    }
+  };
+  mark(0, ({ offset }) => offsets.has(offset));
+  return (firstId) => mark(firstId, (change) => doubted.has(identify(change)));
 }

@@ -46,13 +46,14 @@ export async function scanSalvageSources(options: {
 }): Promise<SalvageScanResult> {
   const { records, database, log, ignoresRoot, onBytes } = options;
   const own = database && (await readDatabase(database, { records, bit: 1, ignoresRoot, onBytes }));
-  markDoubtedValues(records, options.doubtedOffsets);
+  const markDoubtedCopies = markDoubtedValues(records, options.doubtedOffsets);
   const trees = [...(own?.trees ?? [])];
   let changes = merged(records, addedSince(0, records));
   const donors: FallbackCopyUsage[] = [];
   for (const [at, source] of options.donors.slice(0, maxFallbackCopies).entries()) {
     const first = records.count;
     const donor = await readDatabase(source, { records, bit: 4 ** (at + 1), onBytes });
+    markDoubtedCopies(first);
     const offered = merged(records, addedSince(first, records));
     const use = useOf(records, { offered, changes, log });
     const newest = offered.findLast((id) => (records.get(id).flags & doubts) === 0);

@@ -1,13 +1,16 @@
 /** The rule for a member whose database has values that differ from its write-ahead log. */
-import { describeAlteredValues, listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
+import { describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 
 export const corruptValuesRule: Rule = (inspection) => {
-  const copies = listMemberDataCopies(deriveClusterFacts(inspection).view);
-  const altered = copies.filter(({ alteredCount }) => alteredCount !== undefined);
+  // Data that isn't the cluster's must not be salvaged over it. Other findings say what to do with that data.
+  const { main, members } = deriveClusterFacts(inspection);
+  const altered = (main?.copies ?? []).filter(
+    ({ node, alteredCount }) => alteredCount !== undefined && members.some((member) => member.node === node),
+  );
   return altered.flatMap((copy): Findings => {
     const { commands, remedies = [] } = cure(copy.node, inspection);
     return {
@@ -33,6 +36,8 @@ function cure(node: string, inspection: Inspection): Pick<Finding, 'commands' | 
       : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
   if (quorum !== 'kept') return { commands: [salvage], remedies: [{ args: [...salvage.args, '--exact'] }] };
   const { etcd } = reachableNodes(inspection).find(({ name }) => name === node)?.details ?? {};
+  if (etcd?.managedBy !== undefined)
+    return { commands: [{ note: 'restore a backup from before the damage', args: ['restore', 'SNAPSHOT'] }] };
   if (etcd?.host !== 'static-pod') return { commands: [{ on: node, note: 'stop etcd' }, salvage] };
   // A restore needs the manifest, so it has to come back first.
   const aside = '/etc/kubernetes/etcd.yaml.stopped';

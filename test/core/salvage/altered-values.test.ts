@@ -112,4 +112,22 @@ test('a salvage reports an altered value as uncertain if several puts could be i
   const database = Buffer.from(files.database.toString('latin1').replaceAll('other value', 'other valu?'), 'latin1');
   const { report } = await salvaged(files, { database, log: files.log });
   expect(report).toMatchObject({ isExact: false, keys: [{ key: '/k', verdict: 'possibly-stale' }] });
+  // A backup that was taken later has the same corrupt value, but an earlier one has the original.
+  expect((await salvaged(files, { database, log: files.log }, [database])).report.isExact).toBe(false);
+  const { snapshot } = await salvaged(files, { database, log: files.log }, [files.database]);
+  expect(snapshot.includes('other value')).toBe(true);
+});
+
+test('leaves sound values alone if a corrupt value equals an older put', async () => {
+  const files = await afterPuts([
+    ...first,
+    ['/k', 'old'],
+    ['/n', 'count=0'],
+    ['/k', 'new'],
+    ['/n', 'count=1'],
+    ['/c', '3'],
+  ]);
+  const database = Buffer.from(files.database.toString('latin1').replaceAll('count=1', 'count=0'), 'latin1');
+  const { snapshot } = await salvaged(files, { database, log: files.log });
+  expect([snapshot.includes('new'), snapshot.includes('old')]).toEqual([true, false]);
 });

@@ -2,7 +2,7 @@
 import { expect, test } from '@jest/globals';
 import { withEarlierCorruption } from '../../../plugin/commands/doctor/remember-corruption.ts';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
-import { copy, inspectionOf, node, remediesFor, type Node } from '../plans/nodes-with-data.ts';
+import { copy, inspectionOf, members, node, remediesFor, type Node } from '../plans/nodes-with-data.ts';
 import { found, member, rulesIn } from './inspections.ts';
 
 type How = Parameters<typeof node>[1];
@@ -59,4 +59,10 @@ test('doctor has the only member stopped for a salvage, and its manifest put bac
     'on cp1, start etcd again: mv /etc/kubernetes/etcd.yaml.stopped /etc/kubernetes/manifests/etcd.yaml',
     'kubectl etcd restore corrected.db',
   ]);
+});
+
+test('doctor does not offer to salvage a former member over the cluster', () => {
+  const only = node(0, 'serves', { ...copy(0, { 2: 5000 }), members: members.slice(0, 1), removed: ['a002', 'a003'] });
+  const inspection = inspectionOf([{ ...only, seen: { member: member(0, ['cp1']) } }, altered(1, 'stopped')]);
+  expect(rulesIn({ ...inspection, nodes: inspection.nodes.slice(0, 2) }).join()).not.toContain('values-corrupt');
 });
