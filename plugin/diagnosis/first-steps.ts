@@ -1,5 +1,6 @@
 /** Steps that several rules put before their repairs. Pure. */
 import type { Advice } from '../../core/advice.ts';
+import type { MemberGroup } from '../../core/cluster-view/sides.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../inspect/facts.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
@@ -9,13 +10,19 @@ export function safetySnapshotAdvice(nodes: readonly string[]): Advice[] {
 
 /**
  * Advice for commands that are refused while a voter is down. Suggests removal only if the voter is known to be gone.
+ * @param lastWriters separate clusters that may be all that accepts writes. A removal would stop their etcd.
  */
-export function votersDownAdvice(members: readonly MemberObservation[]): Advice[] {
+export function votersDownAdvice(
+  members: readonly MemberObservation[],
+  lastWriters: readonly MemberGroup[] = [],
+): Advice[] {
+  const mayRemove = ({ standing, node = '' }: MemberObservation) =>
+    standing === 'gone' && !lastWriters.some(({ nodes }) => nodes.includes(node));
   return members
     .filter(({ learner, status }) => !learner && status === undefined)
     .flatMap((away) => [
       `${memberDisplayName(away)} has to return first`,
-      ...(away.standing === 'gone' ? [{ when: 'if it cannot', args: ['member', 'remove', away.node ?? away.id] }] : []),
+      ...(mayRemove(away) ? [{ when: 'if it cannot', args: ['member', 'remove', away.node ?? away.id] }] : []),
     ]);
 }
 

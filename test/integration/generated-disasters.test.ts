@@ -65,6 +65,7 @@ testRows<[string, RegExp]>({
     ['3 late-agents: change-value n2; zero-page n1', /unknown which member is right/],
     ['3: change-value n1; zero-page n2 n3', /ran: salvage --node n1 --restore --exact \(loses nothing/],
     ['3 late-agents: change-value n1 + zero-page n2 n3', /altered records corrected from the log: 1/],
+    ['3: change-value n1; fill-quota n1 n2 n3 + restore-with-wrong-flags n3', /^(?![^]*member remove)/],
     ['1: change-value n1 + stop n1', /ran: salvage --node n1 --restore --exact/],
     ['1: change-value n1 + expire-certificates n1', /ran: certs renew[^]*values-corrupt[^]*salvage --node n1/],
     ['3: change-value n1 + stop n1', /ran: member rejoin n1 \(loses nothing/],

@@ -54,7 +54,7 @@ function noSpace(raised: Raised, facts: ClusterFacts): Findings {
       ...safetySnapshotAdvice(snapshotSourceNodes(facts).slice(0, 1)),
       ...promoteFirst(facts),
       // Each member pauses while it is defragmented, which would break quorum if another is down.
-      ...(facts.voters > 2 && facts.alive - 1 < facts.needed ? votersDownAdvice(facts.members) : []),
+      ...(facts.voters > 2 && facts.alive - 1 < facts.needed ? votersDownAdvice(facts.members, facts.view.others) : []),
       { args: ['defrag'] },
     ],
   };

@@ -255,6 +255,12 @@ describe('advice', () => {
       'if it cannot: kubectl etcd member remove cp3',
       'kubectl etcd defrag',
     ]);
+    // Removing a member that serves a cluster of its own would stop the only etcd that accepts writes.
+    const apart = { member: { ...member(0, ['cp3']), etcdClusterId: 'beef' } };
+    expect(found(inspected([...full, apart]), 'alarm-nospace').commands.slice(1)).toEqual([
+      'cp3 has to return first',
+      'kubectl etcd defrag',
+    ]);
     // A restore does not wait for a node that is off.
     const noData = inspected([withDamagedLog({ snapshots: [] }), withDamagedLog({ snapshots: [] }), agentSilent]);
     expect(found(noData, 'quorum-lost').commands.at(-1)).toMatch(
