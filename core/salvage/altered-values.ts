@@ -89,7 +89,7 @@ function differences(logged: StoredPut, stored: StoredPut): number {
   return Number(!isSameKey) + Number(logged.valueChecksum !== stored.valueChecksum);
 }
 
-/** @param start where the memory that `key` and `value` point into begins in the file. */
+/** @param start added to a buffer's `byteOffset` to get its offset in the file. */
 function describePut(file: string, start: number, key: Buffer, value: Buffer): StoredPut {
   return {
     file,

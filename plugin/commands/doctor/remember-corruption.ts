@@ -1,4 +1,4 @@
-/** An agent finds corrupt values only while its member has no quorum. They don't go away when a remedy starts it. Pure. */
+/** Agents check for corrupt values only without a quorum, so doctor has to remember them across a remedy. Pure. */
 import type { Inspection } from '../../inspect/facts.ts';
 
 /** Copies the earlier findings to the members that still have the same data. A rejoin or a restore changes the IDs. */

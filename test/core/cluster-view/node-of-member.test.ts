@@ -150,7 +150,7 @@ test('only guesses that a nameless member has moved if two nodes have swapped ad
   expect(nodeOfMember(member(''), accounts, { mayGuess: false })).toBe('cp1');
 });
 
-test('does not place a nameless member on another port of a node that has the data of its peer', () => {
+test('does not match an unstarted member to a node that already holds another member', () => {
   const [own, added] = [
     { id: 'a1', name: 'cp1', peerUrls: [url(1)] },
     { id: 'a2', name: '', peerUrls: [url(1, 2480)] },
