@@ -8,7 +8,7 @@ import { extendCaValidity } from '../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
-import { kubeletRenewalScript } from '../../plugin/commands/certs/worker-script.ts';
+import { kubeletRenewalScript } from '../../plugin/workers/worker-script.ts';
 import { filesBelow, kubeletPem, pki, server, writeKubeadmPki } from '../local/kubeadm-pki.ts';
 
 let root = '';

@@ -16,7 +16,7 @@ import { apiServerFromUrl, apiServerOf } from '../../connect/kubeconfig/connecti
 import { tryLoadKubeConfig } from '../../connect/kubeconfig/without-kubeconfig.ts';
 import { assertFileAbsent } from '../../deliver/enroll/issue-access.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
-import { issueClientCertificate } from './issue-client.ts';
+import { issueClientCertificate } from '../../workers/issue-client.ts';
 
 export interface KubeconfigFlags extends ConnectionFlags {
   readonly force?: boolean;

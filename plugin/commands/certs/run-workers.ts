@@ -8,9 +8,14 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatDuration } from '../../report/units.ts';
-import { issueClientCertificate } from './issue-client.ts';
-import { kubeletRenewalScript } from './worker-script.ts';
-import { listWorkers, renewWorkerCertificates, waitForWorkersToReconnect, type WorkerNodeStatus } from './workers.ts';
+import { issueClientCertificate } from '../../workers/issue-client.ts';
+import { kubeletRenewalScript } from '../../workers/worker-script.ts';
+import {
+  listWorkers,
+  renewWorkerCertificates,
+  waitForWorkersToReconnect,
+  type WorkerNodeStatus,
+} from '../../workers/workers.ts';
 
 export interface WorkersFlags {
   readonly ssh?: readonly string[];

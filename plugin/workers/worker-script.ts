@@ -1,9 +1,9 @@
 /** The shell script that gives a worker's kubelet a new certificate and the current CA. Pure. */
 import type { X509Certificate } from 'node:crypto';
-import { caGrepPattern, publicKeyHex, parseCertificates } from '../../../core/certificates/authority.ts';
-import type { ClientCertificateReply } from '../../../core/protocol/certificates.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import { printClientCertificatesScript, kubeletPathShellVariables } from '../../inspect/inspect-workers.ts';
+import { caGrepPattern, publicKeyHex, parseCertificates } from '../../core/certificates/authority.ts';
+import type { ClientCertificateReply } from '../../core/protocol/certificates.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import { printClientCertificatesScript, kubeletPathShellVariables } from '../inspect/inspect-workers.ts';
 
 /**
  * The script needs only a POSIX shell and coreutils, and contains a private key. It changes nothing on a machine that

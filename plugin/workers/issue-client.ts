@@ -1,13 +1,13 @@
 import type * as v from 'valibot';
-import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
+import { omitUndefined } from '../../core/defined.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
 import {
   certificatesPath,
   clientCertificateReply,
   type ClientCertificateReply,
-} from '../../../core/protocol/certificates.ts';
-import { askAgent, type AgentRequest } from '../../connect/agent/ask-agents.ts';
-import type { ClusterConnection } from '../../connect/agent/reach.ts';
+} from '../../core/protocol/certificates.ts';
+import { askAgent, type AgentRequest } from '../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../connect/agent/reach.ts';
 
 /** Generating an RSA key takes seconds on a busy node. */
 const issuedWithinMs = 30_000;

@@ -1,12 +1,12 @@
 /** Finds workers that have stopped reporting, and renews their kubelets' certificates. */
 import { Readable } from 'node:stream';
-import { type Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { certificatesPath, kubeletLeasesReply } from '../../../core/protocol/certificates.ts';
-import { quotedCommand } from '../../../core/shell.ts';
-import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/reach.ts';
-import { runRemoteScript } from '../../connect/ssh/send-script.ts';
-import { inspectWorker } from '../../inspect/inspect-workers.ts';
+import { type Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { certificatesPath, kubeletLeasesReply } from '../../core/protocol/certificates.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/reach.ts';
+import { runRemoteScript } from '../connect/ssh/send-script.ts';
+import { inspectWorker } from '../inspect/inspect-workers.ts';
 import { askFirstCapableNode, issueClientCertificate } from './issue-client.ts';
 import { kubeletRenewalScript } from './worker-script.ts';
 
