@@ -7,8 +7,8 @@ import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/
 import { withEtcdFlag } from '../inspect/inspect-cluster.ts';
 import { broaderRenewalAdvice } from '../plans/certs/renew-advice.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
-import { formatRemedyCommand } from './remedy.ts';
-import { addRequiredJoinFlags, mayJoinWrongData } from './weigh-remedy.ts';
+import { toFlags } from './repair.ts';
+import { mayJoinWrongData, requiredJoinFlags } from './weigh-remedy.ts';
 
 export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Inspection): ReportedFinding[] {
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
@@ -45,9 +45,12 @@ const operations = ['member add', 'member rejoin', 'member remove', 'member repl
 /** Says what a join loses. Drops it if that data is the better one: another finding then offers the choice. */
 function joinStep(step: AdviceStep, inspection: Inspection): AdviceStep[] {
   if (step.args === undefined || !stepRunsAnyCommand(step, 'member rejoin', 'member add')) return [step];
-  const { args, lost } = addRequiredJoinFlags(step.args, inspection);
+  const [, , node = ''] = step.args;
+  const { flags, lost } = requiredJoinFlags(node, inspection);
+  const added = toFlags(flags, 'wiped', 'allowDataLoss').filter((word) => !step.args?.includes(word));
+  const args = [...step.args, ...added];
   if (step.args.includes('--allow-data-loss')) return [{ ...step, args }];
-  if (lost?.isAhead === true || mayJoinWrongData(args, inspection)) return [];
+  if (lost?.isAhead === true || mayJoinWrongData(node, inspection)) return [];
   return [{ ...step, args, ...omitUndefined({ note: lost && `give up the writes that only ${lost.copy.node} has` }) }];
 }
 
@@ -74,5 +77,5 @@ function forOtherEtcd(step: AdviceStep, etcd: string | undefined): AdviceStep {
   const { args, ...words } = step;
   return args === undefined
     ? { note: withEtcdFlag(adviceText(step), etcd) }
-    : { ...words, run: withEtcdFlag(formatRemedyCommand({ args }), etcd) };
+    : { ...words, run: withEtcdFlag(adviceText({ args }), etcd) };
 }

@@ -6,8 +6,8 @@ import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { deriveClusterFacts, type Inspection } from '../inspect/facts.ts';
 import { chooseSurvivor } from '../plans/recover/survivors.ts';
 import { formatFileTimestamp } from '../report/units.ts';
-import { deadNodeArguments } from './first-steps.ts';
 import { unfencedNodeStates } from './new-cluster.ts';
+import { type Repair, repairArguments } from './repair.ts';
 
 /** The `member` folders that somebody has moved aside, newest data first. */
 export function findMovedMemberDirectories({ nodes }: Inspection): NodeDataCopy[] {
@@ -16,12 +16,16 @@ export function findMovedMemberDirectories({ nodes }: Inspection): NodeDataCopy[
     .sort((one, other) => other.newestRevision - one.newestRevision);
 }
 
-export function recoverFromDataCopyCommands({ node, folder, uid }: NodeDataCopy, inspection: Inspection): string[][] {
+export function recoverFromDataCopyCommands(copy: NodeDataCopy, inspection: Inspection): string[][] {
+  return repairsFromDataCopy(copy, inspection).map(repairArguments);
+}
+
+export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspection: Inspection): Repair[] {
   const { view, quorum } = deriveClusterFacts(inspection);
   const { data, etcd } = findNodeObservation(node, view) ?? {};
-  const dead = deadNodeArguments(inspection.dead ?? []);
-  const flags = [...differentClusterFlagArgs(uid, inspection), ...dead];
-  if (data?.own?.folder !== folder) return [['salvage', formatNodeFileUrl(node, folder), '--restore', ...flags]];
+  const { dead } = inspection;
+  const flags = { differentCluster: differentClusterUid(uid, inspection), dead };
+  if (data?.own?.folder !== folder) return [{ kind: 'salvage', source: formatNodeFileUrl(node, folder), ...flags }];
   const side = memberGroupOfNode(node, view);
   const states = unfencedNodeStates(inspection);
   const [survivor] = chooseSurvivor(states, node).candidates;
@@ -33,20 +37,20 @@ export function recoverFromDataCopyCommands({ node, folder, uid }: NodeDataCopy,
     !hasMajority(side) &&
     quorum !== 'kept'
   )
-    return [['recover', '--node', survivor.node, ...dead]];
-  if (etcd?.state !== 'answering') return [['salvage', '--node', node, '--restore', ...flags]];
+    return [{ kind: 'recover', node: survivor.node, dead }];
+  if (etcd?.state !== 'answering') return [{ kind: 'salvage', node, ...flags }];
   const file = `${node}-${formatFileTimestamp(new Date(inspection.nowMs))}.db`;
   return [
-    ['snapshot', 'save', '--node', node, file],
-    ['restore', file, ...flags],
+    { kind: 'save', node, file },
+    { kind: 'restore', snapshot: file, ...flags },
   ];
 }
 
-/** The flag that `restore` needs for data with this UID, if the cluster is known by another. */
-export function differentClusterFlagArgs(uid: string | undefined, inspection: Inspection): string[] {
+/** The --different-cluster that `restore` needs for data with this UID, if the cluster is known by another. */
+export function differentClusterUid(uid: string | undefined, inspection: Inspection): string | undefined {
   const known = [
     inspection.cluster.uid ??
       listMemberDataCopies(deriveClusterFacts(inspection).view).flatMap((copy) => copy.uid ?? []),
   ].flat();
-  return uid === undefined || known.includes(uid) ? [] : ['--different-cluster', uid];
+  return uid === undefined || known.includes(uid) ? undefined : uid;
 }

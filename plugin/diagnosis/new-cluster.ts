@@ -12,13 +12,11 @@ import {
   lastRaftLogEntry,
   type SurvivorCandidate,
 } from '../plans/recover/survivors.ts';
-import { deadNodeArguments } from './first-steps.ts';
 import type { Remedy } from './remedy.ts';
 
 export const inexactSalvageLoss = 'the objects that its report lists as uncertain or lost';
 
 export function clusterRecreationRemedies(inspection: Inspection, dead: readonly string[]): Remedy[] {
-  const without = deadNodeArguments(dead);
   const states = unfencedNodeStates(inspection);
   const { survivor } = chooseSurvivor(states, undefined);
   const backup = newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? []));
@@ -26,17 +24,20 @@ export function clusterRecreationRemedies(inspection: Inspection, dead: readonly
   if (survivor !== undefined) {
     const { raft } = survivor;
     const loses = describeRecoveryLoss(inspection);
-    if (loses !== undefined) remedies.push(...byNewerLog(survivor, bestNodeToSalvage(states), inspection, without));
-    remedies.push(...byCorrectingValues(survivor, loses, without));
+    if (loses !== undefined) remedies.push(...byNewerLog(survivor, bestNodeToSalvage(states), inspection, dead));
+    remedies.push(...byCorrectingValues(survivor, loses, dead));
     const kept = { keepsRevision: raft.revision, ...omitUndefined({ loses }) };
-    remedies.push({ args: ['recover', ...without], ...kept });
+    remedies.push({ kind: 'recover', dead, ...kept });
     // A database above its quota can't be recovered as it is, but a restore compacts it.
     if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true)
-      remedies.push({ args: ['recover', '--method', 'restore', ...without], ...kept });
+      remedies.push({ kind: 'recover', method: 'restore', dead, ...kept });
   }
   if (backup !== undefined)
     remedies.push({
-      args: ['restore', 'latest', '--store', backup.store, ...without],
+      kind: 'restore',
+      snapshot: 'latest',
+      store: backup.store,
+      dead,
       loses: `everything written since the backup of ${backup.time}`,
       keepsRevision: backup.revision,
     });
@@ -59,14 +60,13 @@ export function unfencedNodeStates({ nodes }: Inspection): NodeState[] {
 function byCorrectingValues(
   { node, raft, nodeState }: SurvivorCandidate,
   loses: string | undefined,
-  without: readonly string[],
+  dead: readonly string[],
 ): Remedy[] {
   if (nodeState.data?.own?.alteredCount === undefined) return [];
-  const args = ['salvage', '--node', node, '--restore', ...without];
-  const keepsRevision = raft.revision + 1;
+  const salvage = { kind: 'salvage', node, dead, keepsRevision: raft.revision + 1 } as const;
   return [
-    { args: [...args, '--exact'], keepsRevision, ...omitUndefined({ loses }) },
-    { args, keepsRevision, loses: [loses ?? [], inexactSalvageLoss].flat().join(', and ') },
+    { ...salvage, exact: true, ...omitUndefined({ loses }) },
+    { ...salvage, loses: [loses ?? [], inexactSalvageLoss].flat().join(', and ') },
   ];
 }
 
@@ -75,14 +75,14 @@ function byNewerLog(
   survivor: SurvivorCandidate,
   best: NodeState | undefined,
   inspection: Inspection,
-  without: readonly string[],
+  dead: readonly string[],
 ): Remedy[] {
   const log = best?.remains?.log;
   if (best === undefined || log?.clusterId !== survivor.raft.clusterId) return [];
   if (log.last.index <= lastRaftLogEntry(survivor.raft).index) return [];
   const loses = lostBy(survivor, { node: best.node, last: log.last, end: `log entry ${log.last.index}` }, inspection);
-  const args = ['salvage', '--node', best.node, '--restore', '--exact', ...without];
-  return [{ args, keepsRevision: survivor.raft.revision + 1, ...omitUndefined({ loses }) }];
+  const keepsRevision = survivor.raft.revision + 1;
+  return [{ kind: 'salvage', node: best.node, exact: true, dead, keepsRevision, ...omitUndefined({ loses }) }];
 }
 
 /** The data that a new cluster is built from. */

@@ -5,15 +5,15 @@ import type { NodeDataCopy } from '../../core/cluster-view/sides.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { newestVerifiedRestorePoint } from '../inspect/backup-states.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/facts.ts';
-import { deadNodeArguments } from './first-steps.ts';
-import { recoverFromDataCopyCommands, findMovedMemberDirectories, differentClusterFlagArgs } from './keep-copy.ts';
+import { findMovedMemberDirectories, differentClusterUid, repairsFromDataCopy } from './keep-copy.ts';
+import type { Repair } from './repair.ts';
 
 export interface PreviousClusterEvidence {
   readonly text: string;
   /** Set if the older cluster's data can be brought back from here. */
   readonly wayBack?: {
     readonly revision: number;
-    readonly commands: readonly (readonly string[])[];
+    readonly repairs: readonly Repair[];
     /** False if the data may be another cluster's, or may have been planted. Only a person may then use it. */
     readonly isTrusted: boolean;
   };
@@ -44,21 +44,21 @@ function inCopies(young: NodeDataCopy, inspection: Inspection): PreviousClusterE
         foundOnNodes(inspection).some(
           ({ node, path, isOpenToOthers }) => node === copy.node && path === copy.folder && !isOpenToOthers,
         );
-      const isTrusted = isPrivate && differentClusterFlagArgs(copy.uid, inspection).length === 0;
+      const isTrusted = isPrivate && differentClusterUid(copy.uid, inspection) === undefined;
       return {
         text: `${copy.folder} on ${copy.node} has the data of an older cluster, at revision ${copy.newestRevision}`,
-        wayBack: { revision: copy.newestRevision, commands: recoverFromDataCopyCommands(copy, inspection), isTrusted },
+        wayBack: { revision: copy.newestRevision, repairs: repairsFromDataCopy(copy, inspection), isTrusted },
       };
     });
 }
 
 function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousClusterEvidence[] {
-  const dead = deadNodeArguments(inspection.dead ?? []);
+  const restore = { kind: 'restore', dead: inspection.dead } as const;
   const stored = [newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? [])) ?? []]
     .flat()
     .map(({ name, store, time, revision }) => ({
       text: `the backup of ${time} in ${store} is at revision ${revision}`,
-      wayBack: { revision, commands: [['restore', name, '--store', store, ...dead]], isTrusted: true },
+      wayBack: { revision, repairs: [{ ...restore, snapshot: name, store }], isTrusted: true },
     }));
   const known = findMovedMemberDirectories(inspection).map(({ node, folder }) => formatNodeFileUrl(node, folder));
   const found = foundOnNodes(inspection).flatMap(({ node, path, verdict, isOpenToOthers }) => {
@@ -71,13 +71,13 @@ function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousCluster
     )
       return [];
     const { revision, clusterUid } = verdict;
-    const identity = differentClusterFlagArgs(clusterUid, inspection);
+    const differentCluster = differentClusterUid(clusterUid, inspection);
     return {
       text: `${path} on ${node} is a backup of another cluster, at revision ${revision}`,
       wayBack: {
         revision,
-        commands: [['restore', url, ...identity, ...dead]],
-        isTrusted: !isOpenToOthers && identity.length === 0,
+        repairs: [{ ...restore, snapshot: url, differentCluster }],
+        isTrusted: !isOpenToOthers && differentCluster === undefined,
       },
     };
   });

@@ -23,33 +23,31 @@ import { diagnoseDownMember } from './why-down.ts';
 /** @param dead the nodes that the user has declared dead. */
 type Proposer = (finding: ReportedFinding, inspection: Inspection, dead: readonly string[]) => readonly Remedy[];
 
-const rejoin = (node: string): Remedy => ({ args: ['member', 'rejoin', node] });
-
-const disarm: Remedy = { args: ['alarm', 'disarm'], unconfirmed: true };
+const disarm: Remedy = { kind: 'disarm' };
 
 /** Proposes a rejoin only if the rule advises one, which requires another member that is known to be correct. */
-const rejoinAsAdvised: Proposer = ({ where, advice }) =>
+const rejoinAsAdvised = ({ where, advice }: ReportedFinding) =>
   where
     .filter((node) =>
       advice.some((step) => step.when === undefined && stepRunsAnyCommand(step, `member rejoin ${node}`)),
     )
-    .map(rejoin);
+    .map((node) => ({ kind: 'rejoin', node }) as const);
 
 /**
  * Proposes a rejoin for members that differ from the majority. That needs consent, because the majority may be wrong:
  * two members may have been restored from an old snapshot, or one may have copied the other's damage.
  */
-const rejoinOutvoted: Proposer = (finding, inspection, dead) =>
-  rejoinAsAdvised(finding, inspection, dead).map((remedy) => ({
+const rejoinOutvoted: Proposer = (finding) =>
+  rejoinAsAdvised(finding).map((remedy) => ({
     ...remedy,
-    loses: `the data in which ${remedy.args.at(-1) ?? ''} differs from the others`,
+    loses: `the data in which ${remedy.node} differs from the others`,
   }));
 
 /** The planner compares a fenced node's data with what the cluster was rebuilt from, and may refuse the first remedy. */
-const rejoinFenced: Proposer = (finding, inspection, dead) =>
-  rejoinAsAdvised(finding, inspection, dead).flatMap(({ args }) => [
-    { args },
-    { args: [...args, '--allow-data-loss'], loses: `any writes that only the old data on ${args.at(-1) ?? ''} has` },
+const rejoinFenced: Proposer = (finding) =>
+  rejoinAsAdvised(finding).flatMap((remedy) => [
+    remedy,
+    { ...remedy, allowDataLoss: true, loses: `any writes that only the old data on ${remedy.node} has` },
   ]);
 
 /**
@@ -64,7 +62,7 @@ const removeDead: Proposer = ({ where }, inspection, dead) => {
   const withoutNode = (where.length === 0 ? deriveClusterFacts(inspection).members : [])
     .filter(({ name, node, status }) => node === undefined && status === undefined && dead.includes(name))
     .map(({ id }) => id);
-  return [...silent, ...withoutNode].map((member) => ({ args: ['member', 'remove', member] }));
+  return [...silent, ...withoutNode].map((member) => ({ kind: 'remove', member }));
 };
 
 /** A learner, a member that never started and a node without a member have none: someone may be joining or retiring it. */
@@ -80,7 +78,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
     ),
   'member-down': (finding, inspection, dead) => [
     ...start(finding.where, inspection),
-    ...rejoinAsAdvised(finding, inspection, dead),
+    ...rejoinAsAdvised(finding),
     ...removeDead(finding, inspection, dead),
   ],
   'member-damaged': rejoinAsAdvised,
@@ -88,9 +86,9 @@ const proposers: Readonly<Record<string, Proposer>> = {
   'hashes-differ': rejoinOutvoted,
   'revisions-differ': rejoinOutvoted,
   fenced: rejoinFenced,
-  'cluster-of-its-own': (finding, inspection, dead) =>
-    rejoinAsAdvised(finding, inspection, dead).map((remedy) => {
-      const [node] = nodesAt(remedy.args.slice(2), inspection);
+  'cluster-of-its-own': (finding, inspection) =>
+    rejoinAsAdvised(finding).map((remedy) => {
+      const [node] = nodesAt([remedy.node], inspection);
       // Without the node's data there is nothing to compare.
       const isKnown = node?.data !== undefined || node?.details.member?.status.revision === 1;
       return isKnown ? remedy : { ...remedy, loses: `what was written to the separate cluster on ${node?.name ?? ''}` };
@@ -98,12 +96,12 @@ const proposers: Readonly<Record<string, Proposer>> = {
   // The member that raised the alarm may not be the corrupt one. If the hashes differ, the finding about the hashes
   // carries the remedy.
   'alarm-corrupt': (_, inspection) => (dataHashMismatchRule(inspection).length > 0 ? [] : [disarm]),
-  'alarm-nospace': () => [{ args: ['defrag'] }, disarm],
+  'alarm-nospace': () => [{ kind: 'defrag' }, disarm],
 
   // `--dead` is accepted only for nodes that take part in the operation, so propose the command with and without it.
   'operation-open': (finding, inspection, dead) =>
     forOperation(finding, inspection).flatMap((remedy) =>
-      dead.length === 0 ? [remedy] : [remedy, { ...remedy, args: [...remedy.args, '--dead', dead.join(',')] }],
+      dead.length === 0 ? [remedy] : [remedy, { ...remedy, dead }],
     ),
 };
 
@@ -132,7 +130,7 @@ function start(where: readonly string[], inspection: Inspection): Remedy[] {
         Number(isRunning(one)) - Number(isRunning(other)) ||
         (other.data?.own?.newestRevision ?? 0) - (one.data?.own?.newestRevision ?? 0),
     )
-    .map(({ name }) => ({ args: ['member', 'start', name] }));
+    .map(({ name }) => ({ kind: 'start', node: name }));
 }
 
 function isRunning({ details }: ReachableNode): boolean {
@@ -157,8 +155,8 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   const open = nodesAt(where, inspection).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return [];
-  const resume = { args: ['operation', 'resume', first.id] };
-  const rollback = { args: ['operation', 'rollback', first.id] };
+  const resume = { kind: 'resume', id: first.id } as const;
+  const rollback = { kind: 'rollback', id: first.id } as const;
   if (open.some(({ undoing }) => undoing)) return [rollback];
   // The operation is confirmed and still running, so `resume` only follows it.
   if (open.some(({ coordinates }) => coordinates === true)) return [resume];

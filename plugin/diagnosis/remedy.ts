@@ -1,29 +1,36 @@
 /** A fix that `doctor --fix` can run: one of our own commands. */
+import { omitUndefined } from '../../core/defined.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { type Repair, needsNoConfirmation, repairArguments, repairStep } from './repair.ts';
 
 /**
  * Rules only propose remedies. Before one is shown or run, its command is tried with `--dry-run`, so the command's own
  * planner decides whether it applies (check-remedies.ts).
  */
-export interface Remedy {
-  /** The words after `kubectl etcd`, without connection flags, `--yes` or `--dry-run`. */
-  readonly args: readonly string[];
+export type Remedy = Repair & {
   /** The acknowledged writes that it loses or may lose, as a phrase. Absent if it loses none. */
   readonly loses?: string;
   /** The revision that the cluster would have afterwards, if known. Among lossy remedies the highest wins. */
   readonly keepsRevision?: number;
   /** Marks a preventive remedy. `--fix` never runs it. */
   readonly prevents?: true;
-  /** For a command that destroys nothing, and so has neither `--dry-run` nor `--yes`. */
-  readonly unconfirmed?: true;
+};
+
+export function formatRemedyCommand(repair: Repair): string {
+  return quotedCommand`kubectl etcd ${repairArguments(repair)}`;
 }
 
-export function formatRemedyCommand({ args }: Pick<Remedy, 'args'>): string {
-  return quotedCommand`kubectl etcd ${args}`;
+/** A remedy as `doctor -o json` prints it. Scripts rely on this format, so fields are only ever added. */
+export function reportRemedy(remedy: Remedy) {
+  const { loses, keepsRevision, prevents } = remedy;
+  const unconfirmed = needsNoConfirmation(remedy) || undefined;
+  return { ...repairStep(remedy), ...omitUndefined({ loses, keepsRevision, prevents, unconfirmed }) };
 }
 
 /** Sorts lossless remedies first, in their given order, then lossy ones by how much data they keep. */
-export function sortByDataLoss(remedies: readonly Remedy[]): Remedy[] {
+export function sortByDataLoss<Item extends Pick<Remedy, 'loses' | 'keepsRevision'>>(
+  remedies: readonly Item[],
+): Item[] {
   const lossy = remedies.filter(({ loses }) => loses !== undefined);
   return [
     ...remedies.filter(({ loses }) => loses === undefined),

@@ -1,5 +1,4 @@
 /** Works out what a remedy loses, by comparing the data that it sets aside with the data that stays. Pure. */
-import { stepRunsAnyCommand } from '../../core/advice.ts';
 import { mayShareRaftHistory, isFromNewerCluster, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import {
   describeAlteredValues,
@@ -7,7 +6,6 @@ import {
   writesMissingFromCluster,
   findNodeObservation,
   findUnreplicatedWrites,
-  type UnreplicatedWrites,
   staleAdvertisedUrls,
   mayHaveUnmountedData,
 } from '../../core/cluster-view/hazards.ts';
@@ -26,8 +24,8 @@ import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 export function recreatesCluster(remedy: Remedy, inspection: Inspection): boolean {
   const { quorum } = deriveClusterFacts(inspection);
   return (
-    stepRunsAnyCommand(remedy, 'recover', 'salvage', 'restore') ||
-    (stepRunsAnyCommand(remedy, 'readdress') && quorum !== 'kept' && inspection.nodes.length > 1)
+    ['recover', 'salvage', 'restore'].includes(remedy.kind) ||
+    (remedy.kind === 'readdress' && quorum !== 'kept' && inspection.nodes.length > 1)
   );
 }
 
@@ -35,17 +33,13 @@ export function recreatesCluster(remedy: Remedy, inspection: Inspection): boolea
 export function assessRemedyDataLoss(remedy: Remedy, inspection: Inspection): Remedy[] {
   const { view, answering } = deriveClusterFacts(inspection);
   const givesNewData = ({ name }: ReachableNode) =>
-    recreatesCluster(remedy, inspection) || stepRunsAnyCommand(remedy, `member rejoin ${name}`);
+    recreatesCluster(remedy, inspection) || (remedy.kind === 'rejoin' && remedy.node === name);
   // The operation would get stuck at the start of etcd, when it is too late to roll back.
   if (reachableNodes(inspection).some((node) => givesNewData(node) && isConfigRejectedByEtcd(node))) return [];
   const isBlind = reachableNodes(inspection).some(
     ({ details, noData }) => noData !== undefined && details.etcd !== undefined,
   );
-  if (
-    isBlind &&
-    remedy.loses === undefined &&
-    (recreatesCluster(remedy, inspection) || stepRunsAnyCommand(remedy, 'member rejoin'))
-  )
+  if (isBlind && remedy.loses === undefined && (recreatesCluster(remedy, inspection) || remedy.kind === 'rejoin'))
     return assessRemedyDataLoss(
       { ...remedy, loses: 'any writes that are only in data that could not be checked' },
       inspection,
@@ -56,46 +50,41 @@ export function assessRemedyDataLoss(remedy: Remedy, inspection: Inspection): Re
     );
     return isBlocked || isClusterAmbiguous(view) ? [] : [withLosses(remedy, lostByBuilding(remedy, inspection))];
   }
-  if (!stepRunsAnyCommand(remedy, 'member rejoin')) return [remedy];
-  const { args, lost } = addRequiredJoinFlags(remedy.args, inspection);
+  if (remedy.kind !== 'rejoin') return [remedy];
+  const { flags, lost } = requiredJoinFlags(remedy.node, inspection);
   // A member that still has the flag would leave the new one behind at its next start.
   const isForced = answering.some(({ details }) => details.etcd?.initial?.forcesNewCluster);
-  const isUnmounted = mayHaveUnmountedData(findNodeObservation(args[2] ?? '', view)?.data);
-  if (lost?.isAhead === true || isForced || isUnmounted || mayJoinWrongData(args, inspection)) return [];
-  return [withLosses({ ...remedy, args }, lost === undefined ? [] : [lost.text])];
+  const isUnmounted = mayHaveUnmountedData(findNodeObservation(remedy.node, view)?.data);
+  if (lost?.isAhead === true || isForced || isUnmounted || mayJoinWrongData(remedy.node, inspection)) return [];
+  return [withLosses({ ...remedy, ...flags }, lost === undefined ? [] : [lost.text])];
 }
 
 /** Whether this `member rejoin` or `member add` must wait until the user has chosen the right data. */
-export function mayJoinWrongData([, , node = '']: readonly string[], inspection: Inspection): boolean {
+export function mayJoinWrongData(node: string, inspection: Inspection): boolean {
   return findPreviousClusterEvidence(inspection).length > 0 || wouldCopyDoubtfulData(node, inspection);
 }
 
 /** Adds the flags that `member rejoin` or `member add` needs in this cluster, and finds what it would lose. */
-export function addRequiredJoinFlags(
-  args: readonly string[],
-  inspection: Inspection,
-): { readonly args: readonly string[]; readonly lost: UnreplicatedWrites | undefined } {
+export function requiredJoinFlags(node: string, inspection: Inspection) {
   const { view } = deriveClusterFacts(inspection);
-  const [, , node = ''] = args;
   const lost = writesMissingFromCluster(node, view);
   const apart =
     view.verdict === 'found' ? view.others.flatMap(({ nodes }) => nodes).filter((each) => each !== node) : [];
-  const consent = lost === undefined || args.includes('--allow-data-loss') ? [] : ['--allow-data-loss'];
-  return { args: [...args, ...apart.flatMap((each) => ['--wiped', each]), ...consent], lost };
+  return { flags: { ...(apart.length > 0 && { wiped: apart }), ...(lost && { allowDataLoss: true as const }) }, lost };
 }
 
 function withLosses(remedy: Remedy, losses: readonly string[]): Remedy {
   return losses.length === 0 ? remedy : { ...remedy, loses: [remedy.loses ?? [], losses].flat().join(', and ') };
 }
 
-function lostByBuilding({ args }: Remedy, inspection: Inspection): string[] {
-  const [command, first = ''] = args;
+function lostByBuilding(remedy: Remedy, inspection: Inspection): string[] {
+  const command = remedy.kind;
   // These already announce the loss of everything that their file lacks.
-  if (command === 'restore' || first.startsWith('node:')) return [];
+  if (command === 'restore' || 'source' in remedy) return [];
   const states = unfencedNodeStates(inspection);
   const source =
-    first === '--node'
-      ? args[2]
+    'node' in remedy
+      ? remedy.node
       : command === 'salvage'
         ? bestNodeToSalvage(states)?.node
         : chooseSurvivor(states, undefined).survivor?.node;
@@ -126,7 +115,7 @@ function lostByBuilding({ args }: Remedy, inspection: Inspection): string[] {
 /** The members that a remedy stops were down when it was chosen, and must still be down when it begins. */
 export function remedyAssumptions(remedy: Remedy, inspection: Inspection): NodeAssumption[] {
   const stops = (node: string) =>
-    stepRunsAnyCommand(remedy, `member rejoin ${node}`, `member start ${node}`) ||
+    ((remedy.kind === 'rejoin' || remedy.kind === 'start') && remedy.node === node) ||
     (recreatesCluster(remedy, inspection) && deriveClusterFacts(inspection).quorum !== 'kept');
   return reachableNodes(inspection)
     .filter(

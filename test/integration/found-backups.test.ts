@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
-import type { Diagnosis } from '../../plugin/diagnosis/diagnose.ts';
+import type { ReportedFinding } from '../../plugin/diagnosis/finding.ts';
 import { keyOf, prefix, Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { done } from '../local/expect-code.ts';
@@ -37,7 +37,8 @@ async function snapshot(): Promise<Buffer> {
 }
 
 function findingIn({ stdout }: { readonly stdout: string }) {
-  return (JSON.parse(stdout) as Diagnosis).findings.find(({ rule }) => rule === 'backups-found');
+  type Printed = Omit<ReportedFinding, 'remedies'> & { remedies?: { args: string[] }[] };
+  return (JSON.parse(stdout) as { findings: Printed[] }).findings.find(({ rule }) => rule === 'backups-found');
 }
 
 beforeAll(async () => {

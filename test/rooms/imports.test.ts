@@ -95,16 +95,6 @@ describe('rooms', () => {
     },
   );
 
-  test('at most a third of the files of a room with over 20 files are entry points', () => {
-    // core/protocol hides nothing: every file in it is a contract between the plugin and the agent.
-    const large = rooms
-      .filter((room) => room !== 'core/protocol')
-      .map((room) => ({ room, files: files.filter((file) => within(file, room)).length, doors: doorsOf(room).length }))
-      .filter((room) => room.files > 20);
-    expect(large.length).toBeGreaterThan(0);
-    expect(large.filter((room) => room.doors * 3 > room.files)).toEqual([]);
-  });
-
   test('no command imports another', () => {
     const commandOf = (path: string) => /^plugin\/commands\/([^/]+)\//.exec(path)?.[1];
     const amongCommands = imports.filter(

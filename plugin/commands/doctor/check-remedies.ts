@@ -1,18 +1,19 @@
 /** Runs remedies as commands of this program, after checking them with `--dry-run`. */
 import { PassThrough, Writable } from 'node:stream';
-import { stepRunsAnyCommand, type AdviceStep, type Advice } from '../../../core/advice.ts';
+import { stepRunsAnyCommand, type AdviceStep, type Advice, adviceText } from '../../../core/advice.ts';
 import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
+import { continuesOperation, needsNoConfirmation, repairStep, toFlags } from '../../diagnosis/repair.ts';
 import { Terminal } from '../../report/terminal.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
 
 export type RemedyCommandContext = CommandInput<ClusterAccessFlags & { readonly ssh?: readonly string[] }>;
 
 /** Whether the command has a plan to show and confirm. An open operation has already been planned. */
-export function supportsDryRun({ args, unconfirmed }: Remedy): boolean {
-  return unconfirmed !== true && args[0] !== 'operation';
+export function supportsDryRun(remedy: Remedy): boolean {
+  return !needsNoConfirmation(remedy) && !continuesOperation(remedy);
 }
 
 /** Runs another command over doctor's own connection to the agents. @throws {Failure} if that command fails. */
@@ -23,11 +24,7 @@ export async function runCommand(
 ): Promise<ExitCode> {
   const run: CommandContext['runCommand'] = context.runCommand;
   if (run === undefined) throw new Error('this program cannot run other commands');
-  const passed = Object.entries(flags).flatMap(([field, value]: [string, unknown]) => {
-    if (!connectionFields.has(field)) return [];
-    const flag = `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
-    return [value].flat().flatMap((each) => (each === true ? [flag] : typeof each === 'string' ? [flag, each] : []));
-  });
+  const passed = toFlags(flags, ...connectionFields);
   // Pass the connection instead of `--ssh`, because most commands lack that flag and some use it for other machines.
   return await run([...args, ...passed], isOverSsh(flags) ? { ...replaced, open } : replaced);
 }
@@ -36,7 +33,7 @@ function isOverSsh({ ssh = [] }: RemedyCommandContext['flags']): boolean {
   return ssh.length > 0;
 }
 
-const connectionFields: ReadonlySet<string> = new Set<keyof ClusterAccessFlags>([
+const connectionFields: readonly (keyof ClusterAccessFlags)[] = [
   'access',
   'as',
   'asGroup',
@@ -52,7 +49,7 @@ const connectionFields: ReadonlySet<string> = new Set<keyof ClusterAccessFlags>(
   'tlsServerName',
   'token',
   'user',
-]);
+];
 
 /** A non-interactive terminal that passes all output to `take`. */
 export function capturingTerminal(take: (text: string) => void): Terminal {
@@ -67,9 +64,12 @@ export function capturingTerminal(take: (text: string) => void): Terminal {
 
 /** Tries the remedy with `--dry-run`. @returns why its planner refuses, if it does. */
 export async function dryRunRemedy(remedy: Remedy, caller: RemedyCommandContext): Promise<Failure | undefined> {
-  if (remedy.unconfirmed === true) return undefined;
+  return needsNoConfirmation(remedy) ? undefined : await dryRun(repairStep(remedy), caller);
+}
+
+async function dryRun({ args = [] }: AdviceStep, caller: RemedyCommandContext): Promise<Failure | undefined> {
   const quiet = capturingTerminal(() => undefined);
-  const outcome = await catchFailure(runCommand([...remedy.args, '--dry-run'], caller, { terminal: quiet }));
+  const outcome = await catchFailure(runCommand([...args, '--dry-run'], caller, { terminal: quiet }));
   caller.context.signal.throwIfAborted();
   return outcome instanceof Failure ? outcome : undefined;
 }
@@ -97,7 +97,7 @@ const haveDryRun = [
 ];
 
 /** The step's command, if `--dry-run` can check it: it has neither a condition nor a placeholder. */
-function remedyIn(step: AdviceStep): Remedy[] {
+function checkableCommand(step: AdviceStep): AdviceStep[] {
   const { when, args = [] } = step;
   const isComplete = when === undefined && !args.some((word) => /[A-Z]{4}/.test(word));
   return isComplete && stepRunsAnyCommand(step, ...haveDryRun) ? [{ args }] : [];
@@ -119,26 +119,27 @@ export async function filterRemediesByDryRun(
   caller: RemedyCommandContext,
   { isForCaller = false } = {},
 ): Promise<ReportedFinding[]> {
-  const advised = findings.flatMap(({ severity, advice }) => (severity === 'info' ? [] : advice.flatMap(remedyIn)));
-  const proposed = [...advised, ...runnableRemedies(findings)];
-  const distinct = new Map(proposed.map((remedy) => [formatRemedyCommand(remedy), remedy]));
+  const advised = findings.flatMap(({ severity, advice }) =>
+    severity === 'info' ? [] : advice.flatMap(checkableCommand),
+  );
+  const proposed = runnableRemedies(findings).filter((remedy) => !needsNoConfirmation(remedy));
+  const distinct = new Map([...advised, ...proposed.map(repairStep)].map((step) => [adviceText(step), step]));
   const refusals = new Map<string, Failure>();
   // sshd allows only ten sessions on a connection.
   const queue = isOverSsh(caller.flags) ? new SerialQueue() : undefined;
   await Promise.all(
-    [...distinct].map(async ([line, remedy]) => {
-      const ask = () => dryRunRemedy(remedy, caller);
+    [...distinct].map(async ([line, step]) => {
+      const ask = () => dryRun(step, caller);
       const refusal = await (queue?.run(ask) ?? ask());
       if (refusal !== undefined && (isForCaller || !ofCaller.has(refusal.reason))) refusals.set(line, refusal);
     }),
   );
   return findings.map((finding) => {
     const { remedies = [], evidence, advice } = finding;
-    const own = new Set([...remedies, ...advice.flatMap(remedyIn)].map(formatRemedyCommand));
+    const own = new Set([...remedies.map(repairStep), ...advice.flatMap(checkableCommand)].map(adviceText));
     const refused = [...refusals].filter(([line]) => own.has(line));
     const instead = (step: AdviceStep): Advice[] => {
-      const refusal =
-        step.when === undefined ? refusals.get(formatRemedyCommand({ args: step.args ?? [] })) : undefined;
+      const refusal = step.when === undefined ? refusals.get(adviceText({ args: step.args ?? [] })) : undefined;
       return refusal === undefined ? [step] : adviceOf(refusal);
     };
     return {

@@ -3,16 +3,15 @@
  * try.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { stepRunsAnyCommand } from '../../../core/advice.ts';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import type { ReportedFinding, Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
 import { remedyAssumptions, recreatesCluster } from '../../diagnosis/propose.ts';
+import { continuesOperation, needsNoConfirmation, repairArguments } from '../../diagnosis/repair.ts';
 import { deriveClusterFacts, snapshotSourceNodes, type Inspection } from '../../inspect/facts.ts';
 import { assertCanConfirm, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import type { Terminal } from '../../report/terminal.ts';
@@ -38,10 +37,10 @@ export interface FixContext extends RemedyCommandContext {
   readonly terminal: Terminal;
 }
 
-export interface AttemptedRemedy extends Remedy {
+export type AttemptedRemedy = Remedy & {
   /** Why it failed, if it did. */
   readonly failure?: string;
-}
+};
 
 export interface FixResult {
   /** The last diagnosis, without the remedies that were tried or that their planners refuse. */
@@ -136,7 +135,8 @@ async function whatIsLeft(
  */
 function withUnfinishedRepairs({ inspection, findings }: DiagnosisResult, repairs: Set<string>): DiagnosisResult {
   // Ignore the value of a setting, which may be computed differently next time.
-  const keyOf = ({ rule }: Finding, remedy: Remedy) => `${rule} ${remedy.args.join(' ').replace(/=.*/, '')}`;
+  const keyOf = ({ rule }: Finding, remedy: Remedy) =>
+    `${rule} ${remedy.kind === 'config-set' ? remedy.setting : formatRemedyCommand(remedy)}`;
   const updated = findings.map((finding) => ({
     ...finding,
     remedies: (finding.remedies ?? []).map((remedy) => {
@@ -164,7 +164,7 @@ async function onceSettled(fixing: FixContext, isAfterRemedy: boolean): Promise<
     // A new pod or an API server takes longer to start than a member.
     const isAwaited =
       diagnosed.findings.some(({ rule }) => rule === 'component-starting') &&
-      runnableRemedies(diagnosed.findings).every((remedy) => stepRunsAnyCommand(remedy, 'member start'));
+      runnableRemedies(diagnosed.findings).every((remedy) => remedy.kind === 'start');
     if (isAwaited && performance.now() < endMs + componentStartsWithinMs) await sleep(1_000, undefined, { signal });
     else if (!isMoving || (performance.now() > endMs && looks >= leastLooks)) return diagnosed;
     await sleep(500, undefined, { signal });
@@ -188,7 +188,7 @@ async function nextRemedy(
   caller: RemedyCommandContext,
 ): Promise<{ readonly remedy?: Remedy; readonly refused: ReadonlyMap<string, string> }> {
   // A remedy that failed gets another chance once a different one has changed something.
-  const lastCure = ran.findLastIndex(({ args, failure }) => failure === undefined && args[0] !== 'operation');
+  const lastCure = ran.findLastIndex((each) => each.failure === undefined && !continuesOperation(each));
   const tried = new Set(
     ran
       .filter((each, at) => each.failure === undefined || timedOut.has(each) || at > lastCure)
@@ -196,12 +196,11 @@ async function nextRemedy(
   );
   const proposed = runnableRemedies(findings);
   // Nothing else can run while an operation is open.
-  const ofOperation = proposed.filter(({ args }) => args[0] === 'operation');
+  const ofOperation = proposed.filter(continuesOperation);
   const hasJustTimedOut = ran.slice(-1).some((each) => timedOut.has(each));
   const refused = new Map<string, string>();
   for (const remedy of sortByDataLoss(ofOperation.length > 0 ? ofOperation : proposed)) {
-    if (tried.has(formatRemedyCommand(remedy)) || (hasJustTimedOut && stepRunsAnyCommand(remedy, 'operation resume')))
-      continue;
+    if (tried.has(formatRemedyCommand(remedy)) || (hasJustTimedOut && remedy.kind === 'resume')) continue;
     const why = await dryRunRemedy(remedy, caller);
     if (why === undefined) return { remedy, refused };
     refused.set(formatRemedyCommand(remedy), why.message);
@@ -237,8 +236,8 @@ async function runRemedy(
   // A command with a plan shows that plan and asks for confirmation itself.
   if (!supportsDryRun(remedy))
     await confirmDestructiveAction(flags, { terminal: context.terminal, cluster, signal: context.signal });
-  const isConfirmed = remedy.unconfirmed !== true && (flags.yes === true || !supportsDryRun(remedy));
-  const args = [...remedy.args, ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];
+  const isConfirmed = !needsNoConfirmation(remedy) && (flags.yes === true || !supportsDryRun(remedy));
+  const args = [...repairArguments(remedy), ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];
   const recheck = async () => {
     if (recreatesCluster(remedy, inspection)) await assertStillBest(remedy, inspection, fixing);
   };
@@ -274,11 +273,11 @@ async function assertStillBest(remedy: Remedy, before: Inspection, { inspectAndD
   });
 }
 
-function wouldLose({ args, loses = '' }: Remedy): Failure {
+function wouldLose(remedy: Remedy): Failure {
   return refusalFailure({
     reason: 'would-lose-writes',
-    what: `stopped before ${formatRemedyCommand({ args })}, which loses ${loses}`,
+    what: `stopped before ${formatRemedyCommand(remedy)}, which loses ${remedy.loses ?? ''}`,
     why: 'every remaining remedy loses data',
-    next: `to accept the loss, run this again with --allow-data-loss; to preview that repair: ${quotedCommand`kubectl etcd ${args} --dry-run`}`,
+    next: `to accept the loss, run this again with --allow-data-loss; to preview that repair: ${formatRemedyCommand(remedy)} --dry-run`,
   });
 }

@@ -1,7 +1,8 @@
 import { type AdviceStep, adviceLines } from '../../../core/advice.ts';
+import { omitUndefined } from '../../../core/defined.ts';
 import type { Diagnosis } from '../../diagnosis/diagnose.ts';
 import type { Severity, ReportedFinding } from '../../diagnosis/finding.ts';
-import { formatRemedyCommand } from '../../diagnosis/remedy.ts';
+import { formatRemedyCommand, reportRemedy } from '../../diagnosis/remedy.ts';
 import { formatCount } from '../../report/counted.ts';
 import { adaptGlyphsToLocale } from '../../report/glyphs.ts';
 import { formatValue, type OutputFormat } from '../../report/output.ts';
@@ -18,7 +19,14 @@ export function renderDiagnosis(
   diagnosis: Diagnosis & { readonly ran?: readonly AttemptedRemedy[] },
   { format, paint = noColors }: { readonly format: OutputFormat; readonly paint?: Colorizer },
 ): string {
-  if (format === 'json' || format === 'yaml') return formatValue(diagnosis, format);
+  if (format === 'json' || format === 'yaml') {
+    const findings = diagnosis.findings.map((each) => ({
+      ...each,
+      ...omitUndefined({ remedies: each.remedies?.map(reportRemedy) }),
+    }));
+    const ran = diagnosis.ran?.map((each) => ({ ...reportRemedy(each), ...omitUndefined({ failure: each.failure }) }));
+    return formatValue({ ...diagnosis, findings, ...omitUndefined({ ran }) }, format);
+  }
   // During an outage and right after it, notes would only distract.
   const isFolded = format !== 'wide' && (diagnosis.critical > 0 || (diagnosis.ran ?? []).length > 0);
   const folded = diagnosis.findings.filter(
@@ -35,10 +43,11 @@ export function renderDiagnosis(
   return adaptGlyphsToLocale(joinWithNewlines([...lines, ...(diagnosis.ran ?? []).flatMap(ranLines)]));
 }
 
-function ranLines({ args, loses, failure }: AttemptedRemedy, at: number): string[] {
+function ranLines(remedy: AttemptedRemedy, at: number): string[] {
+  const { loses, failure } = remedy;
   return [
     ...(at === 0 ? [''] : []),
-    `Ran: ${toSingleLine(formatRemedyCommand({ args }))}`,
+    `Ran: ${toSingleLine(formatRemedyCommand(remedy))}`,
     ...(failure === undefined ? [] : [`  failed: ${toSingleLine(failure)}`]),
     ...(loses === undefined
       ? []

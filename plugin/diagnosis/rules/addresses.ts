@@ -5,14 +5,16 @@ import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../inspect/facts.ts';
 import { hasAddressChanged, isSameUrls, proposeAddressChange, wantedPeerUrls } from '../../plans/readdress/moves.ts';
 import type { Finding, Rule } from '../finding.ts';
+import { repairStep } from '../repair.ts';
 
 /** etcd is configured for an address that is on none of its machine's interfaces. */
 export const addressLostRule: Rule = (inspection) => {
   const moved = reachableNodes(inspection).filter(({ details }) => hasAddressChanged(details));
   if (moved.length === 0) return [];
   const where = moved.map(({ name }) => name);
-  const words = moved.map(({ name, details }) => `${name}=${proposeAddressChange(details)?.to ?? 'ADDRESS'}`);
-  const command = { args: ['readdress', ...words] };
+  const addresses = moved.map(({ name, details }) => [name, proposeAddressChange(details)?.to ?? 'ADDRESS'] as const);
+  const repair = { kind: 'readdress', addresses } as const;
+  const command = repairStep(repair);
   const isCertain = moved.every(({ details }) => details.lostAddresses?.isListenedOn === true);
   return {
     severity: isCertain ? 'critical' : 'warning',
@@ -25,7 +27,7 @@ export const addressLostRule: Rule = (inspection) => {
       ),
     ),
     ...(isCertain && moved.every(({ details }) => proposeAddressChange(details) !== undefined)
-      ? { remedies: [command] }
+      ? { remedies: [repair] }
       : {}),
     commands: [isCertain ? command : withCondition('unless NAT forwards that address to the machine', command)],
   };
@@ -59,7 +61,7 @@ export const memberListOutdatedRule: Rule = (inspection) => {
         `${name}: ${storedPeerUrls.join(', ')} in the data, ${etcd?.peerUrls.join(', ') ?? ''} in the configuration`,
     ),
     commands: [{ args: ['readdress'] }],
-    remedies: [{ args: ['readdress'] }],
+    remedies: [{ kind: 'readdress' }],
   };
 };
 

@@ -8,7 +8,6 @@ import {
   isFixedByRenewal,
   isEtcdCertificate,
   certificateProblems,
-  renewArguments,
   type CertificateProblem,
   type CertificateProblemKind,
 } from '../../inspect/certificates.ts';
@@ -56,7 +55,8 @@ export const certificateTroublesRule: Rule = (inspection) => {
         evidence: found.map(({ node, report, text }) => `${node}: ${report.file} ${text}`),
         commands: ofAuthorities ? mendAuthority(trouble, found) : repairCertificate(trouble, where, found, inspection),
         remedies: (isCured ? chooseRenewalScopes(inspection, where) : []).map((scope) => ({
-          args: renewArguments(scope),
+          kind: 'renew',
+          ...scope,
           ...(trouble === 'soon' ? { prevents: true as const } : {}),
         })),
       };

@@ -4,6 +4,7 @@ import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
+import { repairStep } from '../repair.ts';
 
 export const corruptValuesRule: Rule = (inspection) => {
   // Data that isn't the cluster's must not be salvaged over it. Other findings say what to do with that data.
@@ -28,13 +29,13 @@ export const corruptValuesRule: Rule = (inspection) => {
 
 function cure(node: string, inspection: Inspection): Pick<Finding, 'commands' | 'remedies'> {
   const { quorum, voters } = deriveClusterFacts(inspection);
-  const rejoin = { args: ['member', 'rejoin', node] };
-  const salvage = { args: ['salvage', '--node', node, '--restore'] };
+  const rejoin = { kind: 'rejoin', node } as const;
+  const salvage = repairStep({ kind: 'salvage', node });
   if (voters > 1)
     return quorum === 'kept'
-      ? { commands: [rejoin], remedies: [rejoin] }
+      ? { commands: [repairStep(rejoin)], remedies: [rejoin] }
       : { commands: ['repair the quorum as shown below; salvage corrects such values, but recover keeps them'] };
-  if (quorum !== 'kept') return { commands: [salvage], remedies: [{ args: [...salvage.args, '--exact'] }] };
+  if (quorum !== 'kept') return { commands: [salvage], remedies: [{ kind: 'salvage', node, exact: true }] };
   const { etcd } = reachableNodes(inspection).find(({ name }) => name === node)?.details ?? {};
   if (etcd?.managedBy !== undefined)
     return { commands: [{ note: 'restore a backup from before the damage', args: ['restore', 'SNAPSHOT'] }] };

@@ -15,6 +15,7 @@ import {
 import { formatPercent, formatSize } from '../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice } from '../first-steps.ts';
+import { repairStep } from '../repair.ts';
 import { raiseQuotaRemedies } from './raise-quota.ts';
 
 /** Warn once the database reaches this fraction of the quota. At the quota, etcd refuses all writes. */
@@ -147,12 +148,12 @@ export const quotaNearlyFullRule: Rule = (inspection) => {
             when: 'if it is a flood of one resource',
             args: ['del', 'RESOURCE', '-A', '--older-than', '1h', '--reclaim'],
           },
-          ...raised.map(({ args }) => ({ note: 'or raise the quota', args })),
+          ...raised.map((remedy) => ({ note: 'or raise the quota', ...repairStep(remedy) })),
         ]
       : [{ args: ['defrag'] }],
     remedies: inUse
       ? raised.map((remedy) => (refusesWrites ? remedy : { ...remedy, prevents: true }))
-      : [{ args: ['defrag'] }],
+      : [{ kind: 'defrag' }],
   };
 };
 

@@ -4,8 +4,8 @@ import { formatNodeFileUrl, type FoundBackup } from '../../../core/protocol/foun
 import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
-import { deadNodeArguments } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
+import { repairStep } from '../repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 import { canRestartWithData } from '../why-stopped.ts';
 import { salvageableRule } from './salvage.ts';
@@ -55,7 +55,7 @@ export const backupsFoundRule: Rule = (inspection) => {
         : 'no member that was reached has sound data, but there are backups on the nodes',
     where: [...new Set(backups.map(({ node }) => node))],
     evidence: [...backups.slice(0, mostListed).map((backup) => describe(backup, inspection.nowMs)), ...stopped],
-    commands: ways.map(({ remedy }) => ({ ...off, args: remedy.args })),
+    commands: ways.map(({ remedy }) => ({ ...off, ...repairStep(remedy) })),
   };
 };
 
@@ -117,20 +117,21 @@ function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
   const way = (backup: Backup | undefined, remedy: (url: string, since: string) => Remedy): Way[] => {
     if (backup === undefined) return [];
     const since = `everything written after ${backup.modifiedAt.slice(0, 19)}Z`;
-    const { args, ...rest } = remedy(formatNodeFileUrl(backup.node, backup.path), since);
-    return [{ backup, remedy: { args: [...args, ...deadNodeArguments(dead)], ...rest } }];
+    return [{ backup, remedy: remedy(formatNodeFileUrl(backup.node, backup.path), since) }];
   };
   // Remedies without a revision keep their order, so a salvage of the member's own, newer files comes first.
   const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(inspection, revisionOf(best));
   const kept = best === undefined || salvageFirst || damaged !== undefined ? {} : { keepsRevision: revisionOf(best) };
   return [
-    ...way(canSalvage ? best : undefined, (url) => ({ args: ['salvage', '--restore', '--exact', '--fill-from', url] })),
+    ...way(canSalvage ? best : undefined, (url) => ({ kind: 'salvage', exact: true, fillFrom: url, dead })),
     ...way(damaged, (url, since) => ({
-      args: ['salvage', url, '--restore'],
+      kind: 'salvage',
+      source: url,
+      dead,
       loses: `the objects that its report lists as uncertain or lost, and ${since}`,
     })),
-    ...way(unverified, (url, loses) => ({ args: ['restore', url], loses })),
-    ...way(best, (url, loses) => ({ args: ['restore', url], loses, ...kept })),
+    ...way(unverified, (url, loses) => ({ kind: 'restore', snapshot: url, dead, loses })),
+    ...way(best, (url, loses) => ({ kind: 'restore', snapshot: url, dead, loses, ...kept })),
   ];
 }
 

@@ -1,5 +1,6 @@
 import { reachableNodes } from '../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
+import { repairStep } from '../repair.ts';
 
 /**
  * The user's kubeconfig is usually a copy of admin.conf, so it expires with the cluster's certificates, and renewing those
@@ -14,14 +15,14 @@ export const kubeconfigExpiredRule: Rule = (inspection) => {
   if (expiredLogin === undefined || admins.some(({ notAfter }) => Date.parse(notAfter) <= nowMs)) return [];
   const { subject, expiredAt, soleFile } = expiredLogin;
   const isCopy = soleFile !== undefined && admins.some((admin) => admin.subject === subject);
-  const args = ['certs', 'kubeconfig', ...(isCopy ? [soleFile, '--overwrite'] : [])];
+  const repair = { kind: 'renew-kubeconfig', file: isCopy ? soleFile : undefined } as const;
   return {
     severity: 'warning',
     rule: 'kubeconfig-expired',
     what: `kubectl cannot log in: the certificate in ${soleFile ?? 'your kubeconfig'} expired on ${expiredAt.slice(0, 10)}`,
     where: [],
     evidence: [`it was issued to ${subject}`],
-    commands: [{ args }],
-    remedies: isCopy ? [{ args, unconfirmed: true }] : [],
+    commands: [repairStep(repair)],
+    remedies: isCopy ? [repair] : [],
   };
 };

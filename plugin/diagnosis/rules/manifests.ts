@@ -4,9 +4,10 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, deriveClusterFacts } from '../../inspect/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import type { Remedy } from '../remedy.ts';
+import { repairStep } from '../repair.ts';
 import { diagnoseStoppedMember } from '../why-stopped.ts';
 
-const setExisting: Remedy = { args: ['config', 'set', 'initial-cluster-state=existing'], prevents: true };
+const setExisting: Remedy = { kind: 'config-set', setting: 'initial-cluster-state', value: 'existing', prevents: true };
 
 /**
  * A backup copy of a manifest was left in the kubelet's manifest folder. The kubelet runs it, whatever its extension
@@ -100,7 +101,7 @@ export const wouldStartNewClusterRule: Rule = (inspection) => {
     ),
     commands: [
       ...imminent.map(({ name }) => ({ args: ['member', 'rejoin', name] })),
-      { when: 'once all members are healthy, at a quiet time', args: setExisting.args },
+      { when: 'once all members are healthy, at a quiet time', ...repairStep(setExisting) },
     ],
     remedies: [setExisting],
   };

@@ -113,7 +113,7 @@ export const peerUrlMismatchRule: Rule = (inspection) => {
       where: [name],
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
       commands: [{ args: ['logs', name] }, { args: ['readdress'] }],
-      remedies: listensAsAdvertised(name, facts.view) ? [{ args: ['readdress'] }] : [],
+      remedies: listensAsAdvertised(name, facts.view) ? [{ kind: 'readdress' }] : [],
     };
   });
 };

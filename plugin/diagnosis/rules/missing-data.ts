@@ -15,6 +15,7 @@ import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands, findMovedMemberDirectories } from '../keep-copy.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster } from '../older-cluster.ts';
+import { repairStep } from '../repair.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
 
 /** After this long, a folder that was moved aside is only a leftover. */
@@ -78,7 +79,7 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
   const where = answering.map(({ name }) => name);
   const ways = signs.flatMap(({ wayBack }) => wayBack ?? []);
   const [best] = ways;
-  const [args, second] = best?.commands ?? [];
+  const [repair, second] = best?.repairs ?? [];
   const loses = `what was written to the new cluster on ${where.join(', ')}, and any writes of the old one after revision ${best?.revision ?? 0}`;
   const isMounted = inspection.nodes.every(({ data }) => data?.missingMount === undefined);
   const outside = reachableNodes(inspection).filter(
@@ -96,10 +97,10 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
           ...checkUnknownPeersAdvice(inspection),
           ...ways
             .slice(0, 3)
-            .flatMap(({ revision, commands }, at) =>
-              commands.map((each) => ({
+            .flatMap(({ revision, repairs }, at) =>
+              repairs.map((each) => ({
                 note: `${at === 0 ? 'to' : 'or to'} bring back the old cluster's data at revision ${revision}`,
-                args: each,
+                ...repairStep(each),
               })),
             ),
           ...(best === undefined
@@ -116,9 +117,9 @@ export const clusterStartedEmptyRule: Rule = (inspection) => {
           },
         ],
     remedies:
-      args === undefined || second !== undefined || best?.isTrusted !== true
+      repair === undefined || second !== undefined || best?.isTrusted !== true
         ? []
-        : [{ args, loses, keepsRevision: best.revision }],
+        : [{ ...repair, loses, keepsRevision: best.revision }],
   };
 };
 

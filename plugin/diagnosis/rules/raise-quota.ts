@@ -18,5 +18,5 @@ export function raiseQuotaRemedies({ answering }: ClusterFacts): Remedy[] {
   const wantedBytes = Math.min(largestQuotaBytes, Math.ceil((2 * largestBytes) / mib) * mib);
   if (wantedBytes <= largestBytes || sizes.some(({ usedBytes, freeBytes }) => wantedBytes - usedBytes > freeBytes))
     return [];
-  return [{ args: ['config', 'set', `quota-backend-bytes=${wantedBytes / mib}MiB`] }];
+  return [{ kind: 'config-set', setting: 'quota-backend-bytes', value: `${wantedBytes / mib}MiB` }];
 }

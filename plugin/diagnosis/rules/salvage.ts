@@ -2,8 +2,8 @@
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { reachableNodes, deriveClusterFacts, unreachableNodesNotMarkedDead } from '../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
-import { deadNodeArguments } from '../first-steps.ts';
 import { inexactSalvageLoss as loses } from '../new-cluster.ts';
+import { repairStep } from '../repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
 export const salvageableRule: Rule = (inspection) => {
@@ -28,7 +28,7 @@ export const salvageableRule: Rule = (inspection) => {
   const logs = damaged.filter(({ state }) => state?.remains?.log !== undefined);
   const { voters, needed } = deriveClusterFacts(inspection);
   const mayBeWhole = voters === 1 || logs.length >= needed;
-  const args = ['salvage', '--restore', ...deadNodeArguments(inspection.dead ?? [])];
+  const salvage = { kind: 'salvage', dead: inspection.dead } as const;
   return {
     severity: 'critical',
     rule: 'salvageable',
@@ -37,9 +37,12 @@ export const salvageableRule: Rule = (inspection) => {
     evidence: [
       'salvage reads the undamaged pages and the write-ahead log, and shows what is lost before it changes anything',
     ],
-    commands: [{ args }],
+    commands: [repairStep(salvage)],
     remedies: mayBeWhole
-      ? [{ args: [...args, '--exact'] }, { args, loses }]
-      : [{ args, loses: `${loses}, and any writes that only the unreadable logs had` }],
+      ? [
+          { ...salvage, exact: true },
+          { ...salvage, loses },
+        ]
+      : [{ ...salvage, loses: `${loses}, and any writes that only the unreadable logs had` }],
   };
 };

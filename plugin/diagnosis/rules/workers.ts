@@ -3,6 +3,7 @@
  */
 import { describeWorkerAddressChanges, workerAddressChanges } from '../../plans/readdress/worker-moves.ts';
 import type { Finding, Rule } from '../finding.ts';
+import { type Repair, repairStep } from '../repair.ts';
 
 export const workersDisconnectedRule: Rule = (inspection) => {
   const { ssh, nowMs } = inspection;
@@ -20,11 +21,14 @@ export const workersDisconnectedRule: Rule = (inspection) => {
       address: describeWorkerAddressChanges(worker, workerAddressChanges(worker, ssh.abandonedAddresses)),
     };
   });
-  const finding = (trouble: 'certificate' | 'address', why: string, command: readonly string[]): Finding[] => {
+  const finding = (trouble: 'certificate' | 'address', why: string): Finding[] => {
     const found = workers.filter((worker) => worker[trouble].length > 0);
     if (found.length === 0) return [];
     const where = found.map(({ node }) => node);
-    const args = [...command, '--ssh', [...ssh.nodes.slice(0, 1), ...found.map(({ machine }) => machine)].join()];
+    const repair: Repair = {
+      kind: trouble === 'address' ? 'readdress' : 'renew-workers',
+      ssh: [...ssh.nodes.slice(0, 1), ...found.map(({ machine }) => machine)],
+    };
     return [
       {
         severity: 'warning',
@@ -32,13 +36,13 @@ export const workersDisconnectedRule: Rule = (inspection) => {
         what: `the kubelet on ${where.join(', ')} ${why}`,
         where,
         evidence: found.flatMap((worker) => worker[trouble].map((text) => `${worker.node}: ${text}`)),
-        commands: [{ args }],
-        remedies: [trouble === 'certificate' ? { args, unconfirmed: true } : { args }],
+        commands: [repairStep(repair)],
+        remedies: [repair],
       },
     ];
   };
   return [
-    ...finding('address', 'uses an outdated address', ['readdress']),
-    ...finding('certificate', 'cannot log in to the API server', ['certs', 'workers']),
+    ...finding('address', 'uses an outdated address'),
+    ...finding('certificate', 'cannot log in to the API server'),
   ];
 };

@@ -1,8 +1,9 @@
 /** Rules for members that serve reads, but don't apply writes. */
 import { deriveClusterFacts } from '../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
-import { deadNodeArguments, rejoinIfStuckAdvice } from '../first-steps.ts';
+import { rejoinIfStuckAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';
+import { repairStep } from '../repair.ts';
 
 /** etcd has begun a new log under its old database, and skips every entry that the database seems to have. */
 export const writesDroppedRule: Rule = (inspection) => {
@@ -12,13 +13,8 @@ export const writesDroppedRule: Rule = (inspection) => {
   const where = dropping.map(({ name }) => name);
   const remedies: Remedy[] =
     voting - dropping.length >= needed
-      ? where.map((node) => ({ args: ['member', 'rejoin', node] }))
-      : [
-          {
-            args: ['recover', ...deadNodeArguments(inspection.dead ?? [])],
-            loses: 'any writes that were only in the lost log',
-          },
-        ];
+      ? where.map((node) => ({ kind: 'rejoin', node }))
+      : [{ kind: 'recover', dead: inspection.dead, loses: 'any writes that were only in the lost log' }];
   return {
     severity: 'critical',
     rule: 'writes-dropped',
@@ -31,7 +27,7 @@ export const writesDroppedRule: Rule = (inspection) => {
       ),
       'this happens when the write-ahead log is deleted, or a database is copied in from elsewhere',
     ],
-    commands: remedies.map(({ args }) => ({ args })),
+    commands: remedies.map(repairStep),
     remedies,
   };
 };

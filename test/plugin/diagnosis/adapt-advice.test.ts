@@ -29,5 +29,5 @@ test.each([
   const remedies = diagnose(inspection)
     .diagnosis.findings.filter(({ rule }) => rule === 'operation-open')
     .flatMap((finding) => withRemedies(finding, inspection).remedies ?? []);
-  expect(remedies.map(({ args }) => args[1])).toEqual(verbs);
+  expect(remedies.map(({ kind }) => kind)).toEqual(verbs);
 });

@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { emptyManifest, type ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { copy, node } from '../plans/nodes-with-data.ts';
 import { chainOf, edited } from '../plans/repair/chains.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
@@ -23,7 +24,9 @@ test('names only the first broken link', () => {
     apiDown,
   );
   expect(rulesIn(inspection)).toEqual(['warning component-down cp1']);
-  expect(found(inspection, 'component-down').remedies).toEqual([{ args: ['config', 'repair', 'cp1', 'runtime'] }]);
+  expect(found(inspection, 'component-down').remedies?.map(reportRemedy)).toEqual([
+    { args: ['config', 'repair', 'cp1', 'runtime'] },
+  ]);
 });
 
 test('does not blame an edited API server whose etcd is down', () => {

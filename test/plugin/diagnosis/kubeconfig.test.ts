@@ -15,7 +15,7 @@ function findingFor(login: { subject: string; soleFile: string | undefined }, ad
 test('offers to replace an expired copy of admin.conf', () => {
   expect(findingFor({ subject: admin, soleFile: file })).toMatchObject({
     commands: ["kubectl etcd certs kubeconfig '/home/my user/.kube/config' --overwrite"],
-    remedies: [{ args: ['certs', 'kubeconfig', file, '--overwrite'] }],
+    remedies: [{ kind: 'renew-kubeconfig', file }],
   });
 });
 

@@ -7,7 +7,7 @@ import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { isConfigRejectedByEtcd } from '../../../plugin/diagnosis/log-hints.ts';
 import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
-import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
+import { sortByDataLoss, reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import { reachableNodes } from '../../../plugin/inspect/facts.ts';
 import {
   agentSilent,
@@ -51,7 +51,10 @@ function findingsOf(nodes: readonly Node[], dead: readonly string[] = []) {
   const ofNodes = nodes.map(([, state]) => ({ state }));
   const changes = nodes.map(([change]) => change);
   const inspection = inspected(changes, { ofNodes, dead });
-  return diagnose(inspection).diagnosis.findings.map((finding) => withRemedies(finding, inspection));
+  return diagnose(inspection).diagnosis.findings.map((finding) => ({
+    ...finding,
+    remedies: withRemedies(finding, inspection).remedies?.map(reportRemedy),
+  }));
 }
 
 function wiped(at: number): Node {
@@ -227,11 +230,11 @@ test.each([
 
 test('ranks lossless remedies first, then the others by how much data they keep', () => {
   const lossy = (keepsRevision: number) => ({ args: [String(keepsRevision)], loses: 'some', keepsRevision });
-  expect(sortByDataLoss([lossy(5), lossy(9), { args: ['all'] }]).flatMap(({ args }) => args)).toEqual([
-    'all',
-    '9',
-    '5',
-  ]);
+  expect(
+    sortByDataLoss<{ args: string[]; loses?: string }>([lossy(5), lossy(9), { args: ['all'] }]).flatMap(
+      ({ args }) => args,
+    ),
+  ).toEqual(['all', '9', '5']);
 });
 
 const forcing = (at: number) => {

@@ -8,7 +8,7 @@ test.each([
   [
     'proposes a larger quota if the disk has room',
     100 * gib,
-    [{ args: ['config', 'set', 'quota-backend-bytes=4096MiB'] }],
+    [{ kind: 'config-set', setting: 'quota-backend-bytes', value: '4096MiB' }],
   ],
   ['proposes no remedy if the disk has no room', gib, []],
 ])('when live data fills the quota, doctor %s', (_, freeBytes, remedies) => {

@@ -4,6 +4,7 @@ import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { MemberDataCopy, NodeData } from '../../../core/protocol/node-data.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
 import {
   certificate,
   certificates,
@@ -94,7 +95,9 @@ export function inspectionOf(nodes: readonly Node[]) {
 
 export function remediesFor(nodes: readonly Node[]) {
   const inspection = inspectionOf(nodes);
-  return diagnose(inspection).diagnosis.findings.flatMap((each) => withRemedies(each, inspection).remedies ?? []);
+  return diagnose(inspection).diagnosis.findings.flatMap(
+    (each) => withRemedies(each, inspection).remedies?.map(reportRemedy) ?? [],
+  );
 }
 
 export const statesOf = (nodes: readonly Node[]) => nodes.map(({ state }) => state);

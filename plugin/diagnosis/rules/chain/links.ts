@@ -12,7 +12,7 @@ import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode
 import { revertBlockerTexts, describeFailureCauses, describeConfigChanges } from '../../../plans/repair/explain.ts';
 import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
 import type { Finding, Findings, Rule } from '../../finding.ts';
-import { repairArgs, componentRepairAdvice } from './steps.ts';
+import { componentRepairAdvice, componentRepair } from './steps.ts';
 
 /** Leaves out what follows from a lost address or an expired certificate, because other rules have the cure for those. */
 export function findBrokenComponents(node: ReachableNode, inspection: Inspection): Component[] {
@@ -122,7 +122,7 @@ function findingFor(component: Component, { name: node, chain }: ReachableNode, 
       ...(earlier?.barriers ?? []).map((each) => `--fix does not go back: ${revertBlockerTexts[each]}`),
     ],
     commands: componentRepairAdvice(node, component),
-    remedies: whyNotRepairable(component) === undefined ? [{ args: repairArgs(node, component) }] : [],
+    remedies: whyNotRepairable(component) === undefined ? [componentRepair(node, component)] : [],
   };
 }
 

@@ -5,15 +5,16 @@ import { emptyManifest, type Component, type ComponentFault } from '../../../../
 import { quotedCommand } from '../../../../core/shell.ts';
 import { isStarting } from '../../../inspect/control-plane.ts';
 import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
+import { type Repair, repairStep } from '../../repair.ts';
 
-export function repairArgs(node: string, { name }: Component): string[] {
-  return ['config', 'repair', node, name];
+export function componentRepair(node: string, { name }: Component): Repair {
+  return { kind: 'config-repair', node, component: name };
 }
 
 export function componentRepairAdvice(node: string, component: Component): Advice[] {
   const { name, faults, earlier, source, state, runsAs } = component;
   if (isStarting(component)) return [{ note: 'check again in half a minute', args: ['doctor'] }];
-  if (whyNotRepairable(component) === undefined) return [{ args: repairArgs(node, component) }];
+  if (whyNotRepairable(component) === undefined) return [repairStep(componentRepair(node, component))];
   const hasCopy = ({ kind }: ComponentFault) => kind === 'manifest-missing' && earlier !== undefined;
   const withoutFault: Advice[] = [
     { args: ['logs', node, state === 'stopped' && runsAs.by === 'static-pod' ? 'kubelet' : name, '--tail', '30'] },

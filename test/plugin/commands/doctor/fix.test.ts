@@ -5,6 +5,7 @@ import { exitCode, Failure, catchFailure } from '../../../../core/failure.ts';
 import { capturingTerminal } from '../../../../plugin/commands/doctor/check-remedies.ts';
 import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
 import type { CommandContext } from '../../../../plugin/connect/context.ts';
+import type { Remedy } from '../../../../plugin/diagnosis/remedy.ts';
 import { inspected, exits } from '../../diagnosis/inspections.ts';
 
 const finding = {
@@ -23,14 +24,19 @@ test('doctor --fix always terminates, saves a snapshot first, never runs a refus
   const terminal = capturingTerminal(() => undefined);
   await fc.assert(
     fc.asyncProperty(fc.array(anyRemedy, { maxLength: 5 }), fc.boolean(), async (kinds, allowDataLoss) => {
-      const remedies = kinds.map(({ isLossy }, at) => ({ args: [String(at)], ...(isLossy ? { loses: 'some' } : {}) }));
+      const remedies = kinds.map(({ isLossy }, at) => ({
+        kind: 'start' as const,
+        node: String(at),
+        ...(isLossy ? { loses: 'some' } : {}),
+      }));
       const calls: string[] = [];
       const context: CommandContext = {
         terminal,
         environment: {},
         signal: new AbortController().signal,
         run: () => Promise.resolve(),
-        runCommand: ([name = '', ...more]) => {
+        runCommand: ([command = '', , node = '', ...more]) => {
+          const name = command === 'member' ? node : command;
           const isDry = more.includes('--dry-run');
           if (!isDry && calls.push(name) > 20) throw new Error('it goes in a circle');
           const isFailing = kinds[Number(name)]?.outcome === (isDry ? 'refused' : 'fails');
@@ -78,7 +84,8 @@ test.each([
         const state = coming.next().value ?? 'healthy';
         if (state !== 'broken' && state !== 'healthy')
           return Promise.reject(new Failure({ reason: state, what: 'no' }));
-        const findings = state === 'broken' ? [{ ...finding, remedies: [{ args: ['member', 'start'] }] }] : [];
+        const findings =
+          state === 'broken' ? [{ ...finding, remedies: [{ kind: 'start', node: 'cp1' } as const] }] : [];
         return Promise.resolve({ inspection, findings });
       },
     }),
@@ -89,7 +96,7 @@ test.each([
 test('doctor --fix says why it cannot avoid a loss, and drops a restore once the cluster has healed', async () => {
   let said = '';
   const terminal = capturingTerminal((text) => (said += text));
-  const remedies = [{ args: ['recover'] }, { args: ['restore', 'latest'], loses: 'a day' }];
+  const remedies: Remedy[] = [{ kind: 'recover' }, { kind: 'restore', snapshot: 'latest', loses: 'a day' }];
   const looks = [{ inspection: inspected([exits('x'), exits('x'), exits('x')]), findings: [{ ...finding, remedies }] }];
   const assumed: unknown[] = [];
   const runCommand: CommandContext['runCommand'] = async ([name], { grounds }) => {
@@ -136,7 +143,7 @@ test.each([
   let said = '';
   let tries = 0;
   const terminal = capturingTerminal((text) => (said += text));
-  const remedies = [{ args: ['config', 'repair', 'cp1'] }];
+  const remedies: Remedy[] = [{ kind: 'config-repair', node: 'cp1', component: 'etcd' }];
   const findings = [{ ...finding, remedies }];
   const runCommand: CommandContext['runCommand'] = (args) =>
     args.includes('--dry-run') && isRefused((tries += 1))

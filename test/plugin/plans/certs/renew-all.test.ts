@@ -23,6 +23,7 @@ import { buildCertificatesDocument } from '../../../../plugin/commands/certs/che
 import { issuedCertificates } from '../../../../plugin/commands/certs/issued-certificates.ts';
 import { renewalPlanLines } from '../../../../plugin/commands/certs/view.ts';
 import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
+import { reportRemedy } from '../../../../plugin/diagnosis/remedy.ts';
 import type { Inspection } from '../../../../plugin/inspect/inspection.ts';
 import { minimalRenewalScope } from '../../../../plugin/inspect/renew-command.ts';
 import { planCaValidityExtensions } from '../../../../plugin/plans/certs/extended-authorities.ts';
@@ -94,7 +95,7 @@ test.each(['leaves', 'all'] as const)(
     const oldLeaf = new X509Certificate(read(`${pki}/apiserver.crt`));
     expect(adviceFor(sick)).toEqual(['kubectl etcd certs renew --all']);
     const finding = diagnose(sick).diagnosis.findings.find(({ rule }) => rule === 'certificate-expired');
-    expect(finding?.remedies).toEqual([{ args: ['certs', 'renew', '--all'] }]);
+    expect(finding?.remedies?.map(reportRemedy)).toEqual([{ args: ['certs', 'renew', '--all'] }]);
     const plan = planOf(sick);
     await runFileSteps(plan, 'apply');
     expect(minimalRenewalScope(await inspect())).toBeUndefined();

@@ -1,0 +1,101 @@
+/** The repairs that `doctor` can choose. Decisions use these values; the command line is derived from them. Pure. */
+import { renewArguments, type RenewScope } from '../inspect/certificates.ts';
+
+type Names = readonly string[] | undefined;
+type Text = string | undefined;
+
+/** The fields are named after the commands' flags. */
+export type Repair = Readonly<
+  | { kind: 'start'; node: string }
+  | { kind: 'rejoin' | 'add'; node: string; wiped?: Names; allowDataLoss?: true }
+  | { kind: 'remove'; member: string }
+  | { kind: 'recover'; node?: string; method?: 'restore'; dead?: Names }
+  | { kind: 'restore'; snapshot: string; store?: string; differentCluster?: Text; dead?: Names }
+  | {
+      kind: 'salvage';
+      source?: string;
+      node?: string;
+      exact?: true;
+      fillFrom?: string;
+      differentCluster?: Text;
+      dead?: Names;
+    }
+  | { kind: 'save'; node: string; file: string }
+  | { kind: 'readdress'; addresses?: readonly (readonly [node: string, address: string])[]; ssh?: Names }
+  | { kind: 'renew-workers'; ssh: readonly string[] }
+  | ({ kind: 'renew' } & RenewScope)
+  | { kind: 'renew-kubeconfig'; file: Text }
+  | { kind: 'config-repair'; node: string; component: string }
+  | { kind: 'config-set'; setting: string; value: string }
+  | { kind: 'defrag' | 'disarm' }
+  | { kind: 'resume' | 'rollback'; id: string; dead?: Names }
+>;
+
+/** The words after `kubectl etcd`, without connection flags, `--yes` or `--dry-run`. */
+export function repairArguments(repair: Repair): string[] {
+  switch (repair.kind) {
+    case 'start':
+      return ['member', 'start', repair.node];
+    case 'rejoin':
+    case 'add':
+      return ['member', repair.kind, repair.node, ...toFlags(repair, 'wiped', 'allowDataLoss')];
+    case 'remove':
+      return ['member', 'remove', repair.member];
+    case 'recover':
+      return ['recover', ...toFlags(repair, 'node', 'method', 'dead')];
+    case 'restore':
+      return ['restore', repair.snapshot, ...toFlags(repair, 'store', 'differentCluster', 'dead')];
+    case 'salvage': {
+      const source = repair.source === undefined ? toFlags(repair, 'node') : [repair.source];
+      return ['salvage', ...source, '--restore', ...toFlags(repair, 'exact', 'fillFrom', 'differentCluster', 'dead')];
+    }
+    case 'save':
+      return ['snapshot', 'save', '--node', repair.node, repair.file];
+    case 'readdress':
+      return [
+        'readdress',
+        ...(repair.addresses ?? []).map((pair) => pair.join('=')),
+        ...toFlags({ ssh: repair.ssh?.join() }, 'ssh'),
+      ];
+    case 'renew-workers':
+      return ['certs', 'workers', '--ssh', repair.ssh.join()];
+    case 'renew':
+      return renewArguments(repair);
+    case 'renew-kubeconfig':
+      return ['certs', 'kubeconfig', ...(repair.file === undefined ? [] : [repair.file, '--overwrite'])];
+    case 'config-repair':
+      return ['config', 'repair', repair.node, repair.component];
+    case 'config-set':
+      return ['config', 'set', `${repair.setting}=${repair.value}`];
+    case 'defrag':
+      return ['defrag'];
+    case 'disarm':
+      return ['alarm', 'disarm'];
+    case 'resume':
+    case 'rollback':
+      return ['operation', repair.kind, repair.id, ...toFlags({ dead: repair.dead?.join() }, 'dead')];
+  }
+}
+
+/** Turns fields into flags: `fillFrom` becomes `--fill-from VALUE`, and a list repeats its flag. */
+export function toFlags<Fields>(values: Fields, ...fields: readonly (keyof Fields & string)[]): string[] {
+  return fields.flatMap((field) => {
+    const flag = `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+    const value: unknown = values[field];
+    return [value].flat().flatMap((each) => (each === true ? [flag] : typeof each === 'string' ? [flag, each] : []));
+  });
+}
+
+/** The repair as a step of a finding's advice. */
+export function repairStep(repair: Repair): { readonly args: readonly string[] } {
+  return { args: repairArguments(repair) };
+}
+
+/** Whether the command destroys nothing, and so has neither `--dry-run` nor `--yes`. */
+export function needsNoConfirmation({ kind }: Repair): boolean {
+  return kind === 'disarm' || kind === 'save' || kind === 'renew-kubeconfig' || kind === 'renew-workers';
+}
+
+export function continuesOperation({ kind }: Repair): boolean {
+  return kind === 'resume' || kind === 'rollback';
+}
