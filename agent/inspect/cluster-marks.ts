@@ -26,14 +26,8 @@ const kubeadmAuthority = '/etc/kubernetes/pki/ca.crt';
 
 /** Leaves out whatever can't be read in time. */
 export async function readClusterIdentifiers(etcd: MemberOnNode, host: HostNode): Promise<ClusterIdentifiers> {
-  const [uid, authorities] = await Promise.all([
-    catchFailure(uidOnDisk(etcd, host)),
-    catchFailure(authoritiesOf(host)),
-  ]);
-  return {
-    ...omitUndefined({ uid: uid instanceof Failure ? undefined : uid }),
-    authorities: authorities instanceof Failure ? [] : authorities,
-  };
+  const [uid, authorities] = await Promise.all([catchFailure(uidOnDisk(etcd, host)), readKubernetesCaIdentities(host)]);
+  return { ...omitUndefined({ uid: uid instanceof Failure ? undefined : uid }), authorities };
 }
 
 async function uidOnDisk(etcd: MemberOnNode, { root }: HostNode): Promise<string | undefined> {
@@ -59,6 +53,12 @@ export async function readClusterUidFromFiles(
     }
   }
   return undefined;
+}
+
+/** Empty if the node has no readable Kubernetes CA. */
+export async function readKubernetesCaIdentities(host: HostNode): Promise<string[]> {
+  const found = await catchFailure(authoritiesOf(host));
+  return found instanceof Failure ? [] : found;
 }
 
 async function authoritiesOf(host: HostNode): Promise<string[]> {

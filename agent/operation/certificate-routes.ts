@@ -1,8 +1,8 @@
-import * as v from 'valibot';
+import type * as v from 'valibot';
 import { extendCaValidity, parseCertificates, findCertificateForKey } from '../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
-import { Failure, messageOf, catchFailure, refusalFailure } from '../../core/failure.ts';
+import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
 import {
   caCertificateRequest,
@@ -10,9 +10,8 @@ import {
   clientCertificateRequest,
   type ClientCertificateReply,
 } from '../../core/protocol/certificates.ts';
-import { decodeJson } from '../../core/protocol/decode.ts';
 import { findApiServer } from '../api-server/api-server.ts';
-import { sendApiServerRequest } from '../api-server/ask-api-server.ts';
+import { findFormerControlPlane, listKubelets, reportPublication } from '../api-server/kubelets.ts';
 import { controlPlaneCertificates } from '../api-server/control-plane-certificates.ts';
 import { certificateLocations, clientCertificateLocations } from '../config-files/read-certificates.ts';
 import type { HostNode } from '../host/fs/root.ts';
@@ -30,10 +29,13 @@ export function certificateRoutes(parts: Parts): Routes {
     [`POST ${certificatesPath.authority}`]: async (asked) => ({
       json: { certificate: await authorityIn(await asked.json(caCertificateRequest), parts) },
     }),
-    [`POST ${certificatesPath.client}`]: async (asked) => ({
-      json: await issueClient((await asked.json(clientCertificateRequest)).kubeletOf, parts),
-    }),
-    [certificatesPath.kubelets]: async ({ signal }) => ({ json: { kubelets: await kubeletsOf(parts, signal) } }),
+    [`POST ${certificatesPath.client}`]: async (asked) => {
+      const { kubeletOf } = await asked.json(clientCertificateRequest);
+      const former = kubeletOf === undefined ? undefined : await findFormerControlPlane(parts, asked.signal);
+      return { json: { ...(await issueClient(kubeletOf, parts)), former } };
+    },
+    [certificatesPath.kubelets]: async ({ signal }) => ({ json: { kubelets: await listKubelets(parts, signal) } }),
+    [certificatesPath.published]: async ({ signal }) => ({ json: await reportPublication(parts, signal) }),
   };
 }
 
@@ -84,37 +86,6 @@ async function issueClient(kubeletOf: string | undefined, parts: Parts): Promise
       : { old: admin.keyFile === undefined ? readKubeconfig(own, admin.file).client?.certificate : own };
   const { certificate, key } = issueKeyPair({ authority, ...like });
   return { server: admin.kubeconfig.server, authority: authority.certificate, certificate, key };
-}
-
-const leases = v.object({
-  items: v.array(
-    v.object({ metadata: v.object({ name: v.string() }), spec: v.object({ renewTime: v.nullish(v.string()) }) }),
-  ),
-});
-
-async function kubeletsOf(parts: Parts, signal: AbortSignal) {
-  const { root, node } = parts;
-  const failure = (why: string) =>
-    new Failure({
-      reason: 'api-server-not-ready',
-      what: 'cannot list the nodes',
-      node,
-      why,
-      next: 'kubectl etcd doctor',
-    });
-  const server = await apiServerOf(parts);
-  if (server === undefined) throw failure('there is no API server here');
-  const path = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases';
-  const { status, body } = await sendApiServerRequest(server.place, { path }, { root, signal }).catch(
-    (thrown: unknown) => {
-      throw failure(messageOf(thrown));
-    },
-  );
-  if (status !== 200) throw failure(`the API server answers with HTTP ${status}`);
-  return decodeJson(leases, body, { what: 'the leases', node }).items.map(({ metadata, spec }) => ({
-    node: metadata.name,
-    silentSeconds: Math.max(0, Math.round((Date.now() - new Date(spec.renewTime ?? 0).getTime()) / 1000)),
-  }));
 }
 
 async function apiServerOf(on: HostNode) {

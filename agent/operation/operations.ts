@@ -30,6 +30,7 @@ import { createWorkloadControl } from '../control/control.ts';
 import { databasePatch } from '../etcd-tools/patch.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
+import { readKubernetesCaIdentities } from '../inspect/cluster-marks.ts';
 import {
   inspectNodeState,
   discoverNodeWorkloads,
@@ -160,6 +161,7 @@ export class NodeOperationService implements NodeOperationContext {
     return {
       ...nodeState,
       sharesBuild: true,
+      kubernetesCas: await readKubernetesCaIdentities(this),
       enrolled: fences.isEnrolled(),
       snapshots: await listSafetySnapshots(this),
       succeeded: await listClusterReplacements(this),

@@ -23,7 +23,7 @@ export function findIssuingCa(issued: X509Certificate | undefined, files: Files)
   return issuer && key && { certificate: issuer.toString(), key: key.toString('utf8') };
 }
 
-function isKeyOf(certificate: X509Certificate, pem: Buffer): boolean {
+export function isKeyOf(certificate: X509Certificate, pem: Buffer): boolean {
   try {
     return pem.includes('PRIVATE KEY') && certificate.checkPrivateKey(createPrivateKey(pem));
   } catch {

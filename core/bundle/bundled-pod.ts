@@ -11,7 +11,15 @@ const pod = v.object({
       v.object({
         command: list(v.string()),
         args: list(v.string()),
-        volumeMounts: list(v.object({ name: v.string(), mountPath: v.string() })),
+        volumeMounts: list(
+          v.object({
+            name: v.string(),
+            mountPath: v.pipe(
+              v.string(),
+              v.transform((path) => path.replace(/\/+$/, '')),
+            ),
+          }),
+        ),
       }),
     ),
     volumes: list(

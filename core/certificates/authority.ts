@@ -1,15 +1,43 @@
-/** Finds a CA in a PEM file, and extends its validity by re-signing it. */
+/** Creates a CA, finds one in a PEM file, and extends its validity by re-signing it. */
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { AsnConvert } from '@peculiar/asn1-schema';
-import { Certificate } from '@peculiar/asn1-x509';
+import {
+  BasicConstraints,
+  Certificate,
+  id_ce_basicConstraints,
+  id_ce_keyUsage,
+  KeyUsage,
+  KeyUsageFlags,
+} from '@peculiar/asn1-x509';
 import type { CertificateAndKey } from '../access/certificates.ts';
-import { renewSelfSigned } from '../access/sign-certificate.ts';
+import { distinguishedNameOf, renewSelfSigned, signCertificate, x509Extension } from '../access/sign-certificate.ts';
 import { Failure } from '../failure.ts';
 import { caIdentityOf } from './identity.ts';
 
 const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 /** Ten years, which is kubeadm's default. */
 const authorityLifeMs = 3_650 * 24 * 3_600_000;
+
+/** The certificate of a new root CA like kubeadm's. It is backdated by a day, for machines whose clocks are behind. */
+export function createKubernetesCa(
+  commonName: string,
+  pair: { readonly key: string; readonly publicKey: string },
+): string {
+  const name = distinguishedNameOf([], commonName);
+  const usage = KeyUsageFlags.digitalSignature | KeyUsageFlags.keyEncipherment | KeyUsageFlags.keyCertSign;
+  return signCertificate({
+    issuer: name,
+    subject: name,
+    publicKey: pair.publicKey,
+    signingKey: pair.key,
+    notBefore: new Date(Date.now() - 24 * 3_600_000),
+    notAfter: new Date(Date.now() + authorityLifeMs),
+    extensions: [
+      x509Extension(id_ce_keyUsage, new KeyUsage(usage), 'critical'),
+      x509Extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), 'critical'),
+    ],
+  }).certificate;
+}
 
 /** @throws if a block isn't a certificate. */
 export function parseCertificates(pem: string): X509Certificate[] {

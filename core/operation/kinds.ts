@@ -19,6 +19,7 @@ export const operationKinds = {
   'member-remove': { letter: 'm', purpose: 'the removal', done: 'Removed', finalOnce: 'removed' },
   'member-start': { letter: 'u', purpose: 'the start', done: 'Started', finalOnce: 'served' },
   'certs-renew': { letter: 'c', purpose: 'the renewal', done: 'Renewed', finalOnce: 'removed' },
+  'certs-publish': { letter: 'b', purpose: 'the update', done: 'Updated the objects', finalOnce: 'served' },
   readdress: { letter: 'n', purpose: 'the move', done: 'Moved', finalOnce: 'moved' },
   'config-set': { letter: 's', purpose: 'the change of settings', done: 'Changed the settings', finalOnce: 'removed' },
   'config-repair': { letter: 'f', purpose: 'the repair', done: 'Applied the repair', finalOnce: 'served' },

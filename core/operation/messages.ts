@@ -203,6 +203,8 @@ export const nodeStateReply = v.object({
   inPod: v.optional(v.string()),
   /** Whether this agent understands `whileArriving` and `shared` in the steps of a restore. */
   sharesBuild: v.optional(v.boolean()),
+  /** The node's Kubernetes CAs, each as its `caIdentityOf`. Agents that omit this lack `publish-control-plane`. */
+  kubernetesCas: v.optional(v.array(v.string())),
   /** Whether this agent can reach the other agents. Without a CA, agents don't know about each other. */
   enrolled: v.optional(v.boolean()),
 });

@@ -95,6 +95,7 @@ const table: { readonly [Kind in StepKind]: (step: StepOfKind<Kind>, around: Aro
   'record-cluster': nothing,
   'start-component': nothing,
   'restart-kubelet': nothing,
+  'publish-control-plane': nothing,
   'update-records': nothing,
   'publish-authority': nothing,
 };

@@ -253,6 +253,22 @@ const updateRecords = v.object({
   /** The API server endpoint that workers use, if it has changed: `prod.example:6443`. */
   endpoint: v.optional(v.object({ from: text, to: text })),
 });
+/**
+ * Makes restored objects fit a control plane with another CA, token key or address: cluster-info, kube-proxy's
+ * configuration, the Nodes, stored tokens, and the pods that call the API server. Changes only what doesn't fit.
+ */
+const publishControlPlane = v.object({
+  kind: v.literal('publish-control-plane'),
+  apiServer: apiServerEndpoint,
+  /** The Nodes that must have the control-plane role. */
+  nodes: v.array(text),
+  /** Further Nodes to keep. If the CA is new, all other control-plane Nodes are removed. */
+  keep: v.array(text),
+  /** The API servers' new address. Default: the one in the node's admin.conf, if the published one doesn't fit. */
+  endpoint: v.optional(text),
+  /** Set if the key that signs tokens is new. A new CA implies this. */
+  hasNewTokenKey: v.optional(v.boolean()),
+});
 /** Waits until each member responds, knows the leader and confirms a read, before anything else is stopped. */
 const settle = v.object({
   kind: v.literal('settle'),
@@ -354,6 +370,7 @@ export const step = v.variant('kind', [
   awaitSettings,
   recordSettings,
   updateRecords,
+  publishControlPlane,
 ]);
 export type Step = v.InferOutput<typeof step>;
 export type EtcdServers = v.InferOutput<typeof etcdServers>;

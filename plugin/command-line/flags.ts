@@ -168,3 +168,13 @@ export const etcdPrefixFlag: FlagDefinitions = {
 export const toNamespaceFlag: FlagDefinitions = {
   '--to-namespace <name>': 'Put a copy into this namespace, without the volumes and addresses of the original',
 };
+
+/** The old control plane's files, for a rebuild. */
+export const savedFileFlags: FlagDefinitions = {
+  '--pki <path>': 'Folder or archive with the old /etc/kubernetes/pki; default: look beside the snapshot',
+  '--file <path=file>': multiValueFlag(
+    'Supply a file that the backup lacks: /etc/kubernetes/audit.yaml=./audit.yaml',
+    (text) => [text],
+  ),
+  '--skip-pods <names>': multiValueFlag('Static pods to leave out: haproxy,keepalived'),
+};

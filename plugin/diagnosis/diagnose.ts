@@ -17,6 +17,7 @@ import {
 import { nodeRenamedRule, nodeResetRule } from './rules/chain/node.ts';
 import { alarmsRule, defragLeftoversRule, diskNearlyFullRule, quotaNearlyFullRule } from './rules/data.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
+import { formerControlPlaneRule } from './rules/former-control-plane.ts';
 import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
 import {
   strayManifestCopyRule,
@@ -152,6 +153,7 @@ const rules: readonly Rule[] = [
   apiEndpointDownRule,
   kubeconfigMisdirectedRule,
   kubeconfigExpiredRule,
+  formerControlPlaneRule,
   workersDisconnectedRule,
   objectsUnreadableRule,
   insecureListenersRule,

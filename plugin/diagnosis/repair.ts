@@ -23,6 +23,7 @@ export type Repair = Readonly<
   | { kind: 'save'; node: string; file: string }
   | { kind: 'readdress'; addresses?: readonly (readonly [node: string, address: string])[]; ssh?: Names }
   | { kind: 'renew-workers'; ssh: readonly string[] }
+  | { kind: 'publish'; ssh?: Names }
   | ({ kind: 'renew' } & RenewScope)
   | { kind: 'renew-kubeconfig'; file: Text }
   | { kind: 'config-repair'; node: string; component: string }
@@ -59,6 +60,8 @@ export function repairArguments(repair: Repair): string[] {
       ];
     case 'renew-workers':
       return ['certs', 'workers', '--ssh', repair.ssh.join()];
+    case 'publish':
+      return ['certs', 'publish', ...toFlags({ ssh: repair.ssh?.join() }, 'ssh')];
     case 'renew':
       return renewArguments(repair);
     case 'renew-kubeconfig':

@@ -29,6 +29,18 @@ export const printClientCertificatesScript = `${kubeletPathShellVariables}
 sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$current" 2>/dev/null || true
 sed -n 's/^ *client-certificate-data: *//p' "$conf" | base64 -d`;
 
+/**
+ * Exits with 0 if the kubelet's API server answers with a certificate from the kubelet's CA, with 1 if it doesn't, and
+ * with 2 if the machine has no tool to find out.
+ */
+export const oldServerAnswersScript = `${kubeletPathShellVariables}
+at=$(sed -nE 's#^ *server: *"?https://([^/"[:space:]]*).*#\\1#p' "$conf" | head -n1)
+case $at in *:*[0-9]) ;; *) at=$at:443 ;; esac
+if command -v curl >/dev/null; then curl -gs -m 5 --noproxy '*' --cacert "$ca" "https://$at/livez"
+elif command -v openssl >/dev/null; then timeout 5 openssl s_client -verify_return_error -CAfile "$ca" -connect "$at"
+else exit 2
+fi </dev/null >/dev/null 2>&1 || exit 1`;
+
 const separator = '=== next';
 const script = [
   printClientCertificatesScript,

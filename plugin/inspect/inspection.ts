@@ -4,6 +4,7 @@ import type { StoresReply } from '../../core/backup/store-messages.ts';
 import type { Failure } from '../../core/failure.ts';
 import type { AddressMappings } from '../../core/operation/address-moves.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import type { PublicationReport } from '../../core/protocol/certificates.ts';
 import type { ControlPlaneReport } from '../../core/protocol/control-plane.ts';
 import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
 import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/protocol/inspection.ts';
@@ -87,6 +88,8 @@ export interface Inspection {
     /** The cluster's kube-system UID, or those in the nodes' files. Empty if it is unknown. */
     readonly clusterUids: readonly string[];
   };
+  /** Set by `doctor` if an API server answers. `logins` has the control-plane machines in --ssh. */
+  readonly publication?: PublicationReport & { readonly logins: readonly string[] };
   /** Set by `doctor` if --ssh names workers. */
   readonly ssh?: {
     /** The control-plane machines in --ssh. */

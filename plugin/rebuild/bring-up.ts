@@ -5,6 +5,7 @@ import { deployAgents, checkDeployedAgents } from '../deliver/bring-agents.ts';
 import { parseLifetime } from '../deliver/enroll/life-flag.ts';
 import type { ProgramCache } from '../deliver/through-pods.ts';
 import { Progress } from '../report/progress.ts';
+import { withClusterKeys } from './derive-files.ts';
 import { filesForMachine } from './files-for.ts';
 import { hasKubeadm, issuePkiFiles, issueKubeletClientCert } from './issue-files.ts';
 import { connectToNewMachines } from './reach-machines.ts';
@@ -20,7 +21,7 @@ export type { RebuildInputs } from './rebuild.ts';
  * @param isUnderWay an earlier run has already set up the machines.
  */
 export async function provisionMachines(
-  { name, backup, machines, ...rest }: RebuildInputs,
+  { name, backup, machines, keys, ...rest }: RebuildInputs,
   {
     logins,
     stock,
@@ -36,7 +37,8 @@ export async function provisionMachines(
   },
 ): Promise<ClusterConnection> {
   using progress = new Progress(context.terminal, 'setting up the machines');
-  const { snapshot, files, cluster } = backup;
+  const { snapshot, cluster } = backup;
+  const files = keys === undefined ? backup.files : withClusterKeys(backup.files, keys, cluster);
   const setUpOne = async (destination: string) => {
     const machine = machines.find((each) => each.destination === destination);
     if (machine === undefined) return;

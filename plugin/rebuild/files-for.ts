@@ -51,7 +51,7 @@ export function filesForMachine(machine: MachineAddress, target: RebuildTarget) 
     .filter(([path]) => posix.dirname(path) !== accessStateFolder || (registered.length > 0 && path.includes('/ca.')))
     .map(([path, bytes]) => ({
       path,
-      mode: modes.get(path) ?? (/\.(crt|pub)$/.test(path) ? 0o644 : 0o600),
+      mode: modes.get(path) ?? defaultMode(path, bytes),
       // latin1 keeps every byte, whatever the file is.
       bytes: Buffer.from(textFor(path, bytes.toString('latin1'), machine, target), 'latin1'),
     }));
@@ -70,6 +70,12 @@ export function filesForMachine(machine: MachineAddress, target: RebuildTarget) 
   const hash = createHash('sha256');
   for (const { path, bytes } of made) hash.update(`${path} ${bytes.length}\n`).update(bytes);
   return { files: [...made, ...registered], digest: hash.digest('hex') };
+}
+
+/** For a file whose old mode is unknown. haproxy doesn't run as root, and keepalived runs a script. */
+function defaultMode(path: string, bytes: Buffer): number {
+  if (bytes.toString('latin1', 0, 2) === '#!') return 0o755;
+  return /\.(crt|pub|cfg)$/.test(path) ? 0o644 : 0o600;
 }
 
 /** etcd's manifest for a new machine. Undefined if etcd ran as a unit. */

@@ -1,46 +1,70 @@
 import { schedulesReply } from '../../core/backup/messages.ts';
 import { backupPath } from '../../core/backup/paths.ts';
-import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
+import { catchFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { requestBackupWithProgress, saveFromUndamagedMember } from '../backups/take-snapshot.ts';
 import { defaultAccessFileOwner } from '../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext } from '../connect/context.ts';
+import type { SshLoginPool } from '../connect/ssh/agent-behind.ts';
 import { Progress } from '../report/progress.ts';
-import type { ClusterInSnapshot } from './recorded-cluster.ts';
+import { reconnectWorkers } from '../workers/reconnect.ts';
+import type { RebuildInputs } from './rebuild.ts';
+
+interface Parts {
+  readonly reach: ClusterConnection;
+  readonly logins: SshLoginPool;
+  readonly context: CommandContext;
+}
 
 /**
- * Takes a first backup of the rebuilt cluster and prints the remaining manual steps.
- * @returns 3 if there is no backup yet.
+ * Reconnects the workers, takes a first backup, and prints the remaining manual steps.
+ * @returns 3 if there is no backup yet, or a worker lacks its new credentials.
  */
-export async function finishRebuild(done: {
-  readonly reach: ClusterConnection;
-  readonly context: CommandContext;
-  readonly recorded: ClusterInSnapshot;
-  /** The API servers' address. `before` is the old address, if it changed. */
-  readonly endpoint: string;
-  readonly before: string | undefined;
-  /** Whether the snapshot contains the agents' DaemonSet. */
-  readonly hasAgents: boolean;
-}): Promise<ExitCode> {
-  const { context, recorded, endpoint, before, hasAgents } = done;
+export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promise<ExitCode> {
+  const { terminal } = parts.context;
+  const areConnected = await finishWorkers(rebuild, parts);
+  const bare = rebuild.workers.filter(({ joined }) => joined === undefined).map(({ name }) => name);
+  if (bare.length > 0)
+    terminal.note(
+      `Still to do: ${bare.join(', ')} must join again. On a control-plane node, print the command for that: kubeadm token create --print-join-command`,
+    );
+  const isSaved = await backUp(parts);
+  if (!rebuild.backup.snapshot.hasAgents) terminal.note('Next, let Kubernetes manage the agents: kubectl etcd install');
+  return isSaved && areConnected && bare.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }: Parts): Promise<boolean> {
+  const { backup, machines, keys, old, endpoint } = rebuild;
+  const named = rebuild.workers.filter(({ joined }) => joined !== undefined);
+  const workers = await Promise.all(
+    named.map(async ({ destination }) => ({ ...(await logins.to(destination)), machine: destination })),
+  );
+  const nodes = machines.map(({ destination }) => destination);
+  // An interrupted run may have generated a CA, even if this run has found the old one.
+  const isResumed = machines.some(({ operation }) => operation !== undefined);
+  if (keys !== undefined && (keys.generated.includes('ca') || isResumed))
+    return await reconnectWorkers({ ...reach, ssh: { nodes, workers } }, context);
+  if (endpoint === old.endpoint) return true;
+  const edit = `s#https://${old.endpoint.replace(/[[\]]/g, '\\$&')}#https://${endpoint}#`;
+  const line = quotedCommand`sed -i.before-rebuild ${edit} /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
+  const results = await Promise.all(workers.map(({ root }) => catchFailure(root.run(['/bin/sh', '-c', line]))));
+  const moved = results.flatMap((ran, at) =>
+    ran instanceof Failure || ran.code !== 0 ? [] : (named[at]?.joined?.node ?? []),
+  );
   const { terminal } = context;
-  const isSaved = await backUp(done);
-  if (!hasAgents) terminal.note('Next, let Kubernetes manage the agents: kubectl etcd install');
-  const workers = before === undefined ? [] : recorded.nodes.filter(({ isControlPlane }) => !isControlPlane);
-  if (workers.length > 0) {
-    terminal.note(`The workers still look for the API servers at ${before}. Run this for each:`);
-    for (const { name, addresses } of workers) {
-      const line = `sed -i 's#https://${before?.replace(/[[\]]/g, '\\$&')}#https://${endpoint}#' /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
-      terminal.note(`  ${quotedCommand`ssh ${`root@${addresses[0] ?? name}`} ${line}`}`);
-    }
-  }
-  return isSaved ? exitCode.done : exitCode.degraded;
+  for (const node of moved) terminal.note(`${node}: its kubelet has the new address, and was restarted`);
+  const left = backup.cluster.nodes.filter(({ name, isControlPlane }) => !isControlPlane && !moved.includes(name));
+  if (left.length > 0)
+    terminal.note(`The workers still look for the API servers at ${old.endpoint}. Run this for each:`);
+  for (const { name, addresses } of left)
+    terminal.note(`  ${quotedCommand`ssh ${`root@${addresses[0] ?? name}`} ${line}`}`);
+  return moved.length === workers.length;
 }
 
 /** Runs one of the old cluster's backup schedules now. Later runs happen automatically. */
-async function backUp({ reach, context }: Parameters<typeof finishRebuild>[0]): Promise<boolean> {
+async function backUp({ reach, context }: Parts): Promise<boolean> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a first backup');
   let next = 'kubectl etcd schedule status';
@@ -51,7 +75,7 @@ async function backUp({ reach, context }: Parameters<typeof finishRebuild>[0]): 
     if (schedule === undefined) {
       progress.end();
       terminal.note(
-        'warning: no schedule makes backups: kubectl etcd schedule set main --cron "0 */2 * * *" --store NAME',
+        'warning: no schedule makes backups; to set one up: kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h',
       );
       return false;
     }

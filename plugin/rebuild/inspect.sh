@@ -1,5 +1,5 @@
-# Reports what this machine has for running a control plane, as "FACT VALUE" lines. Changes nothing. Argument: the host
-# name or address of the API servers.
+# Reports what this machine has for running a control plane, as "FACT VALUE" lines. Changes nothing. Arguments: the host
+# of the API servers, etcd's data directory, the files to look for (one on each line), and the programs to look for.
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
 say() { [ -z "$2" ] || printf '%s %s\n' "$1" "$2"; }
@@ -36,7 +36,9 @@ case $1 in
   *:*) say endpoint "$1" ;;
   *) getent ahosts "$1" | awk '{ print $1 }' | sort -u | each endpoint ;;
 esac
-shift 2
+[ ! -e /etc/kubernetes/kubelet.conf ] || say joined yes
+printf '%s\n' "$3" | while read -r path; do [ -n "$(ls -A "$path" 2> /dev/null)" ] || say nofile "$path"; done
+shift 3
 for program in "$@"; do
   command -v "$program" > /dev/null && [ -x "$(command -v "$program")" ] || say absent "$program"
 done

@@ -1,13 +1,16 @@
 /** Finds every reason why machines can't become the control plane. Pure. */
+import { isIP } from 'node:net';
 import { usesKms, type BundleFiles } from '../../core/bundle/lacks.ts';
 import { isNewerMinor } from '../../core/etcd-versions.ts';
 import { refusalFailure, type Failure } from '../../core/failure.ts';
 import { whyNoSpace } from '../../core/files/room.ts';
 import { dataOverheadBytes } from '../../core/operation/needs-of.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { hostOf } from '../../core/url.ts';
+import { requiredPods, type NeededFile } from './derive-files.ts';
 import { hasKubeadm, findMissingPkiInput } from './issue-files.ts';
 import type { Machine } from './machine.ts';
-import type { BackedUpNode } from './old-node.ts';
+import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 import { findCertMissingCaKey } from './reissue-files.ts';
 
@@ -19,6 +22,9 @@ export interface MachineRequirements {
   readonly endpoint: string;
   /** The snapshot's size. */
   readonly sizeBytes: number;
+  /** Files that the backup lacks, so the machines must have them. */
+  readonly missing?: readonly NeededFile[];
+  readonly workers?: readonly Machine[];
 }
 
 interface Lack {
@@ -45,7 +51,45 @@ export function machineBlockers(machines: readonly Machine[], wanted: MachineReq
     ),
     ...machines.flatMap((machine) => lacksOf(machine, wanted).map((lack) => lackOf(machine.destination, lack))),
     ...endpointLacks(machines, wanted),
+    ...fileLacks(machines, wanted),
+    ...workerLacks(machines, wanted),
   ];
+}
+
+function fileLacks(machines: readonly Machine[], { missing = [] }: MachineRequirements): Failure[] {
+  return missing
+    .filter(({ path }) => machines.some(({ absentFiles }) => absentFiles?.includes(path)))
+    .map((file) => refusalFailure({ reason: 'backup-incomplete', ...describeNeededFile(file) }));
+}
+
+export function describeNeededFile({ path, pod }: NeededFile): Lack {
+  const skip = requiredPods.includes(pod) ? '' : quotedCommand`; or rebuild without that pod: --skip-pods ${pod}`;
+  return {
+    what: `${pod} needs ${path}, which no snapshot holds`,
+    next: `put it on the new machines, or supply it: ${quotedCommand`--file ${`${path}=FILE`}`}${skip}`,
+  };
+}
+
+function workerLacks(machines: readonly Machine[], { workers = [] }: MachineRequirements): Failure[] {
+  return workers.flatMap(({ destination, joined }) => {
+    const lack = (what: string, next: string) => [lackOf(destination, { what, next })];
+    if (joined?.isForeign === true)
+      return lack(
+        "this is a node of another cluster: it doesn't trust the snapshot's CA",
+        'remove it from --ssh; or to use it here, first run on it: kubeadm reset',
+      );
+    if (joined?.isServed === true)
+      return lack(
+        "this worker's API server still answers, so the control plane is not lost",
+        'check that control plane: kubectl etcd doctor; to replace it, switch it off first',
+      );
+    return machines.length > 0
+      ? []
+      : lack(
+          'this machine is a worker, and stays one',
+          'add a machine for the control plane to --ssh; to use this one, reset it with kubeadm and give it another host name',
+        );
+  });
 }
 
 function lackOf(node: string, { what, why, next }: Lack): Failure {
@@ -65,7 +109,7 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
     lacks.push({
       what: 'this machine already has files of a control plane',
       why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
-      next: 'if a rebuild was interrupted: kubectl etcd operation list; if the files are not needed: kubeadm reset',
+      next: quotedCommand`to see what runs there, or what a rebuild has left to do: kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: kubeadm reset`,
     });
   const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
   // Processes started by an earlier run may be using these ports.
@@ -112,7 +156,7 @@ function kubeadmLacks(machine: Machine, { cluster, old, files }: MachineRequirem
         kubeadm === undefined
           ? 'this machine has no kubeadm'
           : `its kubeadm is ${kubeadm}, but the control plane is ${version}`,
-      why: `the recovery bundle lacks ${missing}, so kubeadm has to write it`,
+      why: `the backup lacks ${missing}, so kubeadm has to write it`,
       next: `install kubeadm ${version}`,
     });
   return lacks;
@@ -166,7 +210,12 @@ function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }:
     cluster.nodes.flatMap(({ isControlPlane, addresses }) => (isControlPlane ? addresses : [])).concat(old.address),
   );
   const where = new Map(machines.map((machine) => [machine.destination, machine.endpoint]));
-  const next = `point it to these machines (DNS, load balancer, /etc/hosts), or choose another: --endpoint HOST:PORT`;
+  const toKeep =
+    isIP(hostOf(`https://${endpoint}`)) === 0
+      ? 'point it to these machines (DNS, load balancer, /etc/hosts)'
+      : 'give that address to a new machine';
+  const other = `${bracketIfIpv6(machines[0]?.address ?? 'HOST')}:${old.port}`;
+  const next = `${toKeep}, or choose another: ${quotedCommand`--endpoint ${other}`}`;
   return [...where].flatMap(([destination, addresses]) => {
     if (addresses.length === 0)
       return [lackOf(destination, { what: `this machine cannot resolve ${endpoint}, the API servers' address`, next })];

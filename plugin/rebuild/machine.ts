@@ -1,8 +1,8 @@
-/** A future control-plane node, as reported by inspect.sh. */
+/** A machine in --ssh, as reported by inspect.sh. */
 import * as v from 'valibot';
 import script from './inspect.sh';
 import type { BackedUpNode } from './old-node.ts';
-import type { NodeInSnapshot } from './recorded-cluster.ts';
+import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
 export interface Machine {
   /** As typed: `root@new1`. */
@@ -30,6 +30,17 @@ export interface Machine {
   readonly readOnly?: readonly string[];
   /** Programs that the old units run, but this machine lacks. */
   readonly absent?: readonly string[];
+  /** Files that the backup lacks, and this machine too. */
+  readonly absentFiles?: readonly string[];
+  readonly hasKubeletConf?: boolean;
+  /** Set if its kubelet belonged to a cluster before the rebuild. */
+  readonly joined?: {
+    readonly node: string;
+    /** Whether it trusts another CA than the snapshot's. */
+    readonly isForeign: boolean;
+    /** Whether its API server still answers. */
+    readonly isServed: boolean;
+  };
   /** Leftover files of another control plane. */
   readonly left: readonly string[];
   /** Set if an earlier run began setting up the machine: `half` if it didn't finish, otherwise the setup's digest. */
@@ -43,9 +54,22 @@ export interface Machine {
 }
 
 /** The command that inspects a machine. @param endpoint the API servers' host name or address */
-export function machineInspectionCommand(endpoint: string, { dataDir, units }: BackedUpNode): string[] {
+export function machineInspectionCommand(
+  endpoint: string,
+  { dataDir, units }: BackedUpNode,
+  files: readonly string[] = [],
+): string[] {
   const programs = units.map(({ program }) => program);
-  return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', endpoint, dataDir, ...programs];
+  return [
+    '/bin/sh',
+    '-c',
+    script.replace(/^ *#.*\n/gm, ''),
+    'kubectl-etcd',
+    endpoint,
+    dataDir,
+    files.join('\n'),
+    ...programs,
+  ];
 }
 
 /**
@@ -62,7 +86,7 @@ export function parseMachineInspection(
   }: {
     readonly destination: string;
     readonly host: string;
-    readonly nodes: readonly NodeInSnapshot[];
+    readonly nodes: ClusterInSnapshot['nodes'];
     readonly nowMs: number;
   },
 ): Machine {
@@ -92,6 +116,8 @@ export function parseMachineInspection(
     dataFreeBytes: all('datafree').map((kib) => Number(kib) * 1024)[0],
     readOnly: all('readonly'),
     absent: all('absent'),
+    absentFiles: all('nofile'),
+    hasKubeletConf: facts.has('joined'),
     left: all('left'),
     begun: all('begun')[0],
     operation: openRebuild(all('operations')[0]),
@@ -99,6 +125,20 @@ export function parseMachineInspection(
     endpoint: all('endpoint').map((each) => (/^(127\.|::1$)/.test(each) ? address : each)),
     aheadMs: Number(all('time')[0] ?? 0) * 1000 - nowMs,
   };
+}
+
+/** A machine that was a worker stays one, also if it joined after the snapshot, or has been reinstalled. */
+export function roleOfMachine(
+  { name, joined, begun, operation, left }: Machine,
+  { nodes }: ClusterInSnapshot,
+  old: Pick<BackedUpNode, 'units'>,
+): 'worker' | 'control-plane' {
+  if ((begun ?? operation) !== undefined || left.some((path) => /kube-apiserver|\/member$/.test(path)))
+    return 'control-plane';
+  const known = nodes.find((node) => node.name === (joined?.node ?? name));
+  // Without kubeadm, control-plane nodes often have no role label, so the name alone says nothing.
+  const wasNode = joined !== undefined || (known !== undefined && old.units.length === 0);
+  return wasNode && known?.isControlPlane !== true ? 'worker' : 'control-plane';
 }
 
 const listed = v.object({ operations: v.array(v.object({ id: v.string(), title: v.string(), open: v.boolean() })) });

@@ -13,7 +13,7 @@ export async function planDataRestore(
     signal,
     files,
     ...given
-  }: Pick<RebuildPlanInput, 'id' | 'by' | 'snapshot' | 'machines' | 'old' | 'recorded' | 'endpoint'> & {
+  }: Pick<RebuildPlanInput, 'id' | 'by' | 'snapshot' | 'machines' | 'old' | 'recorded' | 'endpoint' | 'newKeys'> & {
     readonly files: RebuildTarget['files'];
     readonly signal: AbortSignal;
   },

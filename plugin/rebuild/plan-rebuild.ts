@@ -10,6 +10,7 @@ import {
   workloadsWithStashPaths,
   type RestorePlanInput,
 } from '../plans/restore/restore.ts';
+import { newCaFollowUp, publishPhase } from '../plans/restore/new-control-plane.ts';
 import { controlPlaneComponents } from './files-for.ts';
 import type { Machine } from './machine.ts';
 import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
@@ -20,6 +21,8 @@ export interface RebuildPlanInput extends RestorePlanInput {
   readonly old: BackedUpNode;
   readonly recorded: ClusterInSnapshot;
   readonly endpoint: string;
+  /** The shared keys that had to be generated: see `ClusterKeys`. */
+  readonly newKeys?: readonly string[];
   /** The text of etcd's manifest, by node, for the nodes that don't have it yet. */
   readonly drafts: ReadonlyMap<string, string>;
 }
@@ -41,6 +44,7 @@ export function planRebuild(facts: RebuildPlanInput): Plan {
   return {
     ...restored,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
+    aftermath: [...(restored.aftermath ?? []), ...(facts.newKeys?.includes('ca') === true ? [newCaFollowUp] : [])],
     phases: [
       ...restored.phases.filter(({ name }) => !skipped.includes(name)).map(adapted),
       ...controlPlanePhases(sorted, facts),
@@ -88,12 +92,24 @@ function controlPlanePhases(machines: RebuildPlanInput['machines'], facts: Rebui
       ],
       servesNewData,
     ),
+    ...publishPhases(first.name, apiServer, facts),
     createPhase(
       'update-records',
       "nodes, endpoints and kubeadm's ConfigMaps name these machines",
       [{ node: first.name, does: updateRecords(machines, apiServer, facts) }],
       servesNewData,
     ),
+  ];
+}
+
+/** Comes before `update-records`, which would erase the old address, and leaves the Nodes to that step. */
+function publishPhases(node: string, apiServer: ApiServerEndpoint, facts: RebuildPlanInput): Phase[] {
+  const { recorded, machines, old, endpoint, newKeys = [] } = facts;
+  if (!newKeys.includes('sa') && endpoint === old.endpoint) return [];
+  const keep = [...recorded.nodes.filter(({ isControlPlane }) => isControlPlane), ...machines].map(({ name }) => name);
+  const moved = endpoint === old.endpoint ? {} : { endpoint };
+  return [
+    publishPhase({ node, step: { apiServer, nodes: [], keep, hasNewTokenKey: newKeys.includes('sa'), ...moved } }),
   ];
 }
 

@@ -1,3 +1,4 @@
+import type { ClusterKeys } from './cluster-keys.ts';
 import type { Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
 import type { RebuildBackup } from './read-backup.ts';
@@ -8,7 +9,11 @@ export interface RebuildInputs {
   readonly name: string;
   readonly backup: RebuildBackup;
   readonly old: BackedUpNode;
+  /** The new control plane. */
   readonly machines: readonly Machine[];
+  readonly workers: readonly Machine[];
+  /** Absent if the keys are in the recovery bundle. */
+  readonly keys?: ClusterKeys;
   /** The API servers' address after the rebuild. */
   readonly endpoint: string;
 }

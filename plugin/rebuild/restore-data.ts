@@ -12,7 +12,7 @@ import type { RebuildInputs } from './rebuild.ts';
 /** Restores the snapshot to all machines in one operation, which ends by starting the control plane. */
 export async function restoreData(
   reach: ClusterConnection,
-  { backup, machines, old, endpoint }: RebuildInputs,
+  { backup, machines, old, endpoint, keys }: RebuildInputs,
   { context, format }: { readonly context: CommandContext; readonly format: OutputFormat },
 ): Promise<void> {
   const { terminal, signal } = context;
@@ -26,6 +26,7 @@ export async function restoreData(
     old,
     recorded,
     endpoint,
+    newKeys: keys?.generated ?? [],
   };
   const plan = await planDataRestore(reach, { ...facts, files, signal });
   waiting.end();

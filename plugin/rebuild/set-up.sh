@@ -1,11 +1,11 @@
 # Turns a bare machine into a control-plane node whose etcd and API server wait for the data. Safe to run again at any point.
 # Standard input: a tar of its files. Arguments: the digest of those files, `kubeadm` if that issues the certificates,
-# etcd's data directory, the kubelet's kubeconfig if there is a kubelet, and the units to enable.
+# etcd's data directory, the kubelet's kubeconfig if there is a kubelet, the PKI folder, and the units to enable.
 set -eu
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
 umask 077
-digest=$1 issuer=$2 data=$3 conf=$4
-shift 4
+digest=$1 issuer=$2 data=$3 conf=$4 pki=$5
+shift 5
 # An interrupted run may take a moment to end.
 exec 9> /run/kubectl-etcd-rebuild.lock
 flock -w 120 9
@@ -13,6 +13,18 @@ parked=/etc/kubernetes/kubectl-etcd/rebuild
 if ls $parked/kube-apiserver.* > /dev/null 2>&1 && [ "$(cat $parked/ready 2> /dev/null)" = "$digest" ]; then
   cat > /dev/null
   exit 0
+fi
+# Keys that the machine already has may be the only copy.
+if ! ls $parked/kube-apiserver.* > /dev/null 2>&1; then
+  mkdir -p $parked
+  rm -f $parked/earlier-pki
+  if ls "$pki"/*.key > /dev/null 2>&1; then
+    kept=$(mktemp -d /etc/kubernetes-pki-before-rebuild-XXXXXX)
+    cp -a "$pki/." "$kept"
+    chmod 700 "$kept"
+    ln -s "$kept" $parked/earlier-pki
+    sync
+  fi
 fi
 ! systemctl cat kubelet > /dev/null 2>&1 || systemctl stop kubelet
 rm -f $parked/ready $parked/whole /etc/kubernetes/admin.conf /etc/kubernetes/super-admin.conf /etc/kubernetes/kubelet.conf \

@@ -44,6 +44,7 @@ export async function setUpMachine(
       withKubeadm ? 'kubeadm' : '',
       old.dataDir,
       old.kubeletConf ?? '',
+      old.pki,
       ...old.units.map(({ name }) => name),
     ],
     input,

@@ -40,7 +40,7 @@ export function missingReferencedFiles(files: BundleFiles, cluster: ClusterInSna
 }
 
 /** The files that are issued separately for each machine: from kubeadm or `issuePkiFiles`, from `reissuePkiFiles`, and from set-up.sh. */
-function issuedPaths({ units, pki, kubeletConf }: BackedUpNode): string[] {
+export function issuedPaths({ units, pki, kubeletConf }: BackedUpNode): string[] {
   const ofKubelet = kubeletConf === undefined ? [] : [kubeletConf, '/var/lib/kubelet/pki/kubelet-client-current.pem'];
   if (units.length > 0) return ['/etc/kubernetes/admin.conf', ...ofKubelet];
   return [
@@ -51,14 +51,19 @@ function issuedPaths({ units, pki, kubeletConf }: BackedUpNode): string[] {
   ];
 }
 
-function podNeeds(name: string, manifest: string, files: BundleFiles, copied: BundleFiles): string[] {
-  const { containers = [], mounts = [] } = parseBundledPod(manifest) ?? {};
-  const read = containers.flatMap(({ named, hostPath }) =>
+/** The host files that a pod's flags name, and those that such files among `files` name in turn. */
+export function filesReadByPod(manifest: string, files: BundleFiles): string[] {
+  return (parseBundledPod(manifest)?.containers ?? []).flatMap(({ named, hostPath }) =>
     withReferenced(
       named.map(({ path }) => path),
-      (inside) => copied.get(hostPath(inside) ?? ''),
+      (inside) => files.get(hostPath(inside) ?? ''),
     ).flatMap((inside) => hostPath(inside) ?? []),
   );
+}
+
+function podNeeds(name: string, manifest: string, files: BundleFiles, copied: BundleFiles): string[] {
+  const { mounts = [] } = parseBundledPod(manifest) ?? {};
+  const read = filesReadByPod(manifest, copied);
   // An unknown program's flags may also name output files, so require only files that existed on the old node.
   const isKnown = name === 'etcd' || controlPlaneComponents.includes(name);
   return [...(isKnown ? read : []), ...[...read, ...mounts.map(({ path }) => path)].filter((path) => files.has(path))];

@@ -1,30 +1,37 @@
 /** The shell script that gives a worker's kubelet a new certificate and the current CA. Pure. */
 import type { X509Certificate } from 'node:crypto';
 import { caGrepPattern, publicKeyHex, parseCertificates } from '../../core/certificates/authority.ts';
-import type { ClientCertificateReply } from '../../core/protocol/certificates.ts';
+import type { ClientCertificateReply, FormerControlPlane } from '../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { printClientCertificatesScript, kubeletPathShellVariables } from '../inspect/inspect-workers.ts';
+import {
+  oldServerAnswersScript,
+  printClientCertificatesScript,
+  kubeletPathShellVariables,
+} from '../inspect/inspect-workers.ts';
 
 /**
  * The script needs only a POSIX shell and coreutils, and contains a private key. It changes nothing on a machine that
  * belongs to another cluster or has another name. It keeps the old files, and whatever else the worker trusts, and
- * can be run again. The enclosing braces keep a truncated copy from running at all.
+ * can be run again. A worker of the control plane that this one has replaced is taken over, unless that one still
+ * answers. The enclosing braces keep a truncated copy from running at all.
  */
-export function kubeletRenewalScript(node: string, { authority, certificate, key }: ClientCertificateReply): string {
+export function kubeletRenewalScript(node: string, issued: ClientCertificateReply): string {
+  const { authority, certificate, key, former } = issued;
   const user = Buffer.from(`system:node:${node}`);
   // In a certificate, the name is preceded by its length. Matching the length too distinguishes worker-1 from
   // worker-10.
   const userHex = Buffer.concat([Buffer.from([user.length]), user]).toString('hex');
   const authorities = parseCertificates(authority);
-  const anyOf = (pattern: (each: X509Certificate) => string) =>
-    authorities.map((each) => `-e '${pattern(each)}'`).join(' ');
+  const withFormer = [...authorities, ...(former?.authorities ?? []).flatMap(parseCertificates)];
+  const anyOf = (pattern: (each: X509Certificate) => string, among = withFormer) =>
+    among.map((each) => `-e '${pattern(each)}'`).join(' ');
   return `{
 set -eu
 umask 077
 ${quotedCommand`node=${node}`}
 fail() { echo "$1; nothing was changed" >&2; exit 1; }
 hex() { sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/{/-----/!p;}' | tr -d ' \\r' | base64 -d | od -An -v -tx1 | tr -d ' \\n'; }
-# Prints the cluster's CAs, then everything from standard input but their earlier versions.
+# Prints the cluster's CAs, then everything from standard input but the CAs that they replace.
 with_authorities() {
   cat <<'END'
 ${authority.trim()}
@@ -49,6 +56,7 @@ hex <"$ca" | grep -qF ${anyOf(publicKeyHex)} || fail "this machine belongs to an
 old=$(old_certificates | hex)
 if [ -n "$old" ]; then echo "$old" | grep -qF ${userHex}; else [ "$(uname -n | tr A-Z a-z)" = "$node" ]; fi ||
   fail "this machine is not $node"
+${former === undefined ? 'move=' : takeOverScript(former, anyOf(publicKeyHex, authorities))}
 
 mkdir -p "\${conf%/*}/.kubectl-etcd" "\${current%/*}"
 kept=$(mktemp -d "\${conf%/*}/.kubectl-etcd/old-XXXXXX")
@@ -70,6 +78,7 @@ with_authorities <"$ca" >"$ca.new"
     printf %s "$data" | base64 -d
   done | with_authorities | base64 | tr -d '\\n'
   echo '|'
+  printf '%s\\n' "$move"
 } >"$conf.sed"
 cp -a "$conf" "$conf.new"
 sed -f "$conf.sed" \\
@@ -83,4 +92,19 @@ systemctl restart kubelet
 echo "$node: renewed the kubelet's certificate; the old files are in $kept"
 }
 `;
+}
+
+/** Sets `move` to the sed script that replaces the old address. @param ownKeys grep's options to find the current CA. */
+function takeOverScript({ servers, newServer }: FormerControlPlane, ownKeys: string): string {
+  const to = newServer.replace(/[\\|&\n]/g, '\\$&');
+  const moves = servers.map(
+    (from) => `s|^\\( *server: *["']*\\)${from.replace(/[[\]\\.*^$|\n]/g, '\\$&')}\\([/"'[:space:]]*\\)$|\\1${to}\\2|`,
+  );
+  return `${quotedCommand`move=${moves.join(';')}`}
+silent=0
+(${oldServerAnswersScript}) || silent=$?
+if hex <"$ca" | grep -qF ${ownKeys}; then [ $silent != 0 ] || move=
+elif [ $silent = 0 ]; then fail "the old control plane still answers this worker: switch it off first"
+elif [ $silent = 2 ]; then fail "cannot check that the old control plane is gone: install curl or openssl"
+fi`;
 }

@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { AtRestEncryptionKeys } from '../../core/keyspace/decrypt.ts';
 import { readClusterFromSnapshot } from '../../plugin/rebuild/recorded-cluster.ts';
+import { findWrongKeys } from '../../plugin/rebuild/try-keys.ts';
 import { etcdBinaries } from '../lab/etcd-packages.ts';
 import { done } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
@@ -34,6 +35,9 @@ test("rebuild reads kubeadm's records in a cluster that encrypts ConfigMaps", as
     `resources: [{providers: [{aescbc: {keys: [{name: one, secret: ${secret.toString('base64')}}]}}]}]`,
   );
   const { signal } = new AbortController();
-  expect((await readClusterFromSnapshot(file, signal, keys)).kubeadm?.kubernetesVersion).toBe('v1.34.3');
+  expect((await readClusterFromSnapshot(file, signal, [keys])).kubeadm?.kubernetesVersion).toBe('v1.34.3');
   expect((await readClusterFromSnapshot(file, signal)).kubeadm).toBeUndefined();
+  expect(await findWrongKeys(file, keys, signal)).toEqual([]);
+  const sameName = `resources: [{providers: [{aescbc: {keys: [{name: one, secret: ${btoa('x'.repeat(32))}}]}}]}]`;
+  expect(await findWrongKeys(file, new AtRestEncryptionKeys(sameName), signal)).toEqual(['aescbc one']);
 }, 60_000);

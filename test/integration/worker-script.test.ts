@@ -1,13 +1,15 @@
 /** Runs the workers' script in a real shell, on a copy of a node's files. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { lstatSync, mkdtempSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createCertificateAuthority, type CertificateAndKey } from '../../core/access/certificates.ts';
 import { extendCaValidity } from '../../core/certificates/authority.ts';
 import { issueKeyPair } from '../../core/certificates/issue-pair.ts';
 import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
-import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
+import { kubeletProfile, memberProfile } from '../../core/operation/certificate-profile.ts';
+import type { FormerControlPlane } from '../../core/protocol/certificates.ts';
 import { kubeletRenewalScript } from '../../plugin/workers/worker-script.ts';
 import { filesBelow, kubeletPem, pki, server, writeKubeadmPki } from '../local/kubeadm-pki.ts';
 
@@ -21,9 +23,9 @@ beforeEach(() => {
 afterEach(() => rmSync(root, { recursive: true, force: true }));
 const read = (file: string) => readFileSync(join(root, file), 'utf8');
 
-function run(node: string, authority: CertificateAndKey, cutOff = 0) {
+function run(node: string, authority: CertificateAndKey, cutOff = 0, former?: FormerControlPlane) {
   const issued = issueKeyPair({ authority, profile: kubeletProfile(node) });
-  const script = kubeletRenewalScript(node, { ...issued, server, authority: authority.certificate })
+  const script = kubeletRenewalScript(node, { ...issued, server, authority: authority.certificate, former })
     .replace(/=(\/etc|\/var)\//g, `=${root}$1/`)
     .replace('systemctl restart', 'echo restart');
   return { issued, ...spawnSync('sh', { input: script.slice(0, script.length - cutOff), encoding: 'utf8' }) };
@@ -90,4 +92,29 @@ test.each([
   const { status, stderr } = attempt();
   expect({ failed: status !== 0, stderr }).toEqual({ failed: true, stderr: expect.stringMatching(said) });
   expect(filesBelow(root)).toEqual(before);
+});
+
+test('takes over a worker of the former control plane only once that has stopped answering', async () => {
+  const conf = '/etc/kubernetes/kubelet.conf';
+  const { certificate: cert, key } = issueKeyPair({ authority: ca, profile: memberProfile('cp1', ['127.0.0.1']) });
+  const serves = `const server = https.createServer(JSON.parse(fs.readFileSync(0)), (_, reply) => reply.end());
+    server.listen(0, '127.0.0.1', () => process.stdout.write(String(server.address().port)))`;
+  using old = spawn(process.execPath, ['-e', serves]);
+  old.stdin.end(JSON.stringify({ cert, key }));
+  const url = `https://127.0.0.1:${String(await once(old.stdout, 'data'))}`;
+  writeFileSync(join(root, conf), read(conf).replace(server, url));
+  writeFileSync(join(root, pki, 'ca.crt'), ca.certificate);
+  const next = createCertificateAuthority({ clusterName: 'kubernetes' });
+  const newServer = 'https://[::1]:443';
+  const former = { authorities: [ca.certificate], servers: [url], newServer, replacedAt: '', pending: [] };
+  const before = filesBelow(root);
+  expect(run('worker-10', next, 0, former).stderr).toContain('the old control plane still answers');
+  old.kill();
+  await once(old, 'exit');
+  expect(run('worker-10', next, 0, { ...former, authorities: [] }).stderr).toContain('another cluster');
+  expect(filesBelow(root)).toEqual(before);
+
+  expect(run('worker-10', next, 0, former)).toMatchObject({ status: 0, stderr: '' });
+  expect(read(`${pki}/ca.crt`)).toBe(next.certificate);
+  expect(readKubeconfig(read(conf), conf)).toMatchObject({ server: newServer, authority: next.certificate });
 });

@@ -24,6 +24,7 @@ import { memberUpdateStep } from './member-update.ts';
 import { updateConfigMapAddressesStep } from './move-records.ts';
 import { fixOwnershipStep } from './own-data.ts';
 import { publishRenewedCaStep } from './publish-authority.ts';
+import { publishControlPlaneStep } from './publish-control-plane.ts';
 import { revertFilesStep } from './put-back-files.ts';
 import { receiveSnapshotStep } from './receive.ts';
 import { recordClusterUidStep } from './record-cluster.ts';
@@ -84,6 +85,7 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   settle: waitForMembersStep,
   'await-settings': waitForEtcdSettingsStep,
   'record-settings': saveFlagsToKubeadmConfigStep,
+  'publish-control-plane': publishControlPlaneStep,
   'update-records': updateClusterObjectsStep,
 };
 

@@ -1,11 +1,11 @@
 import * as v from 'valibot';
 import { withRenewedCa } from '../../../core/certificates/authority.ts';
 import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
-import { createStepKubernetesClient, restartKubeProxy, restartSystemPods } from './cluster-records.ts';
+import { clusterInfoPath } from '../../api-server/cluster-info.ts';
+import { createStepKubernetesClient, restartKubeProxy, restartWorkload } from './cluster-records.ts';
 import { isOwnMemberOut } from './settle.ts';
 import type { StepDriverWithoutUndo } from './step.ts';
 
-const clusterInfoPath = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
 const clusterInfo = v.object({ data: v.object({ kubeconfig: v.string() }) });
 const rootCaPath = '/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt';
 const rootCa = v.object({ data: v.object({ 'ca.crt': v.string() }) });
@@ -25,7 +25,7 @@ export const publishRenewedCaStep: StepDriverWithoutUndo<'publish-authority'> = 
     if (old.success)
       await api.patch(rootCaPath, { data: { 'ca.crt': withRenewedCa(old.output.data['ca.crt'], step.certificate) } });
     await restartKubeProxy(api, context.operation);
-    await restartSystemPods(api, 'deployments/coredns', context.operation);
+    await restartWorkload(api, '/apis/apps/v1/namespaces/kube-system/deployments/coredns', context.operation);
   },
 };
 

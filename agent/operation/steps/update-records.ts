@@ -2,6 +2,9 @@ import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import type { NodeRecord } from '../../../core/kubernetes/node.ts';
+import type { EndpointChange } from '../../../core/protocol/certificates.ts';
+import type { KubernetesClient } from '../../api-server/kubernetes-client.ts';
 import { createStepKubernetesClient, restartKubeProxy } from './cluster-records.ts';
 import type { StepDriverWithoutUndo, StepContext } from './step.ts';
 
@@ -13,6 +16,7 @@ const registeredWithinMs = 120_000;
 const settledWithinMs = 60_000;
 const pollEveryMs = 500;
 
+const kubeadmConfig = 'kube-system/configmaps/kubeadm-config';
 const configMap = v.object({ data: v.nullish(v.record(v.string(), v.string())) });
 const endpoints = v.object({
   subsets: v.nullish(v.array(v.object({ addresses: v.nullish(v.array(v.object({ ip: v.string() }))) }))),
@@ -25,31 +29,18 @@ export const updateClusterObjectsStep: StepDriverWithoutUndo<'update-records'> =
   apply: async (step, context) => {
     const { gone, joined, labels, taints } = step;
     const api = createStepKubernetesClient(step, context);
-    for (const name of gone) {
-      context.progress(`removing node ${name}`);
-      await api.delete(`/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${name}`);
-      await api.delete(`/api/v1/nodes/${name}`);
-    }
+    for (const name of gone) await removeNode(api, name, context);
     for (const name of joined) {
-      context.progress(`waiting for node ${name} to register`);
-      const path = `/api/v1/nodes/${name}`;
-      await until(registeredWithinMs, context, () => api.has(path)).catch(() => {
-        throw notRegistered(name);
-      });
-      // `kubeadm upgrade` reads the runtime's socket from this annotation.
-      const socket = step.nodes.find((node) => node.name === name)?.criSocket;
-      const annotated =
-        socket === undefined ? {} : { annotations: { 'kubeadm.alpha.kubernetes.io/cri-socket': socket } };
-      await api.patch(path, { metadata: { labels, ...annotated }, spec: { taints } });
+      const criSocket = step.nodes.find((node) => node.name === name)?.criSocket;
+      await markControlPlaneNode(api, { name, labels, taints, criSocket }, context);
     }
-    for (const [place, edit] of edits(step)) {
-      const path = `/api/v1/namespaces/${place}`;
-      const found = v.safeParse(configMap, await api.get(path));
-      const before = (found.success ? found.output.data : undefined) ?? {};
-      const data = Object.fromEntries(Object.entries(before).map(([name, text]) => [name, edit(name, text)]));
-      if (JSON.stringify(data) !== JSON.stringify(before)) await api.patch(path, { data });
+    await editConfigMap(api, kubeadmConfig, (text, name) =>
+      name === 'ClusterStatus' ? statusOf(text, step.nodes) : text,
+    );
+    if (step.endpoint !== undefined) {
+      await moveEndpoint(api, step.endpoint);
+      await restartKubeProxy(api, context.operation);
     }
-    if (step.endpoint !== undefined) await restartKubeProxy(api, context.operation);
     context.progress('waiting for the endpoints of the API servers');
     const wanted = step.nodes.map(({ address }) => address).sort();
     const isSettled = async () => {
@@ -69,21 +60,53 @@ export const updateClusterObjectsStep: StepDriverWithoutUndo<'update-records'> =
   },
 };
 
-/** For each `NAMESPACE/configmaps/NAME`, the edit to apply to its values. */
-function edits({ nodes, endpoint }: UpdateRecords): [place: string, edit: (name: string, text: string) => string][] {
-  const moved = (text: string) =>
-    endpoint === undefined ? text : text.replaceAll(`https://${endpoint.from}`, `https://${endpoint.to}`);
-  return [
-    [
-      'kube-system/configmaps/kubeadm-config',
-      (name, text) => (name === 'ClusterStatus' ? statusOf(text, nodes) : withEndpoint(text, endpoint)),
-    ],
-    ...(endpoint === undefined
-      ? []
-      : ['kube-public/configmaps/cluster-info', 'kube-system/configmaps/kube-proxy'].map(
-          (place): [string, (name: string, text: string) => string] => [place, (_, text) => moved(text)],
-        )),
-  ];
+export async function removeNode(api: KubernetesClient, name: string, { progress }: StepContext): Promise<void> {
+  progress(`removing node ${name}`);
+  await api.delete(`/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${name}`);
+  await api.delete(`/api/v1/nodes/${name}`);
+}
+
+/** Waits for a new Node, and gives it the labels and taints that a kubelet isn't allowed to set. */
+export async function markControlPlaneNode(
+  api: KubernetesClient,
+  node: Pick<NodeRecord, 'name' | 'taints'> & {
+    readonly labels: NodeRecord['roles'];
+    readonly criSocket?: string | undefined;
+  },
+  context: StepContext,
+): Promise<void> {
+  const { name, labels, taints, criSocket } = node;
+  context.progress(`waiting for node ${name} to register`);
+  const path = `/api/v1/nodes/${name}`;
+  await until(registeredWithinMs, context, () => api.has(path)).catch(() => {
+    throw notRegistered(name);
+  });
+  // `kubeadm upgrade` reads the runtime's socket from this annotation.
+  const annotated =
+    criSocket === undefined ? {} : { annotations: { 'kubeadm.alpha.kubernetes.io/cri-socket': criSocket } };
+  await api.patch(path, { metadata: { labels, ...annotated }, spec: { taints } });
+}
+
+/** Changes the API servers' address in the ConfigMaps of kubeadm and kube-proxy. */
+export async function moveEndpoint(api: KubernetesClient, { from, to }: EndpointChange): Promise<void> {
+  // YAML would read an IPv6 address in brackets as a list.
+  const line = `controlPlaneEndpoint: ${to.startsWith('[') ? JSON.stringify(to) : to}`;
+  await editConfigMap(api, kubeadmConfig, (text) => text.replace(/^controlPlaneEndpoint:.*$/m, line));
+  for (const place of ['kube-public/configmaps/cluster-info', 'kube-system/configmaps/kube-proxy'])
+    await editConfigMap(api, place, (text) => text.replaceAll(`https://${from}`, `https://${to}`));
+}
+
+/** @param place `NAMESPACE/configmaps/NAME`. */
+async function editConfigMap(
+  api: KubernetesClient,
+  place: string,
+  edit: (text: string, name: string) => string,
+): Promise<void> {
+  const path = `/api/v1/namespaces/${place}`;
+  const found = v.safeParse(configMap, await api.get(path));
+  const before = (found.success ? found.output.data : undefined) ?? {};
+  const data = Object.fromEntries(Object.entries(before).map(([name, text]) => [name, edit(text, name)]));
+  if (JSON.stringify(data) !== JSON.stringify(before)) await api.patch(path, { data });
 }
 
 /** Up to 1.21, kubeadm lists the API servers in ClusterStatus. */
@@ -92,15 +115,6 @@ function statusOf(text: string, nodes: UpdateRecords['nodes']): string {
     ({ name, address, port }) => `  ${name}:\n    advertiseAddress: ${address}\n    bindPort: ${port}\n`,
   );
   return `apiEndpoints:\n${lines.join('')}${text.slice(Math.max(0, text.search(/^apiVersion:/m)))}`;
-}
-
-function withEndpoint(text: string, endpoint: UpdateRecords['endpoint']): string {
-  return endpoint === undefined
-    ? text
-    : text.replace(
-        /^controlPlaneEndpoint:.*$/m,
-        `controlPlaneEndpoint: ${endpoint.to.startsWith('[') ? JSON.stringify(endpoint.to) : endpoint.to}`,
-      );
 }
 
 async function until(withinMs: number, { signal }: StepContext, isTrue: () => Promise<boolean>): Promise<void> {

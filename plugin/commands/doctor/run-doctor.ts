@@ -21,6 +21,7 @@ import { findExpiredLogin } from './expired-login.ts';
 import { applyRemedies, type DiagnosisResult } from './fix.ts';
 import { addNodeBackupsToInspection } from './found-backups.ts';
 import { findKubeconfigProblem } from './own-kubeconfig.ts';
+import { withPublication } from './publication.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
 import { fetchUnreadableObjects } from './unreadable-objects.ts';
 import { renderDiagnosis } from './view.ts';
@@ -145,7 +146,7 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
     const [state, data] = [nodeStates.find((each) => each.node === node.name), onDisks.get(node.name)];
     return { ...node, data, noData: unread.get(node.name), state: state && { ...state, data } };
   });
-  const whole = { ...inspection, nodes, dead: flags.dead ?? [] };
+  const whole = await withPublication({ ...inspection, nodes, dead: flags.dead ?? [] }, reach, signal);
   if (!needsBackupSearch(whole)) return whole;
   progress.wait('looking for backups on the nodes');
   return await addNodeBackupsToInspection(whole, { reach, scope: 'everywhere', signal });

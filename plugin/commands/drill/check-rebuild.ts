@@ -3,14 +3,16 @@ import { usesKms } from '../../../core/bundle/lacks.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import { describeNeededFile } from '../../rebuild/machine-lacks.ts';
 import { readBackup } from '../../rebuild/read-backup.ts';
+import type { DerivedBackup, SavedFileFlags } from '../../rebuild/without-bundle.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 
-/** `drill --rebuild`: checks that a snapshot and its bundle are enough to set up new machines. Needs only the store. */
+/** `drill --rebuild`: checks that a snapshot and the files saved with it are enough to set up new machines. Needs only the store. */
 export async function runRebuildCheck(
-  options: CommandInput<ClusterAccessFlags & SnapshotSourceFlags & { readonly output?: string }> & {
+  options: CommandInput<ClusterAccessFlags & SnapshotSourceFlags & SavedFileFlags & { readonly output?: string }> & {
     readonly snapshot: string;
   },
 ): Promise<ExitCode> {
@@ -19,7 +21,12 @@ export async function runRebuildCheck(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the store');
   await using backup = await readBackup(given, { flags, context, open: once(options.open), progress });
-  const { snapshot, cluster, files, lacks } = backup;
+  const { snapshot, cluster, files, derived } = backup;
+  const needed = (derived?.missing ?? [])
+    .filter(({ path }) => !backup.lacks.some((each) => each.includes(path)))
+    .map(describeNeededFile);
+  const blockers = [...backup.lacks, ...needed.map(({ what, next }) => `${what}; ${next}`)];
+  const lacks = [...blockers, ...(derived === undefined || files.size === 0 ? [] : lostKeys(derived))];
   progress.end();
   const name = snapshot.manifest?.stored?.name ?? snapshot.file;
   const controlPlane = cluster.nodes.filter(({ isControlPlane }) => isControlPlane).map((node) => node.name);
@@ -44,7 +51,7 @@ export async function runRebuildCheck(
   else if (lacks.length === 0)
     terminal.print(
       [
-        `${name} and its recovery bundle have everything to rebuild the cluster`,
+        `${name} and ${derived?.keys?.source ?? 'its recovery bundle'} have everything to rebuild the cluster`,
         ...(kubernetesVersion === undefined
           ? []
           : [
@@ -57,7 +64,23 @@ export async function runRebuildCheck(
     );
   else
     terminal.print(
-      [`The cluster could not be rebuilt from ${name}:`, ...lacks.map((each) => `  ${each}`), ''].join('\n'),
+      [
+        blockers.length === 0
+          ? `The cluster could be rebuilt from ${name}, but only with new keys:`
+          : `The cluster could not be rebuilt from ${name}:`,
+        ...lacks.map((each) => `  ${each}`),
+        '',
+      ].join('\n'),
     );
   return lacks.length === 0 ? exitCode.done : exitCode.failed;
+}
+
+/** The missing keys whose replacement workers or workloads would notice. */
+function lostKeys({ keys, skipped }: DerivedBackup): string[] {
+  if (keys === undefined)
+    return [
+      ...skipped,
+      'there is no recovery bundle (--with-pki) or copy of /etc/kubernetes/pki (--pki): all workers and users would need new credentials',
+    ];
+  return keys.files.has('sa.key') ? [] : [`${keys.source} lacks sa.key: all service accounts would need new tokens`];
 }

@@ -1,5 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { ageIdentityFlag, outputFlag, sourceStoreFlag } from '../../command-line/flags.ts';
+import { ageIdentityFlag, outputFlag, savedFileFlags, sourceStoreFlag } from '../../command-line/flags.ts';
+import type { SavedFileFlags } from '../../rebuild/without-bundle.ts';
 import type { DrillFlags } from './flags.ts';
 
 export const drill = defineCommand({
@@ -14,8 +15,8 @@ export const drill = defineCommand({
     },
   },
   flags: {
-    '--rebuild':
-      'Only check that the snapshot and its recovery bundle have everything to rebuild the cluster on new machines',
+    '--rebuild': 'Only check that the backup has everything to rebuild the cluster on new machines',
+    ...savedFileFlags,
     '--api-server': "Also check that the node's kube-apiserver lists every resource and decrypts every Secret",
     ...ageIdentityFlag,
     ...sourceStoreFlag,
@@ -29,8 +30,12 @@ export const drill = defineCommand({
     'Test an encrypted snapshot': 'kubectl etcd drill latest --store offsite --identity key.txt',
   },
   exits: { done: 'the snapshot restores and is complete', failed: 'it does not; the output says why' },
-  run: async (given: CommandHandlerInput<DrillFlags & { readonly rebuild?: boolean }>, snapshot: string) =>
-    given.flags.rebuild === true
+  run: async (
+    given: CommandHandlerInput<DrillFlags & SavedFileFlags & { readonly rebuild?: boolean }>,
+    snapshot: string,
+  ) =>
+    // These flags mean nothing to other drills.
+    (given.flags.rebuild ?? given.flags.pki ?? given.flags.file ?? given.flags.skipPods) !== undefined
       ? (await import('./check-rebuild.ts')).runRebuildCheck({ ...given, snapshot })
       : (await import('./run-drill.ts')).runDrill({ ...given, snapshot }),
 });

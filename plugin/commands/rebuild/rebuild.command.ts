@@ -6,6 +6,7 @@ import {
   dryRunFlag,
   ageIdentityFlag,
   outputFlag,
+  savedFileFlags,
   sshFlag,
 } from '../../command-line/flags.ts';
 import type { RebuildFlags } from './run-rebuild.ts';
@@ -14,14 +15,15 @@ export const rebuild = defineCommand({
   name: 'rebuild',
   summary: 'Set up a lost control plane on new machines from a backup',
   details:
-    'Use this when no control-plane machine is left. Needs a snapshot with its recovery bundle (--with-pki), and machines with a kubelet and a container runtime. Their names and addresses may be the old ones or new ones.\n\nChecks the machines first and lists what they lack. If it is interrupted, run it again.',
+    'Use this when no control-plane machine is left. Needs any snapshot of a kubeadm cluster, and machines with kubeadm, a kubelet and a container runtime. Their names and addresses may be new.\n\nWith the old keys, from a recovery bundle or --pki, the workers keep running. Without them, the cluster gets new keys, and so do the workers in --ssh.\n\nChecks the machines first and lists what they lack. If it is interrupted, run it again.',
   flags: {
     '--snapshot <store-or-file>': {
       text: 'URL or file of the snapshot; or a store, to use its newest one',
       aliases: ['--from'],
       field: 'from',
     },
-    ...sshFlag('Machines of the new control plane: root@cp1,root@cp2,root@cp3'),
+    ...sshFlag('Machines of the new control plane, and any workers: root@cp1,root@worker1'),
+    ...savedFileFlags,
     '--endpoint <host:port>': 'New address of the API servers; default: the old one',
     '--port <number>': 'Port on which the agents listen; default: 2378',
     ...ageIdentityFlag,
@@ -35,12 +37,15 @@ export const rebuild = defineCommand({
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt --dry-run',
     'Rebuild the cluster':
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt',
+    'From an etcdctl snapshot and a copy of the PKI':
+      'kubectl etcd rebuild --snapshot nightly.db --pki pki.tar.gz --ssh ubuntu@new1',
+    'The keys are lost too': 'kubectl etcd rebuild --snapshot nightly.db --ssh ubuntu@new1,ubuntu@worker1',
     'The API servers get a new address':
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@new1,root@new2,root@new3 --endpoint new.example.com:6443',
   },
   exits: {
     done: 'the cluster is up and has a new backup',
-    degraded: 'the cluster is up, but has no new backup yet',
+    degraded: 'the cluster is up, but has no new backup yet, or a worker is cut off',
     ...operationExitCodes,
   },
   run: async ({ flags, context }: CommandHandlerInput<RebuildFlags>) =>

@@ -1,7 +1,7 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
 import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
-import { hostOf } from '../../../core/url.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { ProgramCache } from '../../deliver/through-pods.ts';
@@ -9,18 +9,19 @@ import { combineRefusals } from '../../operation/planning.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { provisionMachines, type RebuildInputs } from '../../rebuild/bring-up.ts';
 import { finishRebuild } from '../../rebuild/finish.ts';
-import { machineInspectionCommand, parseMachineInspection, type Machine } from '../../rebuild/machine.ts';
-import { machineWarnings, machineBlockers } from '../../rebuild/machine-lacks.ts';
+import { describeNeededFile, machineWarnings, machineBlockers } from '../../rebuild/machine-lacks.ts';
 import { readBackedUpNode, readBackup, type RebuildBackup } from '../../rebuild/read-backup.ts';
 import { restoreData } from '../../rebuild/restore-data.ts';
-import { renderRebuildPlan } from '../../rebuild/show-plan.ts';
+import { newCaWarning, renderRebuildPlan } from '../../rebuild/show-plan.ts';
+import { surveyMachines } from '../../rebuild/survey.ts';
+import type { SavedFileFlags } from '../../rebuild/without-bundle.ts';
 import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import { parseEndpointFlag, parseFromFlag } from './from.ts';
 
-export interface RebuildFlags extends SnapshotSourceFlags, ConfirmationFlags {
+export interface RebuildFlags extends SnapshotSourceFlags, SavedFileFlags, ConfirmationFlags {
   readonly from?: string;
   readonly ssh?: readonly string[];
   readonly endpoint?: string;
@@ -56,14 +57,10 @@ export async function runRebuild({
   if (flags.dryRun !== true) stock.packAhead();
   progress.wait(`logging in to ${destinations.join(', ')}`);
   using logins = new SshLoginPool(context);
-  const inspect = async (destination: string): Promise<Machine> => {
-    const { host, root } = await logins.to(destination);
-    const nowMs = Date.now();
-    const { stdout } = await root.run(machineInspectionCommand(hostOf(`https://${endpoint}`), old));
-    return parseMachineInspection(stdout, { destination, host, nodes: cluster.nodes, nowMs });
-  };
-  const machines = await Promise.all(destinations.map(inspect));
-  const wanted = { cluster, old, files, endpoint, sizeBytes: snapshot.sizeBytes };
+  const surveyed = await surveyMachines(destinations, { logins, backup, old, endpoint });
+  const { machines, workers, keys } = surveyed;
+  const { missing = [], skipped = [] } = backup.derived ?? {};
+  const wanted = { cluster, old, files, endpoint, workers, missing, sizeBytes: snapshot.sizeBytes };
   // When resuming, the machines are already partly set up.
   const isUnderWay = machines.some(({ operation }) => operation !== undefined);
   const lacks = isUnderWay ? [] : machineBlockers(machines, wanted);
@@ -71,13 +68,14 @@ export async function runRebuild({
   progress.end();
 
   const rebuild: RebuildInputs = {
-    name: snapshot.manifest?.cluster.name ?? 'kubernetes',
+    name: snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes',
     backup,
     old,
-    machines,
+    ...surveyed,
     endpoint,
   };
-  const doubts = machineWarnings(machines, wanted);
+  const hasNewCa = keys?.generated.includes('ca') === true && !isUnderWay;
+  const doubts = [...machineWarnings(machines, wanted), ...(hasNewCa ? [...skipped, newCaWarning] : [])];
   const lines = renderRebuildPlan({ ...rebuild, doubts });
   if (flags.dryRun === true) {
     const document = documentOf(rebuild, doubts);
@@ -91,14 +89,7 @@ export async function runRebuild({
   const [id] = machines.flatMap(({ operation }) => operation ?? []);
   const isResumed = id !== undefined && (await resumeOpenOperation(reach, { id, flags, context }));
   if (!isResumed) await restoreData(reach, rebuild, { context, format });
-  return await finishRebuild({
-    reach,
-    context,
-    recorded: cluster,
-    endpoint,
-    hasAgents: snapshot.hasAgents,
-    before: endpoint === old.endpoint ? undefined : old.endpoint,
-  });
+  return await finishRebuild(rebuild, { reach, logins, context });
 }
 
 function nothingNamed(): Failure {
@@ -120,7 +111,7 @@ function noCluster(): Promise<never> {
   );
 }
 
-function documentOf({ name, backup, endpoint, machines }: RebuildInputs, doubts: readonly string[]) {
+function documentOf({ name, backup, endpoint, machines, workers, keys }: RebuildInputs, doubts: readonly string[]) {
   const shown = machines.map(({ destination, name: node, address, kubelet, kubeadm }) => ({
     destination,
     name: node,
@@ -128,16 +119,30 @@ function documentOf({ name, backup, endpoint, machines }: RebuildInputs, doubts:
     kubelet,
     kubeadm,
   }));
-  return { cluster: name, snapshot: backup.snapshot.file, endpoint, machines: shown, doubts };
+  return {
+    cluster: name,
+    snapshot: backup.snapshot.file,
+    endpoint,
+    machines: shown,
+    workers: workers.map(({ destination }) => destination),
+    keysFrom: keys === undefined ? 'recovery bundle' : (keys.source ?? null),
+    newKeys: keys?.generated ?? [],
+    doubts,
+  };
 }
 
-function refuseIncomplete({ snapshot, files, lacks }: RebuildBackup): void {
+function refuseIncomplete({ snapshot, files, lacks, derived }: RebuildBackup): void {
   const missing = lacks.filter(missingItemBlocksRebuild);
   if (missing.length === 0 && files.size > 0) return;
+  const needed = (derived?.missing ?? []).filter(({ path }) => !missing.some((each) => each.includes(path)));
+  const next =
+    files.size === 0
+      ? quotedCommand`set up a control plane of the old version with your installer; then restore onto it: kubectl etcd restore ${snapshot.file} --ssh USER@NODE`
+      : `supply each missing file with --file PATH=FILE, or a copy of /etc/kubernetes with --pki`;
   throw refusalFailure({
     reason: 'backup-incomplete',
     what: `the cluster cannot be rebuilt from ${snapshot.file}`,
-    why: missing.join('\n'),
-    next: 'nothing was touched; try an older snapshot: kubectl etcd snapshot list STORE; test it first: kubectl etcd drill SNAPSHOT --rebuild',
+    why: [...missing, ...needed.map((file) => describeNeededFile(file).what)].join('\n'),
+    next: `nothing was touched; ${next}`,
   });
 }

@@ -43,7 +43,8 @@ Works without an API server.`,
     'Show the plan without changing anything': 'kubectl etcd restore prod-eu1-20261121T081500Z.db --dry-run',
     'Restore the newest verified snapshot from a store':
       'kubectl etcd restore latest --store offsite --identity key.txt',
-    'Restore to new machines': 'kubectl etcd restore s3://etcd-backups/prod-eu1/prod-eu1-20261121T081500Z.db.zst',
+    'Restore straight from a bucket':
+      'kubectl etcd restore s3://etcd-backups/prod-eu1/prod-eu1-20261121T081500Z.db.zst',
     'Restore to two nodes; cp3 is gone for good': 'kubectl etcd restore prod-eu1.db --nodes cp1,cp2 --dead cp3',
     'Run it in a script': 'kubectl etcd restore prod-eu1.db --yes --cluster-name prod-eu1',
   },

@@ -23,6 +23,7 @@ import {
 } from '../../operation/planning.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases, type ClusterScaleDown } from './api-server-nodes.ts';
 import type { ExcludedNode } from './left-out.ts';
+import { newCaFollowUp, publishPhase, type Publication } from './new-control-plane.ts';
 import { safetySnapshotNodes } from './nodes-to-save.ts';
 import {
   stepsOnEachNode,
@@ -59,6 +60,8 @@ export interface RestorePlanInput {
   readonly isBumpChosen?: boolean;
   /** Whether to restart the control-plane kubelets. Default: only without a bump, when they might miss changes. */
   readonly restartKubelets: boolean | undefined;
+  /** Set if another control plane wrote the snapshot. */
+  readonly publication?: Publication | undefined;
   readonly aftermath: NonNullable<Plan['aftermath']>;
 }
 
@@ -107,6 +110,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
       ...mutatingPhaseOptions,
       servesNewData: true,
     }),
+    ...(facts.publication === undefined ? [] : [publishPhase(facts.publication)]),
   ];
   return {
     format: 1,
@@ -126,6 +130,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
       ...facts.leftOut.map(aftermathOfFence),
       ...strandedPodAdvice(facts.leftOut, nodes),
       ...excludedMachineAdvice(apiServerNodes, shrinking),
+      ...(facts.publication?.hasNewCa === true ? [newCaFollowUp] : []),
       ...facts.aftermath,
       ...aftermathOfUnits(nodes),
     ],
@@ -308,7 +313,8 @@ function check(facts: RestorePlanInput, nodes: readonly RestorableNode[], identi
 function restartKubelets(facts: RestorePlanInput, nodes: readonly RestorableNode[]): PhaseSteps {
   const all = [...nodes.map(({ nodeState }) => nodeState), ...(facts.apiServerNodes ?? [])];
   const withKubelet = all.filter(({ workloads }) => workloads.some(({ by }) => by === 'static-pod'));
-  const { restartKubelets: restarts = facts.bump === undefined } = facts;
+  // A kubelet whose Node isn't in the snapshot registers only when it starts.
+  const { restartKubelets: restarts = facts.bump === undefined || facts.publication !== undefined } = facts;
   return restarts ? withKubelet.map(({ node }) => ({ node, does: { kind: 'restart-kubelet' } })) : [];
 }
 

@@ -20,6 +20,8 @@ export function restoreFollowUps(
     losesNothing = false,
     controlPlane = [],
     installedAt = [],
+    registered = [],
+    hasNewCa = false,
   }: {
     readonly bumped: boolean;
     /** Set if the snapshot is known to have every write, although etcd can't be read for a comparison. */
@@ -28,6 +30,10 @@ export function restoreFollowUps(
     readonly controlPlane?: readonly string[];
     /** When each agent's DaemonSet was installed. Agents that never had one aren't listed. */
     readonly installedAt?: readonly string[];
+    /** The nodes that the restore itself registers and labels. */
+    readonly registered?: readonly string[];
+    /** Set if the current data is another control plane's, so that nothing in it came "after" the snapshot. */
+    readonly hasNewCa?: boolean;
   },
 ): Aftermath[] {
   const found: Aftermath[] = [];
@@ -47,7 +53,13 @@ export function restoreFollowUps(
       what: 'the agents were reinstalled after this snapshot, so the restored DaemonSet is out of date. The agents on the nodes are unchanged',
       next: 'install again, with the flags you last used: kubectl etcd install',
     });
-  const nodes = groups.filter(({ resource }) => resource === 'nodes');
+  const nodes = groups
+    .filter(({ resource }) => resource === 'nodes')
+    .flatMap((group) => {
+      const examples = group.examples.filter((name) => !registered.includes(name));
+      const keys = group.keys - group.examples.length + examples.length;
+      return keys === 0 ? [] : [{ ...group, examples, keys }];
+    });
   if (nodes.length > 0)
     found.push({
       what: `${namesIn(nodes)} joined after this snapshot, and will not register again by itself`,
@@ -64,6 +76,7 @@ export function restoreFollowUps(
       what: `webhooks may refuse writes until their pods run again: ${snapshot.webhooks.slice(0, 5).join(', ')}`,
       next: 'kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations',
     });
+  if (hasNewCa) return found;
   if (!losesNothing) found.push(...permissionsOf(snapshot, lost));
   const credentials = groups.filter(({ resource }) => credentialKinds.has(resource));
   if (credentials.length > 0)

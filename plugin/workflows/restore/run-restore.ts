@@ -16,6 +16,7 @@ import { inspectNodesAndEtcdData } from '../../operation/inspect-for-operation.t
 import { newOperationId } from '../../operation/planning.ts';
 import { listKnownMembers } from '../../operation/silent.ts';
 import { hasAllAcknowledgedWrites } from '../../plans/recover/survivors.ts';
+import { publicationAfterRestore, publicationWarnings } from '../../plans/restore/new-control-plane.ts';
 import {
   assertSameCluster,
   selectNodes,
@@ -45,6 +46,7 @@ import { stdinArgument } from '../../snapshot-source/input/find-input.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import { sendSnapshot } from '../../transfer/send-snapshot.ts';
 import type { SignatureVerdictsToReject } from '../../stores/catalog/trust.ts';
+import { reconnectWorkers } from '../../workers/reconnect.ts';
 import { restoreFollowUps } from './aftermath.ts';
 import { renderRestorePlan } from './show-plan.ts';
 import { computeDataLoss, chooseDownloadNode, stageDownloadedBackup } from './snapshot-place.ts';
@@ -124,7 +126,7 @@ export async function runRestore(
       signal,
     });
   };
-  return await confirmAndRun({
+  const exit = await confirmAndRun({
     reach,
     plan,
     before,
@@ -137,6 +139,8 @@ export async function runRestore(
     planAgain: async () => renderRestorePlan(await makePlan()),
     document: { ...plan, compared: lost, warnings },
   });
+  if (planned.publication !== undefined && flags.dryRun !== true) await reconnectWorkers(reach, context);
+  return exit;
 }
 
 async function inspectAndPlan({
@@ -207,7 +211,17 @@ async function inspectAndPlan({
   progress.wait('comparing with the current data');
   const lost = await computeDataLoss(checked, { reach, nodes, keys, signal });
   const replaced = nodes.map(({ nodeState }) => nodeState).filter(({ node }) => node !== salvagedNode);
+  const publication = publicationAfterRestore({
+    snapshot,
+    isOurs: verdict.whose === 'ours',
+    nodeStates: [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes],
+    keep: [...reach.nodes.map(({ name }) => name), ...leftOut.map(({ node }) => node)],
+  });
   const warnings = [
+    ...publicationWarnings(
+      publication,
+      (reach.ssh?.workers ?? []).map(({ machine }) => machine),
+    ),
     ...(doubt === undefined ? [] : [doubt]),
     ...(losesNothing ? [] : ofBump),
     ...missing.map(({ what, next }) => `${what}; ${next}`),
@@ -232,18 +246,21 @@ async function inspectAndPlan({
     silent: part.silent,
     isBumpChosen: flags.bumpRevision === 'auto' && bump !== undefined,
     restartKubelets: flags.restartKubelets,
+    publication,
     aftermath: [
       ...missing,
       ...restoreFollowUps(snapshot, lost, {
         bumped: bump !== undefined,
         losesNothing,
         installedAt,
+        registered: publication?.step.nodes ?? [],
+        hasNewCa: publication?.hasNewCa === true,
         controlPlane:
           apiServerNodes.length > 0 ? apiServerNodes.map(({ node }) => node) : reach.nodes.map(({ name }) => name),
       }),
     ],
   });
-  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt };
+  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
 }
 
 /** The node that gets the snapshot first: the one where it already is, or else the first by name. */

@@ -127,6 +127,7 @@ const operations: readonly Step[] = [
   ['certs renew --dry-run', 5, /does not use TLS/],
   ['certs auto', 0, /Automatic renewal is off/],
   ['certs kubeconfig', 5, /cannot issue a certificate for the API server/],
+  ['certs publish --dry-run', 1, /cannot list the nodes/],
   ['certs workers', 1, /cannot list the nodes/],
   ['readdress --dry-run', 0, /Nothing to move/],
   ['readdress --ssh 127.0.0.1:{closedPort} --dry-run', 1, /cannot reach .* by SSH/],

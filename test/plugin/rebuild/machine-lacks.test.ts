@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { parseMachineInspection } from '../../../plugin/rebuild/machine.ts';
+import { parseMachineInspection, roleOfMachine, type Machine } from '../../../plugin/rebuild/machine.ts';
 import { machineWarnings, machineBlockers } from '../../../plugin/rebuild/machine-lacks.ts';
 
 const said = (name: string, address: string) => `name ${name}
@@ -115,4 +115,37 @@ test.each([
 ])('on a machine with several addresses, picks %s', (_what, host, address) => {
   const text = `name cp1\naddress 172.17.0.1\naddress 10.0.0.11\naddress 10.0.0.2\n`;
   expect(machine(text, host).address).toBe(address);
+});
+
+const bare = machine(said('cp1', '10.0.0.11'));
+const joined = { node: 'worker1', isForeign: false, isServed: false };
+
+test.each<[string, Partial<Machine>, string]>([
+  ['a bare machine', { name: 'new1' }, 'control-plane'],
+  ['a worker whose host name is not its node name', { name: 'host7', joined }, 'worker'],
+  ['a reinstalled worker', { name: 'worker1' }, 'worker'],
+  ['a worker that joined after the snapshot', { joined: { ...joined, node: 'worker2' } }, 'worker'],
+  ['an old control-plane node that has only its kubelet left', { joined: { ...joined, node: 'cp1' } }, 'control-plane'],
+  ['a machine that an interrupted rebuild has set up', { name: 'worker1', begun: 'half' }, 'control-plane'],
+])('finds the role of %s', (_, facts, role) => {
+  const nodes = [...cluster.nodes, { ...node, name: 'worker1', addresses: [], isControlPlane: false }];
+  expect(roleOfMachine({ ...bare, ...facts }, { ...cluster, nodes }, old)).toBe(role);
+});
+
+test.each([
+  ['a worker of another cluster', [bare], { isForeign: true }, /another cluster/],
+  ['a worker whose control plane still runs', [bare], { isServed: true }, /still answers/],
+  ['workers alone', [], {}, /stays one/],
+])('refuses %s', (_, machines, facts, what) => {
+  const workers = [{ ...bare, joined: { ...joined, ...facts } }];
+  expect(machineBlockers(machines, { ...wanted, workers }).map((each) => each.what)).toEqual([
+    expect.stringMatching(what),
+  ]);
+});
+
+test('asks for a file that the backup lacks, unless every machine has it', () => {
+  const needs = { ...wanted, missing: [{ path: '/etc/audit.yaml', pod: 'kube-apiserver' }] };
+  const without = machine(`${said('cp2', '10.0.0.12')}nofile /etc/audit.yaml\n`);
+  expect(machineBlockers([bare], needs)).toEqual([]);
+  expect(machineBlockers([bare, without], needs)[0]?.next).toContain('--file /etc/audit.yaml=FILE');
 });

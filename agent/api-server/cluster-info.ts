@@ -1,0 +1,90 @@
+/**
+ * Compares the CA and address in kubeadm's ConfigMap cluster-info with those of this node. They differ after a snapshot
+ * has been restored onto a new control plane.
+ */
+import { isIP } from 'node:net';
+import * as v from 'valibot';
+import { parseCertificates } from '../../core/certificates/authority.ts';
+import { caIdentityOf } from '../../core/certificates/identity.ts';
+import { editKubeconfig, readKubeconfig } from '../../core/certificates/kubeconfig.ts';
+import { formerControlPlane, type EndpointChange, type FormerControlPlane } from '../../core/protocol/certificates.ts';
+import { hostOf, isLoopback } from '../../core/url.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import { findApiServer } from './api-server.ts';
+import type { KubernetesClient } from './kubernetes-client.ts';
+
+export const clusterInfoPath = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
+const adminConf = '/etc/kubernetes/admin.conf';
+/** Holds only public data, because anyone may read cluster-info. */
+const annotation = 'kubectl-etcd/former-control-plane';
+
+const stored = v.fallback(v.optional(v.pipe(v.string(), v.parseJson(), formerControlPlane)), undefined);
+const configMap = v.object({
+  metadata: v.object({ annotations: v.nullish(v.object({ [annotation]: stored })) }),
+  data: v.object({ kubeconfig: v.string() }),
+});
+
+export interface ClusterInfo {
+  readonly kubeconfig: string;
+  /** The CA that this node's clients trust. */
+  readonly authority: string;
+  /** The published CA, if it can't verify this control plane. */
+  readonly outdatedAuthority: string | undefined;
+  /** The published server's URL. */
+  readonly server: string;
+  /** Set if the published address isn't one of this control plane. */
+  readonly endpoint: EndpointChange | undefined;
+  /** Set if the CA or the address has been replaced before. */
+  readonly former: FormerControlPlane | undefined;
+}
+
+/** Undefined unless kubeadm has set up both the cluster and this node. */
+export async function readClusterInfo(api: KubernetesClient, host: HostNode): Promise<ClusterInfo | undefined> {
+  const text = await host.root.readTextIfThere(adminConf);
+  const found = v.safeParse(configMap, text === undefined ? undefined : await api.get(clusterInfoPath));
+  if (text === undefined || !found.success) return undefined;
+  const { kubeconfig } = found.output.data;
+  const [published, own] = [readKubeconfig(kubeconfig, 'cluster-info'), readKubeconfig(text, adminConf)];
+  const file = (await findApiServer(await readManifests(host.root), host))?.pki.serving?.file;
+  const chain = parseCertificates((file && (await host.root.readTextIfThere(file))) ?? '');
+  const [serving] = chain;
+  const verifies = (pem: string) =>
+    parseCertificates(pem).some((ca) =>
+      chain.some((each) => caIdentityOf(each) === caIdentityOf(ca) || each.verify(ca.publicKey)),
+    );
+  // An admin.conf that doesn't fit the API server is itself outdated, and proves nothing.
+  if (serving === undefined || own.authority === undefined || !verifies(own.authority)) return undefined;
+  if (published.authority === undefined) return undefined;
+  const isOutdated = !verifies(published.authority);
+  const name = hostOf(published.server);
+  const isCovered = (isIP(name) === 0 ? serving.checkHost(name) : serving.checkIP(name)) !== undefined;
+  const [from, to] = [endpointOf(published.server), endpointOf(own.server)];
+  // With the same CA, a covered name may be a load balancer that only admin.conf bypasses.
+  const hasMoved = from !== to && !isLoopback(own.server) && (isOutdated || !isCovered);
+  return {
+    kubeconfig,
+    authority: own.authority,
+    outdatedAuthority: isOutdated ? published.authority : undefined,
+    server: published.server,
+    endpoint: hasMoved ? { from, to } : undefined,
+    former: found.output.metadata.annotations?.[annotation],
+  };
+}
+
+/** A server's `HOST:PORT`. Unlike `URL`, this keeps the port 443, which kubeadm doesn't default to. */
+export function endpointOf(server: string): string {
+  return server.replace(/^https:\/\/|\/$/g, '');
+}
+
+/** Publishes this control plane, and records the former one, in a single write. */
+export async function writeClusterInfo(
+  api: KubernetesClient,
+  info: ClusterInfo,
+  former: FormerControlPlane,
+): Promise<void> {
+  const authority = info.outdatedAuthority === undefined ? undefined : info.authority;
+  const kubeconfig = editKubeconfig(info.kubeconfig, 'cluster-info', { authority, server: former.newServer });
+  const annotations = { [annotation]: JSON.stringify(former) };
+  await api.patch(clusterInfoPath, { metadata: { annotations }, data: { kubeconfig } });
+}

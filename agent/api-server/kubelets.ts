@@ -1,0 +1,80 @@
+/** Asks this node's API server which kubelets report, and which were left behind by a former control plane. */
+import * as v from 'valibot';
+import { omitUndefined } from '../../core/defined.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
+import { nodeRecord } from '../../core/kubernetes/node.ts';
+import type { FormerControlPlane, PublicationReport } from '../../core/protocol/certificates.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import { findApiServer } from './api-server.ts';
+import { readClusterInfo } from './cluster-info.ts';
+import { createKubernetesClient, type KubernetesClient } from './kubernetes-client.ts';
+
+const lease = v.object({
+  metadata: v.object({ name: v.string() }),
+  spec: v.object({ renewTime: v.nullish(v.string()) }),
+});
+/** A kubelet renews its lease every ten seconds. */
+const silentAfterMs = 60_000;
+
+/** @throws {Failure} `api-server-not-ready`. */
+export async function listKubelets(
+  host: HostNode,
+  signal: AbortSignal,
+): Promise<{ readonly node: string; readonly silentSeconds: number }[]> {
+  return [...(await lastReportsMs(await connect(host, signal)))].map(([node, atMs]) => ({
+    node,
+    silentSeconds: Math.max(0, Math.round((Date.now() - atMs) / 1000)),
+  }));
+}
+
+/** Undefined also if the API server is down, so that expired certificates can still be renewed. */
+export async function findFormerControlPlane(
+  host: HostNode,
+  signal: AbortSignal,
+): Promise<FormerControlPlane | undefined> {
+  const info = await catchFailure(connect(host, signal).then((api) => readClusterInfo(api, host)));
+  return info instanceof Failure ? undefined : info?.former;
+}
+
+/** @throws {Failure} `api-server-not-ready`. */
+export async function reportPublication(host: HostNode, signal: AbortSignal): Promise<PublicationReport> {
+  const api = await connect(host, signal);
+  const { outdatedAuthority, endpoint, former } = (await readClusterInfo(api, host)) ?? {};
+  const found: PublicationReport['outdated'] = [
+    ...(outdatedAuthority === undefined ? [] : (['ca', 'tokens'] as const)),
+    ...(endpoint === undefined ? [] : (['endpoint'] as const)),
+  ];
+  const outdated = [...new Set([...found, ...(former?.pending ?? [])])];
+  const wasReplaced = former !== undefined && former.authorities.length + former.servers.length > 0;
+  const report = { outdated, wasReplaced, ...omitUndefined({ endpoint }) };
+  if (outdated.length === 0 && !wasReplaced) return { ...report, controlPlane: [], cutOff: [] };
+  const sinceMs = found.length > 0 || former === undefined ? Date.now() - silentAfterMs : Date.parse(former.replacedAt);
+  const reports = await lastReportsMs(api);
+  const nodes = await api.list('/api/v1/nodes', nodeRecord);
+  const controlPlane = nodes.filter(({ isControlPlane }) => isControlPlane).map(({ name }) => name);
+  const cutOff = nodes
+    .filter(({ name }) => (reports.get(name) ?? 0) < sinceMs)
+    .map(({ name, addresses: [address], isControlPlane }) => ({ name, isControlPlane, ...omitUndefined({ address }) }));
+  return { ...report, controlPlane, cutOff };
+}
+
+async function lastReportsMs(api: KubernetesClient): Promise<Map<string, number>> {
+  const leases = await api.list('/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases', lease);
+  return new Map(leases.map(({ metadata, spec }) => [metadata.name, new Date(spec.renewTime ?? 0).getTime()]));
+}
+
+async function connect(host: HostNode, signal: AbortSignal): Promise<KubernetesClient> {
+  const { root, node } = host;
+  const failure = (why: string) =>
+    new Failure({
+      reason: 'api-server-not-ready',
+      what: 'cannot list the nodes',
+      node,
+      why,
+      next: 'kubectl etcd doctor',
+    });
+  const server = await findApiServer(await readManifests(root), host);
+  if (server === undefined) throw failure('there is no API server here');
+  return createKubernetesClient(server.place, { root, signal }, failure);
+}

@@ -1,0 +1,59 @@
+import * as v from 'valibot';
+import { messageOf, type Failure } from '../../core/failure.ts';
+import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { sendApiServerRequest } from './ask-api-server.ts';
+
+/** Reads and changes objects through this node's API server. A missing object is not an error. */
+export interface KubernetesClient {
+  readonly has: (path: string) => Promise<boolean>;
+  readonly get: (path: string) => Promise<unknown>;
+  /** Reads a collection page by page. Only the fields in `item` stay in memory. */
+  readonly list: <Item extends v.GenericSchema>(path: string, item: Item) => Promise<v.InferOutput<Item>[]>;
+  readonly delete: (path: string) => Promise<unknown>;
+  /** Sends a JSON merge patch. */
+  readonly patch: (path: string, json: unknown) => Promise<unknown>;
+}
+
+/** Keeps a page of large objects within the size limit of a response. */
+const itemsPerPage = 50;
+
+/** @param failure makes the error for a request that fails or is refused. */
+export function createKubernetesClient(
+  apiServer: ApiServerEndpoint,
+  context: Pick<HostNode, 'root'> & { readonly signal: AbortSignal },
+  failure: (why: string) => Failure,
+): KubernetesClient {
+  const ask = async (method: string, path: string, json?: unknown): Promise<string | undefined> => {
+    const contentType = method === 'PATCH' ? ({ contentType: 'application/merge-patch+json' } as const) : {};
+    const request = { path, method, json, ...contentType };
+    const { status, body } = await sendApiServerRequest(apiServer, request, context).catch((thrown: unknown) => {
+      context.signal.throwIfAborted();
+      throw failure(`${method} ${path}: ${messageOf(thrown)}`);
+    });
+    if (status === 404) return undefined;
+    if (status >= 200 && status < 300) return body;
+    const message = /"message":"((?:[^"\\]|\\.)*)/.exec(body)?.[1]?.replaceAll('\\"', '"') ?? body;
+    throw failure(`${method} ${path}: ${status} ${message.slice(0, 200)}`);
+  };
+  const get = async (path: string): Promise<unknown> => JSON.parse((await ask('GET', path)) ?? 'null');
+  return {
+    has: async (path) => (await ask('GET', path)) !== undefined,
+    get,
+    list: async (path, item) => {
+      const page = v.object({ metadata: v.object({ continue: v.nullish(v.string(), '') }), items: v.array(item) });
+      const items: v.InferOutput<typeof item>[] = [];
+      let next = '';
+      do {
+        const query = `limit=${itemsPerPage}&continue=${encodeURIComponent(next)}`;
+        const read = v.safeParse(page, await get(`${path}${path.includes('?') ? '&' : '?'}${query}`));
+        if (!read.success) throw failure(`GET ${path}: the response is not the expected list`);
+        items.push(...read.output.items);
+        next = read.output.metadata.continue;
+      } while (next !== '');
+      return items;
+    },
+    delete: (path) => ask('DELETE', path),
+    patch: (path, json) => ask('PATCH', path, json),
+  };
+}

@@ -1,0 +1,46 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
+import { newOperationId } from '../../operation/planning.ts';
+import { planPublish } from '../../plans/certs/plan-publish.ts';
+import { validateConfirmationFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { fetchPublicationReport, reconnectWorkers } from '../../workers/reconnect.ts';
+
+export interface PublishFlags extends PlanFlags {
+  readonly output?: string;
+}
+
+/** `certs publish`: the last steps of a restore onto a new control plane, for a restore that lacked them. */
+export async function runPublish({ flags, context, open }: CommandInput<PublishFlags>): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  validateConfirmationFlags(flags);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await open();
+  const [report, { nodeStates }] = await Promise.all([
+    fetchPublicationReport(reach, signal),
+    inspectForOperation(reach, signal),
+  ]);
+  progress.end();
+  if (report.outdated.length === 0) {
+    const text = "Nothing to do: no object has a former control plane's CA or address\n";
+    terminal.print(format === 'table' ? text : formatValue({ outcome: 'nothing-to-do' }, format));
+    if (report.cutOff.length === 0) return exitCode.done;
+  } else {
+    const { plan, lines } = planPublish({
+      id: newOperationId('certs-publish'),
+      now: new Date(),
+      by: defaultAccessFileOwner(),
+      cluster: reach.cluster,
+      workers: (reach.ssh?.workers ?? []).map(({ machine }) => machine),
+      report,
+      nodeStates,
+    });
+    await confirmAndRun({ reach, plan, context, format, flags, lines });
+  }
+  return flags.dryRun === true || (await reconnectWorkers(reach, context)) ? exitCode.done : exitCode.degraded;
+}

@@ -1,0 +1,28 @@
+import { Failure, catchFailure } from '../../../core/failure.ts';
+import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import { hasReadyApiServer } from '../../inspect/control-plane.ts';
+import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { lostControlPlaneNodes } from '../../plans/certs/plan-publish.ts';
+import { fetchPublicationReport } from '../../workers/reconnect.ts';
+
+/**
+ * Adds whether the objects fit this control plane. The Nodes of a former one are dropped from the inspection, so that
+ * no rule advises switching them on.
+ */
+export async function withPublication(
+  inspection: Inspection,
+  reach: ClusterConnection,
+  signal: AbortSignal,
+): Promise<Inspection> {
+  const serving = reachableNodes(inspection).find(hasReadyApiServer);
+  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => name === serving?.name) };
+  const report = await catchFailure(fetchPublicationReport(asked, signal));
+  signal.throwIfAborted();
+  if (report instanceof Failure) return inspection;
+  const lost = lostControlPlaneNodes(
+    report,
+    inspection.nodes.flatMap(({ state }) => state ?? []),
+  );
+  const nodes = inspection.nodes.filter(({ name, details }) => !(details instanceof Failure && lost.includes(name)));
+  return { ...inspection, nodes, publication: { ...report, logins: reach.ssh?.nodes ?? [] } };
+}

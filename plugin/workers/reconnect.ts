@@ -1,0 +1,86 @@
+/** Reconnects workers to a control plane that has replaced their old one. */
+import { Failure, catchFailure, formatFailureSummary } from '../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { certificatesPath, publicationReport, type PublicationReport } from '../../core/protocol/certificates.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { CommandContext } from '../connect/context.ts';
+import { Progress } from '../report/progress.ts';
+import { askFirstCapableNode } from './issue-client.ts';
+import { renewWorkerCertificates } from './workers.ts';
+
+const renewedBackWithinMs = 60_000;
+/** A kubelet that needs no help renews its lease every ten seconds. */
+const othersBackWithinMs = 12_000;
+
+/** @throws {Failure} if no API server answers, or the agents are too old. */
+export function fetchPublicationReport(reach: ClusterConnection, signal: AbortSignal): Promise<PublicationReport> {
+  const request = { target: certificatesPath.published, schema: publicationReport, withinMs: 20_000 };
+  return askFirstCapableNode(reach, request, signal);
+}
+
+export function cutOffWorkers({ cutOff }: PublicationReport): PublicationReport['cutOff'] {
+  return cutOff.filter(({ isControlPlane }) => !isControlPlane);
+}
+
+/** Machines for --ssh: one control-plane node if known, and the workers with the same login name. */
+export function guessWorkerLogins(workers: PublicationReport['cutOff'], controlPlane: readonly string[]): string[] {
+  const [first] = controlPlane;
+  const user = first === undefined ? 'root@' : (/^.*@/.exec(first)?.[0] ?? '');
+  const hosts = workers.map(({ name, address = name }) => (address.includes(':') ? `[${address}]` : address));
+  return [...controlPlane.slice(0, 1), ...hosts.map((host) => `${user}${host}`)];
+}
+
+/**
+ * Gives the workers in --ssh the new CA, address and credentials, and prints the commands for the others.
+ * @returns whether all workers report, and all objects are up to date.
+ */
+export async function reconnectWorkers(reach: ClusterConnection, context: CommandContext): Promise<boolean> {
+  const { terminal, signal } = context;
+  const report = await catchFailure(renewAndWait(reach, context)).catch((thrown: unknown) => {
+    if (!signal.aborted) throw thrown;
+    return undefined;
+  });
+  if (report === undefined || report instanceof Failure) {
+    const why = signal.aborted ? 'interrupted' : formatFailureSummary(report);
+    terminal.note(`warning: the workers were not checked (${why}); check them: kubectl etcd doctor`);
+    signal.throwIfAborted();
+    return false;
+  }
+  const left = cutOffWorkers(report);
+  if (left.length === 0) return report.outdated.length === 0;
+  const logins = guessWorkerLogins(left, reach.ssh?.nodes ?? []);
+  terminal.note(
+    [
+      `Still to do: ${left.map(({ name }) => name).join(', ')} cannot connect to the new control plane. Kubernetes evicts a silent node's pods after five minutes.`,
+      quotedCommand`To reconnect the workers: kubectl etcd certs workers --ssh ${logins.join()}`,
+      'For a worker without SSH, save a script and run it there as root: kubectl etcd certs workers --script NODE > reconnect.sh',
+    ].join('\n'),
+  );
+  return false;
+}
+
+async function renewAndWait(
+  reach: ClusterConnection,
+  { terminal, signal }: CommandContext,
+): Promise<PublicationReport> {
+  const before = await fetchPublicationReport(reach, signal);
+  if (!before.wasReplaced) return before;
+  using progress = new Progress(terminal, 'reconnecting the workers');
+  const outcomes = [...(await renewWorkerCertificates(reach.ssh?.workers ?? [], reach, signal)).values()];
+  const begunMs = performance.now();
+  const report = await pollUntil({ timeoutMs: renewedBackWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
+    const now = await fetchPublicationReport(reach, signal);
+    const isEarly = performance.now() - begunMs < othersBackWithinMs;
+    const isAwaited = cutOffWorkers(now).some(({ name }) => isEarly || outcomes.includes(name));
+    return isAwaited && !hasTimedOut() ? keepPolling : now;
+  });
+  progress.end();
+  for (const outcome of outcomes)
+    terminal.note(
+      outcome instanceof Failure
+        ? `warning: ${outcome.message}`
+        : `${outcome}: its kubelet has new credentials, and was restarted`,
+    );
+  return report;
+}
