@@ -1,6 +1,7 @@
 import { caIdentitiesInEtcdValue } from '../certificates/cluster-authorities.ts';
 import { lastSnapshotRevision } from '../compare/compare-snapshot.ts';
 import { damageFromError } from '../database/check-pages.ts';
+import { openDatabase } from '../database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../database/summary.ts';
 import { refusalFailure } from '../failure.ts';
 import { kubeSystemKey, uidOf } from '../keyspace/cluster-uid.ts';
@@ -8,9 +9,12 @@ import { measureLiveDataSize } from '../keyspace/live-bytes.ts';
 import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
 import type { SortedKeys } from '../keyspace/sorted-keys.ts';
 import { EncryptionCounter, type EncryptionKeyUsage } from '../keyspace/stored-encryption.ts';
+import type { DatabaseContents } from '../protocol/found-backups.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { type VerifyOptions, verifySnapshot } from '../snapshot/verify.ts';
+import { contentsWithKey } from '../survey/contents.ts';
+import { readTakenTime } from '../survey/taken-time.ts';
 
 /** What a plan needs to know about a snapshot, read after every page was verified. */
 export interface SnapshotFacts {
@@ -44,6 +48,10 @@ export interface SnapshotFacts {
   readonly clusterUid: string | undefined;
   /** The Kubernetes CAs that the snapshot's ConfigMaps publish, each as its `caIdentityOf`. */
   readonly authorities?: readonly string[];
+  /** Absent if an older agent examined the snapshot. */
+  readonly contents?: DatabaseContents;
+  /** When its leases were last renewed. */
+  readonly takenAt?: string | undefined;
 }
 
 export interface SnapshotExamination extends SnapshotFacts {
@@ -113,6 +121,7 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
     ...(isOverQuota ? { liveBytes: await measureLiveDataSize(source, signal) } : {}),
     authEnabled: summary.authEnabled,
     manifest,
+    takenAt: await readTakenTime(await openDatabase(source)),
     ...objects.total(),
   };
 }
@@ -131,10 +140,12 @@ class ObjectFacts {
   readonly #authorities: string[] = [];
   #hasAgents = false;
   #liveKeys = 0;
+  #contents: DatabaseContents = 'nothing';
   #clusterUid: string | undefined;
 
   add(key: string, value: Buffer): void {
     this.#liveKeys += 1;
+    this.#contents = contentsWithKey(this.#contents, key);
     this.#encryption.add(key, value);
     if (key === kubeSystemKey) this.#clusterUid = uidOf(value);
     this.#authorities.push(...caIdentitiesInEtcdValue(key, value));
@@ -148,6 +159,7 @@ class ObjectFacts {
   total() {
     return {
       liveKeys: this.#liveKeys,
+      contents: this.#contents,
       encryption: this.#encryption.total(),
       clusterUid: this.#clusterUid,
       authorities: this.#authorities,

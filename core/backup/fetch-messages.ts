@@ -1,5 +1,6 @@
 /** The requests that make a node fetch a backup and work on it. Only administrators may send them. */
 import * as v from 'valibot';
+import { databaseContents } from '../protocol/found-backups.ts';
 import { failureRecord, keyListingSource } from '../protocol/messages.ts';
 import { operationId } from '../protocol/names.ts';
 import { nonNegativeInt, sha256 } from '../protocol/values.ts';
@@ -90,6 +91,7 @@ const facts = v.object({
   tokenHashes: texts,
   clusterUid: maybeText,
   authorities: texts,
+  contents: v.exactOptional(v.picklist(databaseContents)),
 });
 
 export const fetchEvent = v.variant('event', [

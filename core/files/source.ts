@@ -77,9 +77,7 @@ export async function openFile(
     if (!kind.isFile())
       throw notAFile(
         path,
-        kind.isDirectory()
-          ? 'it is a directory without member/snap/db or snapshot_*.db'
-          : 'it is a device, a pipe or a socket',
+        kind.isDirectory() ? 'it is a directory without an etcd database' : 'it is a device, a pipe or a socket',
       );
     handle = await open(path, 'r');
     return new FileAccess(path, handle, await handle.stat({ bigint: true }), settledMs);
@@ -95,6 +93,11 @@ export async function openFile(
       });
     throw asFailure(thrown, { reason: 'snapshot-unreadable', what: `cannot read ${path}` });
   }
+}
+
+/** Wraps an open file, which disposal closes. */
+export async function sourceOfHandle(name: string, handle: FileHandle): Promise<RandomAccessSource> {
+  return new FileAccess(name, handle, await handle.stat({ bigint: true }), Infinity);
 }
 
 function notAFile(path: string, why: string): Failure {

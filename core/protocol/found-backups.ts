@@ -4,18 +4,42 @@ import { clusterUid } from './names.ts';
 import { nonNegativeInt, absolutePath, shortText, isoTimeString } from './values.ts';
 
 export const foundBackupsPath = {
-  /** Searches the node, and verifies the newest finds. Takes `scopeQueryParam`. */
+  /** Searches the node, and verifies the best finds. Takes `scopeQueryParam`. */
   search: '/v1/found-backups',
+  /** The same for the folder in `pathQueryParam`. Finds nothing if that is a file or a data directory. */
+  folder: '/v1/found-backups/folder',
   /** Describes the file or data directory in `pathQueryParam`. */
   describe: '/v1/found-backups/describe',
   /** Streams it as blocks: a file as it is, a data directory as a tar archive. */
   read: '/v1/found-backups/read',
 } as const;
 export const scopeQueryParam = 'scope';
+/** The kube-system UID of the cluster whose backups are wanted. Optional. */
+export const clusterQueryParam = 'cluster';
 export const pathQueryParam = 'path';
 
 /** `set-aside`: only the data directories next to etcd's own, or inside it. */
 export type SearchScope = 'everywhere' | 'set-aside';
+
+/** What a database holds, from the most to the least like a Kubernetes cluster. `contentsText` explains each. */
+export const databaseContents = ['cluster', 'objects', 'events', 'other', 'nothing'] as const;
+export type DatabaseContents = (typeof databaseContents)[number];
+
+/** What a few pages of a backup reveal. */
+const identity = v.object({
+  contents: v.picklist(databaseContents),
+  revision: nonNegativeInt,
+  clusterUid: v.optional(clusterUid),
+  clusterCreatedAt: v.optional(isoTimeString),
+  /** When its leases were last renewed. */
+  takenAt: v.optional(isoTimeString),
+  raftIndex: v.optional(nonNegativeInt),
+  /** A hash of the write at `revision`. */
+  lastWrite: v.optional(shortText),
+  /** Roughly how many pages its keys take. */
+  leaves: v.optional(nonNegativeInt),
+});
+export type BackupIdentity = v.InferOutput<typeof identity>;
 
 const verdict = v.variant('state', [
   v.object({
@@ -24,6 +48,15 @@ const verdict = v.variant('state', [
     revision: nonNegativeInt,
     /** The UID of its kube-system namespace. */
     clusterUid: v.optional(clusterUid),
+    /** Its live keys, without events and leases. */
+    objects: v.optional(nonNegativeInt),
+    /** Set if its history has more deletions than there are objects left: their average revision. */
+    emptiedAtRevision: v.optional(nonNegativeInt),
+    /** Its Kubernetes CAs, each as its `caIdentityOf`. */
+    authorities: v.optional(v.array(shortText)),
+    /** The `lastWrite` of other backups, by whether this one has the same write at that revision, or a different one. */
+    continues: v.optional(v.array(shortText)),
+    contradicts: v.optional(v.array(shortText)),
   }),
   v.object({ state: v.literal('damaged'), why: shortText, clusterUid: v.optional(clusterUid) }),
   v.object({ state: v.literal('unverified'), why: shortText }),
@@ -34,18 +67,26 @@ const foundBackup = v.object({
   kind: v.picklist(['file', 'data-directory']),
   /** For a data directory, the folder with `snap` and `wal`. */
   path: absolutePath,
-  /** Of the file, or of the directory's database. */
+  /** Its path inside an archive that holds several databases. */
+  entry: v.optional(v.string()),
+  /** Of the file, or of the database in a directory or archive. */
   sizeBytes: nonNegativeInt,
   modifiedAt: isoTimeString,
   verdict,
+  /** Absent if it could not be examined, or the agent is too old. */
+  identity: v.optional(identity),
+  /** Describes the later changes that lie beside it, and that a restore would leave out. */
+  notApplied: v.optional(shortText),
   /** Set if a user other than root or etcd's could have put it there, or changed it. */
   isOpenToOthers: v.boolean(),
 });
-export type FoundBackup = v.InferOutput<typeof foundBackup>;
+export type SurveyedBackup = v.InferOutput<typeof foundBackup>;
 
 export const foundBackupsReply = v.object({
   /** Newest first. */
   backups: v.pipe(v.array(foundBackup), v.maxLength(100)),
+  /** How many older backups were found besides. */
+  notListed: v.optional(nonNegativeInt),
   /** The folder at which the search ran out of time, or reached its limit. */
   stoppedAt: v.optional(absolutePath),
 });
@@ -56,6 +97,8 @@ export const backupDescription = v.object({
   modifiedAt: isoTimeString,
   /** The text of the manifest next to a file. */
   manifest: v.optional(v.string()),
+  /** See `SurveyedBackup`. */
+  notApplied: v.optional(shortText),
 });
 export type BackupDescription = v.InferOutput<typeof backupDescription>;
 

@@ -212,7 +212,7 @@ function alteredProblem(hashes: FileHashes): SnapshotProblem {
 /**
  * A snapshot must be exactly the database size plus 32 bytes. A member's own file must be at least the database size.
  */
-function sizeProblems(database: Database, source: RandomAccessSource): SnapshotProblem[] {
+export function sizeProblems(database: Database, source: RandomAccessSource): SnapshotProblem[] {
   const { sizeBytes } = source;
   const databaseBytes = database.sizeBytes;
   const snapshotBytes = databaseBytes + checksumTrailerBytes;

@@ -19,6 +19,12 @@ export interface Store {
    */
   list(signal: AbortSignal): AsyncIterable<StoredFile>;
 
+  /**
+   * Yields each folder right below this one as a store, for finding other tools' backups. They share this store's
+   * connection, so close only this one. Absent if the driver can't list folders.
+   */
+  subfolders?(signal: AbortSignal): AsyncIterable<Store>;
+
   /** Whether the store's directory exists yet. Absent for buckets, whose prefixes needn't be created. */
   isThere?(signal: AbortSignal): Promise<boolean>;
 

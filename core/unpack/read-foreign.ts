@@ -1,11 +1,13 @@
 /** Snapshots made by other tools: plain, compressed, encrypted, or in an archive. Detected by content, not by name. */
 import { magic, pageHeaderBytes } from '../bbolt/format.ts';
+import { hasChecksumTrailer } from '../database/checksum.ts';
 import { Failure, refusalFailure } from '../failure.ts';
 import { readTar, type TarEntry } from '../files/archive/read-tar.ts';
 import { isZip, readZip } from '../files/archive/read-zip.ts';
 import { ByteReader } from '../seal/byte-reader.ts';
-import type { Digest } from '../seal/seal.ts';
+import { observeChunks, type Digest } from '../seal/seal.ts';
 import type { DecryptionKeys } from '../seal/unseal.ts';
+import { entrySeparator } from './entry-name.ts';
 import { autoDecryptAndDecompress } from './unwrap.ts';
 
 export interface ExtractedSnapshotStream {
@@ -34,6 +36,8 @@ export interface ExtractSnapshotOptions {
   readonly entry?: string | undefined;
   /** Called for each file of an archive that belongs to a write-ahead log. It may read the file's bytes. */
   readonly onLogFile?: ((entry: TarEntry) => Promise<void>) | undefined;
+  /** Called for each file of an archive that is not a database. */
+  readonly onOtherFile?: ((entry: string) => void) | undefined;
   /** Guards against decompression bombs. The default exceeds any etcd database. */
   readonly mostBytes?: number | undefined;
 }
@@ -52,24 +56,34 @@ export function extractThirdPartySnapshot(
   options: ExtractSnapshotOptions,
 ): ExtractedSnapshotStream {
   const outer = autoDecryptAndDecompress(stored, options);
-  const layers: string[] = [];
+  let layers: readonly string[] = [];
   let entry: string | undefined;
 
   async function* plain(): AsyncGenerator<Buffer, void, undefined> {
     await using reader = new ByteReader(outer.bytes);
     const beginning = await reader.peek(formatProbeLengthBytes);
-    layers.push(...outer.layers());
+    layers = outer.layers();
     if (!isArchive(beginning)) {
+      if (options.entry !== undefined) throw nothingFound(0, options.entry);
       yield* reader;
       return;
     }
-    const mostBytes = options.mostBytes ?? defaultMostBytes;
-    layers.push(isTar(beginning) ? 'tar' : 'zip');
-    const entries = isTar(beginning) ? readTar(reader) : readZip(reader, { mostBytes });
-    yield* databaseIn(entries, { ...options, within: outer.layers() }, (found, inner) => {
-      entry = found;
-      layers.push(...inner);
-    });
+    const found: string[] = [];
+    let others = 0;
+    const onOtherFile = (path = '') => {
+      others += 1;
+      options.onOtherFile?.(path);
+    };
+    for await (const database of databasesInArchive(reader, { ...options, onOtherFile }, { layers })) {
+      found.push(database.entry ?? '');
+      if (found.length > 1) throw ambiguous(found);
+      ({ entry, layers } = database);
+      let sizeBytes = 0;
+      yield* observeChunks(database.bytes, ({ length }) => (sizeBytes += length));
+      // A snapshot has its own checksum, so damage further on in the archive doesn't matter.
+      if (options.entry !== undefined && hasChecksumTrailer(sizeBytes)) return;
+    }
+    if (found.length === 0) throw nothingFound(others, options.entry);
   }
 
   return {
@@ -94,48 +108,81 @@ export function isMemberDatabasePath(path = ''): boolean {
   return /(^|\/)snap\/db$/.test(path);
 }
 
-/** Yields the only database in an archive. The database may itself be compressed. */
-async function* databaseIn(
-  entries: AsyncIterable<TarEntry>,
-  { identities, entry: wanted, onLogFile, within }: ExtractSnapshotOptions & { readonly within: readonly string[] },
-  onFound: (path: string, layers: readonly string[]) => void,
-): AsyncGenerator<Buffer, void, undefined> {
-  const databases: string[] = [];
-  let others = 0;
-  for await (const entry of entries) {
-    const { path, kind, bytes } = entry;
-    if (kind !== 'file') continue;
-    if (path.endsWith('.wal')) await onLogFile?.(entry);
-    // db.tmp.* is what an interrupted defragmentation leaves beside the database.
-    if (/\.wal$|(^|\/)db\.tmp[^/]*$/.test(path)) {
-      others += 1;
-      continue;
-    }
-    const inner = autoDecryptAndDecompress(bytes, { identities, within });
-    await using reader = new ByteReader(inner.bytes);
-    const isDatabase =
-      (wanted === undefined || path === wanted) &&
-      (looksLikeBbolt(await beginningOf(reader)) || isMemberDatabasePath(path));
-    if (!isDatabase) {
-      others += 1;
-      continue;
-    }
-    databases.push(path);
-    // Keep scanning, so that the error can list all candidates.
-    if (databases.length > 1) continue;
-    onFound(path, inner.layers());
-    yield* reader;
-  }
-  if (databases.length > 1) throw ambiguous(databases);
-  if (databases.length === 0) throw nothingFound(others, wanted);
+export interface PackedDatabase extends LocationInArchive {
+  /** Read it before requesting the next database. */
+  readonly bytes: AsyncIterable<Buffer>;
+  /** Its date in the archive. */
+  readonly modifiedAt?: string | undefined;
 }
 
-/** Treats a damaged or undecryptable file as empty, because another file in the archive may be the database. */
-async function beginningOf(reader: ByteReader): Promise<Buffer> {
+interface WalkOptions extends Omit<ExtractSnapshotOptions, 'onOtherFile'> {
+  /** Called for each file that is not a database, with its first bytes or the reason why it can't be decoded. */
+  readonly onOtherFile: (entry: string | undefined, beginning: Buffer | Failure) => void;
+}
+
+/** Yields every database in a file: the file itself, or those in an archive. @throws {Failure} as `extractThirdPartySnapshot`. */
+export async function* databasesIn(
+  stored: AsyncIterable<Buffer>,
+  options: WalkOptions,
+): AsyncGenerator<PackedDatabase, void, undefined> {
+  const outer = autoDecryptAndDecompress(stored, options);
+  await using reader = new ByteReader(outer.bytes);
+  const beginning = await reader.peek(formatProbeLengthBytes);
+  if (isArchive(beginning)) yield* databasesInArchive(reader, options, { layers: outer.layers() });
+  else if (looksLikeBbolt(beginning)) yield { bytes: reader, layers: outer.layers(), entry: undefined };
+  else options.onOtherFile(undefined, beginning);
+}
+
+/** Each database may itself be compressed, or in one more archive, as in a tar of k3s's zip files. */
+async function* databasesInArchive(
+  archive: ByteReader,
+  options: WalkOptions,
+  outer: { readonly layers: readonly string[]; readonly prefix?: string },
+): AsyncGenerator<PackedDatabase, void, undefined> {
+  const { identities, onLogFile, onOtherFile, mostBytes = defaultMostBytes } = options;
+  const wanted = options.entry && withoutDot(options.entry);
+  const format = isTar(await archive.peek(formatProbeLengthBytes)) ? 'tar' : 'zip';
+  for await (const file of format === 'tar' ? readTar(archive) : readZip(archive, { mostBytes })) {
+    if (file.kind !== 'file') continue;
+    const entry = `${outer.prefix ?? ''}${withoutDot(file.path)}`;
+    const prefix = `${entry}${entrySeparator}`;
+    // Only a member's own log may be replayed on its database.
+    if (entry.endsWith('.wal') && (wanted === undefined || entry.replace(/wal\/[^/]+$/, 'snap/db') === wanted))
+      await onLogFile?.(file);
+    if (wanted !== undefined && wanted !== entry && !wanted.startsWith(prefix)) continue;
+    // db.tmp.* is what an interrupted defragmentation leaves beside the database.
+    if (/\.wal$|(^|\/)db\.tmp[^/]*$/.test(entry)) {
+      onOtherFile(entry, Buffer.alloc(0));
+      continue;
+    }
+    const inner = autoDecryptAndDecompress(file.bytes, { identities, within: outer.layers });
+    await using reader = new ByteReader(inner.bytes);
+    const beginning = await beginningOf(reader);
+    const layers = [...outer.layers, format, ...inner.layers()];
+    if (beginning instanceof Failure) onOtherFile(entry, beginning);
+    else if (looksLikeBbolt(beginning) || isMemberDatabasePath(entry))
+      yield { bytes: reader, layers, entry, modifiedAt: file.modifiedAt?.toJSON() };
+    else if (!isArchive(beginning) || outer.prefix !== undefined) onOtherFile(entry, beginning);
+    else
+      try {
+        yield* databasesInArchive(reader, options, { layers, prefix });
+      } catch (thrown) {
+        if (!(thrown instanceof Failure) || !thrown.reason.endsWith('-damaged') || wanted !== undefined) throw thrown;
+        onOtherFile(entry, thrown);
+      }
+  }
+}
+
+function withoutDot(path: string): string {
+  return path.replace(/^\.\//, '');
+}
+
+/** Returns the error of a damaged or undecryptable file, because another file in the archive may be the database. */
+async function beginningOf(reader: ByteReader): Promise<Buffer | Failure> {
   try {
-    return await reader.peek(pageHeaderBytes + 4);
+    return await reader.peek(formatProbeLengthBytes);
   } catch (thrown) {
-    if (thrown instanceof Failure && thrown.reason.startsWith('seal-')) return Buffer.alloc(0);
+    if (thrown instanceof Failure && thrown.reason.startsWith('seal-')) return thrown;
     throw thrown;
   }
 }
@@ -163,8 +210,8 @@ function ambiguous(paths: readonly string[]): Failure {
   return refusalFailure({
     reason: 'import-ambiguous',
     what: 'the archive contains more than one database',
-    why: paths.slice(0, 20).join(', '),
-    next: `unpack the right one: tar -xf ARCHIVE -O ${paths[0] ?? ''} > snapshot.db; from a zip: unzip -p ARCHIVE NAME > snapshot.db`,
+    why: paths.join(', '),
+    next: 'unpack the archive, and give its folder or one of its files instead',
   });
 }
 
@@ -172,7 +219,7 @@ function nothingFound(others: number, wanted: string | undefined): Failure {
   return refusalFailure({
     reason: 'import-nothing-found',
     what: wanted === undefined ? 'the archive contains no etcd database' : `the archive contains no database ${wanted}`,
-    why: `none of its ${others} files is a database`,
+    why: wanted === undefined ? `none of its ${others} files is a database` : undefined,
     next: 'list its files: tar -tvf ARCHIVE; or for a zip: unzip -l ARCHIVE',
   });
 }

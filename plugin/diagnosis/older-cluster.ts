@@ -3,8 +3,10 @@ import { logStartsFromEmptyCluster, isEmptyCopy, isFromNewerCluster } from '../.
 import { listMemberDataCopies, dataOfServingMembers } from '../../core/cluster-view/hazards.ts';
 import type { NodeDataCopy } from '../../core/cluster-view/sides.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
+import { choosePerCluster } from '../../core/survey/choose.ts';
 import { newestVerifiedRestorePoint } from '../inspect/backup-states.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/facts.ts';
+import { backupsOnNodes } from './found-backups.ts';
 import { findMovedMemberDirectories, differentClusterUid, repairsFromDataCopy } from './keep-copy.ts';
 import type { Repair } from './repair.ts';
 
@@ -41,7 +43,7 @@ function inCopies(young: NodeDataCopy, inspection: Inspection): PreviousClusterE
     .map((copy) => {
       const isPrivate =
         own.includes(copy) ||
-        foundOnNodes(inspection).some(
+        backupsOnNodes(inspection).some(
           ({ node, path, isOpenToOthers }) => node === copy.node && path === copy.folder && !isOpenToOthers,
         );
       const isTrusted = isPrivate && differentClusterUid(copy.uid, inspection) === undefined;
@@ -61,8 +63,8 @@ function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousCluster
       wayBack: { revision, repairs: [{ ...restore, snapshot: name, store }], isTrusted: true },
     }));
   const known = findMovedMemberDirectories(inspection).map(({ node, folder }) => formatNodeFileUrl(node, folder));
-  const found = foundOnNodes(inspection).flatMap(({ node, path, verdict, isOpenToOthers }) => {
-    const url = formatNodeFileUrl(node, path);
+  const found = choosePerCluster(backupsOnNodes(inspection)).flatMap(({ best, rivals }) => {
+    const { node, path, url, verdict, isOpenToOthers } = best;
     if (
       verdict.state !== 'intact' ||
       stored.some(({ wayBack }) => wayBack.revision === verdict.revision) ||
@@ -77,15 +79,11 @@ function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousCluster
       wayBack: {
         revision,
         repairs: [{ ...restore, snapshot: url, differentCluster }],
-        isTrusted: !isOpenToOthers && differentCluster === undefined,
+        isTrusted: !isOpenToOthers && rivals.length === 0 && differentCluster === undefined,
       },
     };
   });
   return [...stored, ...found].filter(({ wayBack }) => wayBack.revision > young.newestRevision);
-}
-
-function foundOnNodes({ foundBackups }: Inspection) {
-  return foundBackups?.nodes.flatMap(({ node, backups }) => backups.map((backup) => ({ ...backup, node }))) ?? [];
 }
 
 function onNodes(young: NodeDataCopy, inspection: Inspection): PreviousClusterEvidence[] {

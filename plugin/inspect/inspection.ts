@@ -87,6 +87,8 @@ export interface Inspection {
     readonly nodes: readonly (FoundBackupsReply & { readonly node: string })[];
     /** The cluster's kube-system UID, or those in the nodes' files. Empty if it is unknown. */
     readonly clusterUids: readonly string[];
+    /** The Kubernetes CAs on the nodes. Read only if the UID is unknown. */
+    readonly authorities?: readonly string[];
   };
   /** Set by `doctor` if an API server answers. `logins` has the control-plane machines in --ssh. */
   readonly publication?: PublicationReport & { readonly logins: readonly string[] };

@@ -6,9 +6,9 @@ import { salvageFileQueryParam, salvageFilesPath, salvageFilesReply } from '../.
 import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
 import type { SalvageFiles } from '../../core/salvage/salvage.ts';
 import { getNodeByName, openBulkTransferSession, type ClusterConnection } from '../connect/agent/reach.ts';
-import { createPartFile } from '../snapshot-source/create-part-file.ts';
-import { streamFileFromAgent } from '../snapshot-source/input/node-input.ts';
-import { PrivateTempDirectory } from '../snapshot-source/private-folder.ts';
+import { createPartFile } from '../snapshot-files/create-part-file.ts';
+import { streamFileFromAgent } from '../snapshot-files/node-input.ts';
+import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { openFallbackDatabase, type SalvageContext } from './find-remains.ts';
 
 /** The files may change while we fetch them: the kubelet keeps restarting etcd, and each start may write to them. */

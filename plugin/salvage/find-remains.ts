@@ -7,14 +7,15 @@ import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
 import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
 import { salvage, type SalvageFiles, type SalvageResult } from '../../core/salvage/salvage.ts';
 import type { Progress } from '../report/progress.ts';
+import { findOnlyBackup } from '../snapshot-source/choose/from-path.ts';
 import type { DecryptionKeyFlags } from '../snapshot-source/flags.ts';
 import { loadDecryptionKeys } from '../snapshot-source/identities.ts';
-import { resolveSnapshotInput } from '../snapshot-source/input/find-input.ts';
-import { isLocked } from '../snapshot-source/input/live-database.ts';
-import { openNodeSnapshotStream } from '../snapshot-source/input/node-input.ts';
-import { needsUnpacking } from '../snapshot-source/input/open-input.ts';
-import { salvageProgressReporter } from '../snapshot-source/input/salvaged.ts';
-import { unpackSalvageFiles } from '../snapshot-source/input/unpack-remains.ts';
+import { resolveSnapshotInput } from '../snapshot-files/find-input.ts';
+import { isLocked } from '../snapshot-files/live-database.ts';
+import { openNodeSnapshotStream } from '../snapshot-files/node-input.ts';
+import { needsUnpacking } from '../snapshot-files/open-input.ts';
+import { salvageProgressReporter } from '../snapshot-files/salvaged.ts';
+import { unpackSalvageFiles } from '../snapshot-files/unpack-remains.ts';
 import { parseNodeLocation } from '../stores/place.ts';
 import type { StoreContext } from '../stores/reach-store.ts';
 
@@ -35,11 +36,11 @@ export async function openLocalSalvageFiles(source: string, parts: SalvageContex
   }
   const member = await findMemberDirectory(source);
   if (member === undefined) {
-    const input = await resolveSnapshotInput(source, context);
+    const input = await resolveSnapshotInput(await findOnlyBackup(source, { ...parts, ...context }), context);
     if (input.kind === 'file' && (await needsUnpacking(input.file)) !== true)
       return { name: source, database: held.use(await openFile(input.file)), log: undefined };
     const packed =
-      input.kind === 'file' ? { title: source, bytes: streamFileChunks(input.file, context.signal) } : input;
+      input.kind === 'file' ? { ...input, title: source, bytes: streamFileChunks(input.file, context.signal) } : input;
     return await unpackSalvageFiles(packed, {
       ...parts,
       identities: await loadDecryptionKeys(flags.identity, context),

@@ -1,6 +1,6 @@
 import { openFile, type RandomAccessSource } from '../../core/files/source.ts';
 import { Progress } from '../report/progress.ts';
-import { writeTemporarySnapshot } from '../snapshot-source/input/salvaged.ts';
+import { writeTemporarySnapshot } from '../snapshot-files/salvaged.ts';
 import { openSnapshot, type SnapshotReadInput } from '../snapshot-source/open-snapshot.ts';
 import { parseSnapshotLocation } from '../stores/place.ts';
 import { openLocalSalvageFiles, salvageWithProgress } from './find-remains.ts';

@@ -8,7 +8,7 @@ import { manifestPath, writeManifest, type SnapshotManifest } from '../../core/s
 import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import type { Progress } from '../report/progress.ts';
 import { buildImportedManifest } from '../snapshot-source/imported-manifest.ts';
-import { saveSalvagedSnapshot } from '../snapshot-source/input/salvaged.ts';
+import { saveSalvagedSnapshot } from '../snapshot-files/salvaged.ts';
 import { kubeSystemUid } from '../snapshot-source/snapshot-facts.ts';
 import type { ClusterSelector } from '../stores/catalog/stored-snapshot.ts';
 import { formatSalvageSummary } from './show-report.ts';

@@ -1,9 +1,10 @@
-import { posix } from 'node:path';
+import { resolve } from 'node:path';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { SnapshotHasher } from '../../core/database/checksum.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
 import type { DecryptionKeys } from '../../core/seal/unseal.ts';
 import { buildMergedManifest } from '../../core/snapshot/increment/chain.ts';
-import { readManifest, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { mergeBackupChain } from '../../core/unpack/join-links.ts';
 import { chainReadFailure, UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import type { Progress } from '../report/progress.ts';
@@ -18,33 +19,21 @@ import {
 import {
   enforceSnapshotSignature,
   enforceSignatureVerdict,
-  checkFileSignature,
   createSignatureChecker,
   type SignatureVerdictsToReject,
-  type SignatureVerdict,
 } from '../stores/catalog/trust.ts';
-import { parseSnapshotLocation, type StoreLocation } from '../stores/place.ts';
+import { parseLatestSelector, parseSnapshotLocation, parseStoreLocation, type StoreLocation } from '../stores/place.ts';
 import { findStore, connectToStore, type StoreContext } from '../stores/reach-store.ts';
-import { createPartFile } from './create-part-file.ts';
+import { openOnNode } from './choose/from-node.ts';
+import { isOwnStore, openPath } from './choose/from-path.ts';
+import { fetchingText, findLatestForeign, openForeign, type Download } from './choose/from-store.ts';
+import { createPartFile } from '../snapshot-files/create-part-file.ts';
 import { loadDecryptionKeys } from './identities.ts';
-import { resolveSnapshotInput } from './input/find-input.ts';
-import { openNodeSnapshotStream } from './input/node-input.ts';
-import { openSnapshotInput } from './input/open-input.ts';
-import type { PlainSnapshot } from './input/plain-snapshot.ts';
-import { unpackSnapshotStream } from './input/unpack.ts';
-import { PrivateTempDirectory } from './private-folder.ts';
+import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
+import { withWarnings, type ConnectedOpening, type LocalSnapshot, type SnapshotSourceFlags } from './opening.ts';
+import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 
-export interface LocalSnapshot extends PlainSnapshot {
-  /** The verdict on the manifest's signature; undefined if there is no manifest or it wasn't checked. */
-  readonly verdict?: SignatureVerdict['verdict'] | undefined;
-}
-
-export interface SnapshotSourceFlags {
-  readonly store?: string;
-  readonly identity?: readonly string[];
-  /** Also accept snapshots that this installation hasn't signed. */
-  readonly allowUnsigned?: boolean;
-}
+export type { LocalSnapshot, SnapshotSourceFlags } from './opening.ts';
 
 export interface SnapshotOptions {
   readonly flags: SnapshotSourceFlags;
@@ -58,40 +47,31 @@ export interface SnapshotOptions {
 }
 
 /**
- * Provides the named snapshot as a plain local file. A snapshot in any other form is unpacked into a private folder,
- * which is deleted on disposal. The decryption key never leaves this machine.
+ * Provides the named snapshot, or the best one in a folder, archive or store, as a plain local file. A snapshot in any
+ * other form is unpacked into a private folder, which is deleted on disposal.
+ * The decryption key never leaves this machine.
  * @param options.refused the verdicts to reject unless the user allows them. Default: `unsigned`.
  * @throws {Failure} `disk-full` before anything is fetched; `snapshot-altered`; the errors of `judge`, unsealing and
  * the store.
  */
 export async function resolveLocalSnapshot(given: string, options: SnapshotOptions): Promise<LocalSnapshot> {
-  const { flags, parts, progress } = options;
-  const refused = refusedBy(options);
-  const { signal, terminal } = parts.context;
-  const identities = options.identities ?? (await loadDecryptionKeys(flags.identity, { terminal, signal }));
-  const place = parseSnapshotLocation(given, flags.store);
-  if (place.kind === 'file') {
-    const input = await resolveSnapshotInput(place.file, parts.context);
-    const verdict = input.kind === 'file' ? await verdictOn(input.file, { parts, progress, refused }) : undefined;
-    return {
-      ...(await openSnapshotInput(input, { identities, progress, terminal, signal, asStored: options.asStored })),
-      verdict,
-    };
-  }
-  if (place.kind === 'node') {
-    progress.wait(`fetching ${given}`);
-    const { writtenAt, ...input } = await openNodeSnapshotStream(place, parts);
-    const verdict = input.manifest && (await checkFileSignature(given, input.manifest, { parts, refused }));
-    const how = { identities, progress, terminal, signal, asStored: options.asStored };
-    return {
-      ...(await unpackSnapshotStream({ ...input, ...how, name: posix.basename(place.path) })),
-      storedAt: writtenAt,
-      verdict,
-    };
-  }
-
-  await using admitted = await findTrustedBackup(place, { ...options, identities });
+  const place = parseSnapshotLocation(given, options.flags.store);
+  if (place.kind === 'node') return await openWith(options, (opening) => openOnNode(place, opening));
+  if (place.kind === 'file' && !(await isOwnStore(place.file)))
+    return await openWith(options, (opening) => openPath(place.file, opening));
+  const stored = place.kind === 'file' ? { place: parseStoreLocation(resolve(place.file)), name: 'latest' } : place;
+  await using admitted = await findTrustedBackup(stored, options);
   return await downloadSnapshot(admitted, options);
+}
+
+async function openWith(
+  options: SnapshotOptions,
+  open: (opening: ConnectedOpening) => Promise<LocalSnapshot>,
+): Promise<LocalSnapshot> {
+  const { signal, terminal } = options.parts.context;
+  const identities = options.identities ?? (await loadDecryptionKeys(options.flags.identity, { terminal, signal }));
+  const refused = refusedBy(options);
+  return await withWarnings(terminal, (warn) => open({ ...options, identities, refused, terminal, signal, warn }));
 }
 
 function refusedBy({ flags, refused = ['unsigned'] }: SnapshotOptions): SignatureVerdictsToReject {
@@ -107,11 +87,17 @@ export interface TrustedBackup extends StoredSnapshot, AsyncDisposable {
   readonly explain: (thrown: unknown) => Promise<unknown>;
 }
 
+/** Another tool's backup in a store. Disposal closes the store. */
+interface ForeignBackup extends AsyncDisposable {
+  readonly identities: DecryptionKeys;
+  readonly download: Download;
+}
+
 /** Finds a backup in its store and checks who signed it, without fetching it. */
 export async function findTrustedBackup(
-  place: { readonly place: StoreLocation; readonly name: string },
+  place: { readonly place: StoreLocation; readonly name: string; readonly entry?: string },
   options: SnapshotOptions,
-): Promise<TrustedBackup> {
+): Promise<TrustedBackup | ForeignBackup> {
   const { flags, parts, progress } = options;
   const { signal, terminal } = parts.context;
   const refused = refusedBy(options);
@@ -121,24 +107,31 @@ export async function findTrustedBackup(
   const stores = undo.use(await connectToStore(await findStore(place.place, parts), parts));
   const trust = await createSignatureChecker(parts);
   progress.wait('looking for the snapshot');
-  const stored = await findStoredSnapshot(stores, place.name, {
-    cluster: () => tryGetClusterIdentity(parts),
-    trust,
-    terminal,
-    signal,
-  });
+  const foreign = (download: Download): ForeignBackup => {
+    const kept = undo.move();
+    return { download, identities, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  };
+  const cluster = () => tryGetClusterIdentity(parts);
+  const stored = await catchFailure(findStoredSnapshot(stores, place.name, { cluster, trust, terminal, signal }));
+  if (stored instanceof Failure) {
+    const latest = stored.reason === 'no-verified-snapshot' ? parseLatestSelector(place.name) : undefined;
+    const download = latest && (await findLatestForeign(stores, latest.beforeMs, { flags, signal }));
+    if (download === undefined) throw stored;
+    return foreign(download);
+  }
   const { name, manifest, links = [] } = stored;
-  const verdict =
-    manifest === undefined ? undefined : enforceSnapshotSignature(name, manifest, { trust, refused, terminal });
-  if (verdict === undefined)
+  if (manifest === undefined) {
     terminal.note(`warning: ${name} has no manifest: nothing shows its origin or whether it was changed`);
+    return foreign((opening) => openForeign(stored, place.entry, opening));
+  }
+  const verdict = enforceSnapshotSignature(name, manifest, { trust, refused, terminal });
   // Prompt before fetching, because the store's connection would time out while the user looks for the key.
-  if (typeof identities === 'function' && (manifest?.stored?.encryptTo ?? []).length > 0) await identities();
+  if (typeof identities === 'function' && (manifest.stored?.encryptTo ?? []).length > 0) await identities();
   for (const link of links)
     if (link.name !== name) enforceSignatureVerdict(link.name, trust.of(link.manifest), trust.isKnown ? refused : []);
   const explain = async (thrown: unknown) => {
     const failure = chainReadFailure(name, thrown);
-    if (!(failure instanceof UnreadableChainFileFailure) || manifest === undefined) return failure;
+    if (!(failure instanceof UnreadableChainFileFailure)) return failure;
     return await withFallbackBackupHint(failure, { stores, wanted: manifest, trust, signal });
   };
   const kept = undo.move();
@@ -154,14 +147,14 @@ export async function findTrustedBackup(
 
 /** Fetches a backup to this machine, and unpacks it. */
 export async function downloadSnapshot(
-  stored: TrustedBackup,
-  { parts, progress }: SnapshotOptions,
+  stored: TrustedBackup | ForeignBackup,
+  options: SnapshotOptions,
 ): Promise<LocalSnapshot> {
+  if ('download' in stored) return await openWith({ ...options, identities: stored.identities }, stored.download);
   const { store, name, manifest, verdict, identities } = stored;
+  const { parts, progress } = options;
   const { signal, terminal } = parts.context;
-  progress.state(
-    `fetching ${name} from ${store.url}${store.via === undefined ? '' : ` through the agent of ${store.via}`}`,
-  );
+  progress.state(fetchingText(stored));
   try {
     if (stored.links !== undefined && manifest !== undefined) {
       return { ...(await joinedOf(stored.links, { manifest, title: name, identities, progress, signal })), verdict };
@@ -182,26 +175,15 @@ export async function toPlainSnapshotFile(
   file: string,
   options: {
     readonly identity?: readonly string[] | undefined;
+    /** Asked which cluster is meant, if a folder has backups of several. */
+    readonly parts?: StoreContext;
     readonly progress: Progress;
     readonly terminal: Terminal;
     readonly signal: AbortSignal;
   },
 ): Promise<LocalSnapshot> {
   const identities = await loadDecryptionKeys(options.identity, options);
-  return await openSnapshotInput(await resolveSnapshotInput(file, options), { ...options, identities });
-}
-
-async function verdictOn(
-  file: string,
-  {
-    parts,
-    progress,
-    refused,
-  }: { readonly parts: StoreContext; readonly progress: Progress; readonly refused: SignatureVerdictsToReject },
-): Promise<LocalSnapshot['verdict']> {
-  const beside = await readManifest(file);
-  if (beside?.signature !== undefined) progress.wait('checking the signature');
-  return beside === undefined ? undefined : await checkFileSignature(file, beside, { parts, refused });
+  return await withWarnings(options.terminal, (warn) => openPath(file, { ...options, flags: {}, identities, warn }));
 }
 
 /** Builds a full snapshot from an increment's chain. */

@@ -3,6 +3,7 @@ import { once } from '../../core/once.ts';
 import type { CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import { parseSnapshotLocation } from '../stores/place.ts';
+import { isOwnStore } from './choose/from-path.ts';
 import type { SnapshotFlags } from './flags.ts';
 import { resolveLocalSnapshot, toPlainSnapshotFile } from './local-snapshot.ts';
 
@@ -27,11 +28,12 @@ export async function openSnapshot({
   const { terminal, signal } = context;
   await using undo = new AsyncDisposableStack();
   using progress = new Progress(terminal, `reading ${file}`);
-  const isFile = parseSnapshotLocation(file, flags.store).kind === 'file';
+  const isFile = parseSnapshotLocation(file, flags.store).kind === 'file' && !(await isOwnStore(file));
+  const parts = { flags, context, open: once(open) };
   const plain = undo.use(
     isFile
-      ? await toPlainSnapshotFile(file, { identity: flags.identity, progress, terminal, signal })
-      : await resolveLocalSnapshot(file, { flags, parts: { flags, context, open: once(open) }, progress }),
+      ? await toPlainSnapshotFile(file, { identity: flags.identity, parts, progress, terminal, signal })
+      : await resolveLocalSnapshot(file, { flags, parts, progress }),
   );
   const source = undo.use(await openFile(plain.file));
   const opened = undo.move();

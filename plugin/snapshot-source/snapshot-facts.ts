@@ -41,7 +41,7 @@ async function refuseFolder(file: string): Promise<void> {
   if (found?.isDirectory() !== true) return;
   throw wrongUsageFailure({
     reason: 'bad-file-name',
-    what: `${file} is a directory, not a snapshot`,
-    next: quotedCommand`name a file in that directory; or if it is a store, choose its newest snapshot with the arguments latest --store ${file}`,
+    what: `${file} is a directory without an etcd snapshot`,
+    next: quotedCommand`check the path: ls -lR ${file}`,
   });
 }

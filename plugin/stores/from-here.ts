@@ -20,6 +20,10 @@ export class DirectStore implements StoreConnection {
       yield { ...entry, modifiedAt: entry.modifiedAt?.toISOString() } as CatalogEntry;
   }
 
+  async *subfolders(signal: AbortSignal): AsyncGenerator<StoreConnection, void, undefined> {
+    for await (const folder of this.files.subfolders?.(signal) ?? []) yield new DirectStore(folder);
+  }
+
   async isThere(signal: AbortSignal): Promise<boolean> {
     return (await this.files.isThere?.(signal)) ?? true;
   }

@@ -1,6 +1,7 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
 import { isAbsolute, sep } from 'node:path';
 import { wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { splitEntry } from '../../core/unpack/entry-name.ts';
 import { parseDuration } from '../report/time-flag.ts';
 
 /** A store, given by name or URL. `only` means that none was given, so exactly one must be defined. */
@@ -20,7 +21,7 @@ export interface NodeLocation {
 export type SnapshotLocation =
   | { readonly kind: 'file'; readonly file: string }
   | NodeLocation
-  | { readonly kind: 'stored'; readonly place: StoreLocation; readonly name: string };
+  | { readonly kind: 'stored'; readonly place: StoreLocation; readonly name: string; readonly entry?: string };
 
 /**
  * Store names follow the rules for node and namespace names, because they appear in file names, metrics and messages.
@@ -72,6 +73,11 @@ export function validateStoreName(given: string): string {
  * @throws {Failure} `bad-snapshot-name`, exit code 2.
  */
 export function parseSnapshotLocation(given: string, store: string | undefined): SnapshotLocation {
+  const { file, entry } = splitEntry(given);
+  if (entry !== undefined) {
+    const archive = parseSnapshotLocation(file, store);
+    if (archive.kind === 'stored') return { ...archive, entry };
+  }
   if (store !== undefined) {
     if (hasPathSeparator(given)) throw badSnapshot(given, '--store needs a snapshot name, or latest');
     return { kind: 'stored', place: parseStoreLocation(store), name: checkedName(given) };

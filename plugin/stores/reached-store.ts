@@ -41,6 +41,8 @@ export interface StoreConnection extends AsyncDisposable {
   readonly files: StoreFiles;
   /** Lists the newest first (by time stored or taken). Stopping early avoids reading the rest. */
   list(signal: AbortSignal): AsyncIterable<CatalogEntry>;
+  /** See `Store`. */
+  subfolders?(signal: AbortSignal): AsyncIterable<StoreConnection>;
   /** False for a directory that doesn't exist yet. Call only after `list` has finished. */
   isThere(signal: AbortSignal): Promise<boolean>;
   read(name: string, signal: AbortSignal): AsyncIterable<Buffer>;

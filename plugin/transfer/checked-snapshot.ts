@@ -18,6 +18,8 @@ import { readSnapshotFacts } from '../snapshot-source/snapshot-facts.ts';
 export interface CheckedSnapshot extends AsyncDisposable {
   readonly facts: SnapshotExamination;
   readonly onNode: BackupOnNode | undefined;
+  /** See `LocalSnapshot`. */
+  readonly warnings: readonly string[];
   /** The path of the plain file on this machine. If a node has the backup, the first call fetches it here too. */
   readonly localFile: () => Promise<string>;
 }
@@ -44,7 +46,7 @@ export async function checkSnapshot(given: string, options: Options): Promise<Ch
   const local = once(async () =>
     kept.use(await (stored ? downloadSnapshot(stored, options) : resolveLocalSnapshot(given, options))),
   );
-  const onNode = stored && kept.use(await tryOnNode(stored, options));
+  const onNode = stored && 'manifest' in stored ? kept.use(await tryOnNode(stored, options)) : undefined;
   const examineHere = async () => {
     const plain = await local();
     return await readSnapshotFacts(plain.file, { ...options, ...plain, signal });
@@ -54,6 +56,7 @@ export async function checkSnapshot(given: string, options: Options): Promise<Ch
   return {
     facts,
     onNode,
+    warnings: (onNode === undefined ? (await local()).warnings : undefined) ?? [],
     localFile: async () => (await local()).file,
     [Symbol.asyncDispose]: () => kept.disposeAsync(),
   };

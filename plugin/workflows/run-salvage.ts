@@ -23,7 +23,7 @@ import { salvageReportToJsonOutput, formatSalvageReport } from '../salvage/show-
 import { requireExactSalvage, writeSalvagedSnapshot } from '../salvage/write-salvaged.ts';
 import type { DecryptionKeyFlags } from '../snapshot-source/flags.ts';
 import { resolveLocalSnapshot } from '../snapshot-source/local-snapshot.ts';
-import { PrivateTempDirectory } from '../snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { runRestore } from './restore/run-restore.ts';
 
 export interface SalvageFlags extends PlanFlags, DecryptionKeyFlags {

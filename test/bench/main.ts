@@ -18,7 +18,7 @@ const help = `hack/bench: measures the programs in dist/, and replaces those par
   --quick            one round of what takes minutes, and two of what takes seconds
   --megabytes N      the size of the databases (default 1000, or 100 with --small)
   --out FILE         write there instead of test/bench/RESULTS.md
-  --directory DIR    where databases go; scale needs 40 GB (default ${tmpdir()})
+  --directory DIR    where databases go; scale needs 40 GB, choose 20 GB (default ${tmpdir()})
   --kubectl PATH     the kubectl for the parts without the lab (default: the one on PATH)
 
 everyday, idle, save, rejoin, restore, remote, recover and rebuild need a fresh lab: hack/lab up 3

@@ -1,6 +1,7 @@
 /** The parts of the benchmark. Those that need the same cluster share it, because filling one takes minutes. */
 import { measureBackup } from './backup.ts';
 import type { Bench } from './bench.ts';
+import { measureChoice } from './choose.ts';
 import { measureDay } from './day.ts';
 import { measureDeleteFlood } from './delete-flood.ts';
 import { measureEveryday } from './everyday.ts';
@@ -22,7 +23,7 @@ import { measureSnapshotRead } from './snapshot-read.ts';
 
 /** In the order of the page. */
 export const parts: readonly string[] =
-  'restore remote recover rejoin rebuild backup save day history scale read del everyday idle'.split(' ');
+  'restore remote recover rejoin rebuild backup save day history scale read choose del everyday idle'.split(' ');
 
 /** @param open creates an empty working directory, which is deleted on disposal. */
 export async function measureParts(
@@ -64,6 +65,11 @@ export async function measureParts(
     });
     await measure('backup', measureBackup, local);
     await measure('read', measureSnapshotRead, local);
+  }
+  if (wants('choose')) {
+    await using bench = await open();
+    await using local = await openLocalBench(bench);
+    await measure('choose', measureChoice, local);
   }
   if (wants('history')) {
     await using bench = await open();

@@ -4,9 +4,10 @@ import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimes
 import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { ReportedFinding } from '../../plugin/diagnosis/finding.ts';
+import { History } from '../core/survey/histories.ts';
 import { keyOf, prefix, Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { done } from '../local/expect-code.ts';
+import { done, expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { startSshNode } from '../local/ssh-node.ts';
@@ -67,13 +68,27 @@ test(
     await cluster.loseData('n1');
     const { evidence, commands, remedies = [] } = findingIn(await scene.plugin('doctor', '-o', 'json')) ?? {};
     expect(evidence).toEqual([
-      expect.stringMatching(/etcd-copied-tonight\.db: .* verified, revision 12$/),
-      expect.stringMatching(/night 2\.db: written 9h ago, .* damaged: it is truncated/),
-      expect.stringMatching(/night 1\.db\.gz: written 30h ago, .* verified, revision 42$/),
+      expect.stringMatching(/night 1\.db\.gz: file written 30h ago, .*, verified, revision 42$/),
+      expect.stringMatching(/etcd-copied-tonight\.db: .* not verified, revision 12$/),
+      expect.stringMatching(/night 2\.db: file written 9h ago, .* damaged: it is truncated/),
     ]);
     expect(commands).toEqual([`kubectl etcd restore 'node://n1${onNode('var/backups/etcd/night 1.db.gz')}'`]);
     done(await scene.plugin(...(remedies[0]?.args ?? []), ...vouched, ...consent));
     expect(await keys()).toBe(40);
+  },
+  caseMs,
+);
+
+test(
+  'restore chooses in a folder on a node, and needs consent for a snapshot of events',
+  async () => {
+    const planned = done(await scene.plugin('restore', `node://n1${onNode('var/backups')}`, '--dry-run', '-o', 'json'));
+    expect(planned.stderr).toMatch(/Using node:.*night 1\.db\.gz/);
+    expect(JSON.parse(planned.stdout)).toHaveProperty('warnings.0', expect.stringMatching(/night 2\.db.* truncated/));
+    const events = join(work, 'events.db');
+    writeFileSync(events, History.empty().objects(5, 'events').snapshot());
+    expect(expectCode(await scene.plugin('restore', events, ...consent), 5).stderr).toContain('--allow-non-kubernetes');
+    done(await scene.plugin('restore', events, '--allow-non-kubernetes', '--dry-run'));
   },
   caseMs,
 );
@@ -107,7 +122,7 @@ testAll(
 );
 
 testAll(
-  '--fix restores a data directory that was renamed by hand, unless any user can write to it or it may be abandoned',
+  '--fix restores a data directory that was renamed by hand, unless any user can write to it',
   async () => {
     await scene.write(5);
     await scene.powerCut();
@@ -119,9 +134,8 @@ testAll(
       remedies: [],
     });
     chmodSync(onNode('data.bak'), 0o700);
+    // The directory has this backup's last write, so the later date is only that of a copy.
     leave('var/backups/etcd/later.db', readFileSync(onNode('var/backups/etcd/night 3.db')), 0);
-    expect(findingIn(await scene.plugin('doctor', '-o', 'json'))).toMatchObject({ remedies: [] });
-    rmSync(onNode('var/backups/etcd/later.db'));
     await scene.plugin('doctor', '--fix', '--allow-data-loss', ...consent);
     expect(await keys()).toBe(55);
   },

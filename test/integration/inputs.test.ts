@@ -53,7 +53,7 @@ afterAll(async () => {
 });
 
 describe('snapshots', () => {
-  testEach(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift'], ['s.tar.bz2', 'openshift'])(
+  testEach(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift', 'two'], ['s.tar.bz2', 'openshift'])(
     'snapshot verify accepts the input "%s"',
     async (given) => {
       const { stdout, stderr } = done(await plugin('snapshot', 'verify', given));
@@ -115,12 +115,9 @@ describe('snapshots', () => {
   });
 
   testRows({
-    usual: [
-      ['a directory with two snapshots', 'two', 5, 'two/snapshot_1.db, two/snapshot_2.db'],
-      ['a truncated xz file', 'cut.db.xz', 1, 'cut off'],
-    ],
+    usual: [['a truncated xz file', 'cut.db.xz', 1, 'cut off']],
     others: [
-      ['an empty directory', 'empty', 1, 'without member/snap/db'],
+      ['an empty directory', 'empty', 1, 'without an etcd database'],
       ['empty standard input', '-', 1, 'it is empty'],
     ],
   })('refuses %s and says why', async (_, given, code, words) => {

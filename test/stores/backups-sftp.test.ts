@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { History, uids } from '../core/survey/histories.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
@@ -67,3 +68,14 @@ testAll(
   },
   60_000,
 );
+
+test("latest finds a cron job's newest snapshot in dated folders", async () => {
+  writeFileSync(join(work, '.ssh/id_ed25519'), server.privateKey, { mode: 0o600 });
+  for (const day of [3, 1, 2]) {
+    mkdirSync(join(server.files, `cron/11/${day}`), { recursive: true });
+    writeFileSync(join(server.files, `cron/11/${day}/etcd.db`), History.cluster(uids.ours).objects(day).snapshot());
+  }
+  const { stdout, stderr } = await runPlugin(['snapshot', 'verify', `${server.url('cron')}/latest`], options());
+  expect(stderr).toContain(`Using ${server.url('cron')}/11/3/etcd.db`);
+  expect(stdout).toContain('revision 5');
+}, 60_000);

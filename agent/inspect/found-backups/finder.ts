@@ -2,74 +2,133 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
-import type {
-  BackupVerdict,
-  FoundBackup,
-  FoundBackupsReply,
-  SearchScope,
-} from '../../../core/protocol/found-backups.ts';
+import type { FoundBackupsReply, SearchScope, SurveyedBackup } from '../../../core/protocol/found-backups.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
+import { choosePerCluster, likelyTimeMs } from '../../../core/survey/choose.ts';
+import { findMemberDatabase } from '../../../core/survey/data-directory.ts';
+import { notChosen, type BackupFile } from '../../../core/survey/examine-file.ts';
+import { isCompanionFile } from '../../../core/survey/names.ts';
+import { BackupSurvey } from '../../../core/survey/survey.ts';
+import type { HostFilesystem } from '../../host/fs/root.ts';
+import { openPlainDatabase, scratchIn, toBackupFiles } from './node-files.ts';
 import { backupLocations } from './places.ts';
-import { searchLocationsForBackups, type BackupCandidate } from './search.ts';
-import { candidateDatabasePath, isWritableByOthers, verifyCandidate, type BackupCheckContext } from './verify.ts';
+import { searchLocationsForBackups, type BackupSearchResult } from './search.ts';
 
-export interface FinderDependencies extends Omit<BackupCheckContext, 'signal'> {
-  readonly etcd: { readonly find: () => Promise<{ readonly etcd: Pick<EtcdSetup, 'host' | 'source' | 'dataDir'> }> };
+type Etcd = Pick<EtcdSetup, 'host' | 'source' | 'dataDir'>;
+
+export interface FinderDependencies {
+  readonly root: HostFilesystem;
+  /** Where a compressed file is unpacked. */
+  readonly stateDirectory: string;
+  readonly etcd: { readonly find: () => Promise<{ readonly etcd: Etcd }> };
 }
 
-const verifiedWithinMs = 20_000;
-const mostIntact = 3;
-/** For each kind of failure. Otherwise a job that has been writing broken files for a week would hide the last good one. */
-const mostOthers = 3;
+export interface SearchRequest {
+  /** The clusters whose backups are wanted; empty if unknown. */
+  readonly uids: readonly string[];
+  readonly signal: AbortSignal;
+}
+
+const nodeWithinMs = 20_000;
+/** The user has named the folder, and is waiting for nothing else. */
+const folderWithinMs = 600_000;
+/** The share of the time for identifying files. The rest is for verifying. */
+const examiningShare = 0.6;
+/** For each kind. Otherwise a job that has been writing broken files for a week would hide the last good one. */
+const mostOfAKind = 20;
 
 /** Finds the backups that people have left on this node. Changes nothing. */
 export class BackupFinder {
   readonly #parts: FinderDependencies;
   readonly #queue = new SerialQueue();
-  /** From the last search, because `doctor --fix` asks several times. */
-  #verdicts = new Map<string, BackupVerdict | undefined>();
+  /** The last complete survey, because `doctor --fix` asks several times. */
+  #last: { readonly files: string; readonly backups: readonly SurveyedBackup[] } | undefined;
 
   constructor(parts: FinderDependencies) {
     this.#parts = parts;
   }
 
-  /** Verifies the candidates, newest first, until a few are intact. Takes at most 25 s. */
-  find(scope: SearchScope, signal: AbortSignal): Promise<FoundBackupsReply> {
-    return this.#queue.run(() => this.#find(scope, signal));
+  /** Searches the usual places, and verifies the best backup of each cluster. Takes at most 25 s. */
+  find(scope: SearchScope, request: SearchRequest): Promise<FoundBackupsReply> {
+    return this.#queue.run(async () => {
+      const { etcd, ownMember } = await this.#member();
+      const only = scope === 'set-aside' ? { isCandidate: () => false } : {};
+      const found = await searchLocationsForBackups(backupLocations(etcd, scope), {
+        ...this.#parts,
+        ownMember,
+        ...only,
+      });
+      return await this.#reply(found, { etcd, withinMs: nodeWithinMs, ...request });
+    });
   }
 
-  async #find(scope: SearchScope, asked: AbortSignal): Promise<FoundBackupsReply> {
+  /** The same for one folder. Finds nothing in a file or a data directory, where there is nothing to choose. */
+  async findIn(folder: string, request: SearchRequest): Promise<FoundBackupsReply> {
     const { root } = this.#parts;
+    const isFolder = (await stat(await root.here(folder)).catch(() => undefined))?.isDirectory() === true;
+    if (!isFolder || (await findMemberDatabase((path) => root.here(posix.join(folder, path)))) !== undefined)
+      return { backups: [] };
+    const isCandidate = (path: string) => !isCompanionFile(path);
+    const options = { root, ownMember: undefined, isCandidate, withinMs: 30_000 };
+    const found = await searchLocationsForBackups([{ folder, depth: 8 }], options);
+    return await this.#reply(found, { ...(await this.#member()), withinMs: folderWithinMs, ...request });
+  }
+
+  async #member(): Promise<{ readonly etcd: Etcd | undefined; readonly ownMember: string | undefined }> {
     const found = await catchFailure(this.#parts.etcd.find());
     const etcd = found instanceof Failure ? undefined : found.etcd;
-    const ownMember = etcd && (await root.canonical(posix.join(etcd.dataDir, 'member')));
-    const { candidates, stoppedAt } = await searchLocationsForBackups(backupLocations(etcd, scope), {
-      root,
-      ownMember,
-    });
-    const etcdUser = etcd && (await stat(await root.here(etcd.dataDir)).catch(() => undefined))?.uid;
-    const trusted = new Set([0, process.getuid?.() ?? 0, etcdUser ?? 0]);
-    const signal = AbortSignal.any([asked, AbortSignal.timeout(verifiedWithinMs)]);
-    const verdicts = new Map<string, BackupVerdict | undefined>();
-    const backups: FoundBackup[] = [];
-    const count = (state: BackupVerdict['state']) => backups.filter(({ verdict }) => verdict.state === state).length;
-    for (const candidate of candidates) {
-      if (count('intact') === mostIntact) break;
-      if (scope === 'set-aside' && candidate.kind === 'file') continue;
-      const verdict = await this.#verdictOn(candidate, verdicts, signal);
-      if (verdict === undefined || (verdict.state !== 'intact' && count(verdict.state) === mostOthers)) continue;
-      const isOpen = await isWritableByOthers(candidateDatabasePath(candidate), trusted, root);
-      backups.push({ ...candidate, verdict, isOpenToOthers: isOpen });
-    }
-    this.#verdicts = verdicts;
-    return { backups, ...omitUndefined({ stoppedAt }) };
+    return { etcd, ownMember: etcd && (await this.#parts.root.canonical(posix.join(etcd.dataDir, 'member'))) };
   }
 
-  async #verdictOn(candidate: BackupCandidate, verdicts: Map<string, BackupVerdict | undefined>, signal: AbortSignal) {
-    const key = JSON.stringify(candidate);
-    const verdict = this.#verdicts.get(key) ?? (await verifyCandidate(candidate, { ...this.#parts, signal }));
-    if (verdict?.state !== 'unverified') verdicts.set(key, verdict);
-    return verdict;
+  async #reply(
+    { candidates, stoppedAt }: BackupSearchResult,
+    { etcd, withinMs, ...request }: SearchRequest & { readonly etcd: Etcd | undefined; readonly withinMs: number },
+  ): Promise<FoundBackupsReply> {
+    const { root } = this.#parts;
+    const etcdUser = etcd && (await stat(await root.here(etcd.dataDir)).catch(() => undefined))?.uid;
+    const files = await toBackupFiles(candidates, new Set([0, process.getuid?.() ?? 0, etcdUser ?? 0]), root);
+    const all = await this.#survey(files, withinMs, request);
+    const backups = mostRelevant(all);
+    return { backups, notListed: all.length - backups.length, ...omitUndefined({ stoppedAt }) };
   }
+
+  async #survey(
+    files: readonly BackupFile[],
+    withinMs: number,
+    { uids, signal: asked }: SearchRequest,
+  ): Promise<readonly SurveyedBackup[]> {
+    const key = JSON.stringify(files);
+    if (this.#last?.files === key) return this.#last.backups;
+    const timeIsUp = AbortSignal.timeout(withinMs);
+    const signal = AbortSignal.any([asked, timeIsUp]);
+    const parts = { ...this.#parts, openScratch: scratchIn(this.#parts.stateDirectory), signal };
+    const stopExamining = AbortSignal.timeout(withinMs * examiningShare);
+    const survey = await BackupSurvey.of(files, { ...parts, identities: [], stopExamining });
+    // The plugin decides between clusters, once it has heard from all nodes.
+    await survey.settle({
+      choose: (backups) => Promise.resolve(choosePerCluster(backups)),
+      wantedUids: () => uids,
+      open: async (backup) => ({ source: await openPlainDatabase(backup, parts) }),
+    });
+    const { backups } = survey;
+    const isComplete = backups.every(({ verdict }) => verdict.state !== 'unverified' || verdict.why === notChosen);
+    if (isComplete && !asked.aborted && !timeIsUp.aborted) this.#last = { files: key, backups };
+    return backups;
+  }
+}
+
+/** Newest first. Keeps what the plugin needs to reach the same choice. */
+function mostRelevant(backups: readonly SurveyedBackup[]): SurveyedBackup[] {
+  const decisive = new Set(
+    choosePerCluster(backups).flatMap(({ dependsOn, abandoned }) => [...dependsOn, ...abandoned.slice(0, 1)]),
+  );
+  const kindOf = (backup: SurveyedBackup) => {
+    if (decisive.has(backup) || backup.verdict.state === 'intact') return 'decisive';
+    if (backup.kind === 'data-directory') return backup.kind;
+    return backup.verdict.state === 'damaged' ? 'damaged' : backup.identity === undefined ? 'unknown' : 'older';
+  };
+  const sorted = backups.toSorted((one, other) => likelyTimeMs(other) - likelyTimeMs(one));
+  const kept = new Set([...Map.groupBy(sorted, kindOf).values()].flatMap((group) => group.slice(0, mostOfAKind)));
+  return sorted.filter((backup) => kept.has(backup));
 }

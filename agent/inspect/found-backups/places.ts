@@ -2,6 +2,7 @@
 import { posix } from 'node:path';
 import type { SearchScope } from '../../../core/protocol/found-backups.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
+import { isCompanionFile } from '../../../core/survey/names.ts';
 
 export interface SearchLocation {
   /** A host path. */
@@ -41,9 +42,9 @@ export function backupLocations(
   // In local mode, the member's folder stands for the node's disk.
   const top = etcd?.host === 'process' ? posix.dirname(etcd.source) : '/';
   const usual: SearchLocation[] = [
-    ...backupFolders.map((folder) => ({ folder, depth: 3 })),
-    ...generalFolders.map((folder) => ({ folder, depth: 4, only: isAboutBackups })),
-    ...sharedFolders.map((folder) => ({ folder, depth: 5, only: isAboutBackups, isOfOwners: true })),
+    ...backupFolders.map((folder) => ({ folder, depth: 6 })),
+    ...generalFolders.map((folder) => ({ folder, depth: 6, only: isAboutBackups })),
+    ...sharedFolders.map((folder) => ({ folder, depth: 7, only: isAboutBackups, isOfOwners: true })),
   ];
   return [...beside, ...usual.map((place) => ({ ...place, folder: posix.join(top, place.folder) }))];
 }
@@ -63,9 +64,8 @@ export function isAgentOwnedFolder(name: string): boolean {
   return name.includes('kubectl-etcd') && !/backup/i.test(name);
 }
 
-/** Leaves out unfinished files, manifests and recovery bundles, and what Debian keeps in /var/backups. */
+/** Leaves out manifests and recovery bundles, and what Debian keeps in /var/backups. */
 export function mayBeSnapshot(path: string): boolean {
-  const name = posix.basename(path);
-  if (/\.(part|tmp|json|log|wal|snap|sh|ya?ml|crt|key|pem|conf)$|^db\.tmp|\.pki\./.test(name)) return false;
-  return /etcd|snapshot/i.test(path) || /back-?up|snap|\.db\b|^db\b/i.test(name);
+  if (isCompanionFile(path) || path.includes('/snapd/')) return false;
+  return /etcd|snapshot/i.test(path) || /back-?up|snap|\.db\b|^db\b|^(Full|Incr)-\d/i.test(posix.basename(path));
 }

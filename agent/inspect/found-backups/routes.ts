@@ -7,6 +7,7 @@ import { tarBlockPadding, tarHeaderOf } from '../../../core/files/archive/write-
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import { decode } from '../../../core/protocol/decode.ts';
 import {
+  clusterQueryParam,
   foundBackupsPath,
   pathQueryParam,
   scopeQueryParam,
@@ -15,6 +16,7 @@ import {
 import { absolutePath as hostPath } from '../../../core/protocol/values.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { manifestPath } from '../../../core/snapshot/manifest.ts';
+import { describeDeltasAfter } from '../../../core/survey/names.ts';
 import { sortedSegments } from '../../../core/wal/segments.ts';
 import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
 import type { HostNode } from '../../host/fs/root.ts';
@@ -22,22 +24,33 @@ import type { Routes } from '../../serve/server.ts';
 import { encodeAsBlockStream, readSourceInChunks, readFileInChunks } from '../file-blocks.ts';
 import { BackupFinder, type FinderDependencies } from './finder.ts';
 import type { BackupCandidate } from './search.ts';
-import { candidateDatabasePath } from './verify.ts';
+import { candidateDatabasePath } from './node-files.ts';
 
 export function backupDiscoveryRoutes(parts: FinderDependencies & HostNode): Routes {
   const { root, node } = parts;
   const finder = new BackupFinder(parts);
-  const wanted = (query: URLSearchParams) =>
-    backupAt(decode(hostPath, query.get(pathQueryParam), { what: 'the path', node }), parts);
+  const pathIn = (query: URLSearchParams) => decode(hostPath, query.get(pathQueryParam), { what: 'the path', node });
+  const uidsIn = (query: URLSearchParams) => query.getAll(clusterQueryParam).filter((uid) => uid !== '');
+  const wanted = (query: URLSearchParams) => backupAt(pathIn(query), parts);
   return {
     [foundBackupsPath.search]: async ({ query, signal }) => ({
-      json: await finder.find(query.get(scopeQueryParam) === 'set-aside' ? 'set-aside' : 'everywhere', signal),
+      json: await finder.find(query.get(scopeQueryParam) === 'set-aside' ? 'set-aside' : 'everywhere', {
+        uids: uidsIn(query),
+        signal,
+      }),
+    }),
+
+    [foundBackupsPath.folder]: async ({ query, signal }) => ({
+      json: await finder.findIn(pathIn(query), { uids: uidsIn(query), signal }),
     }),
 
     [foundBackupsPath.describe]: async ({ query }) => {
       const { kind, path, sizeBytes, modifiedAt } = await wanted(query);
       const manifest = kind === 'file' ? await root.readTextIfThere(manifestPath(path)) : undefined;
-      const json: BackupDescription = { sizeBytes, modifiedAt, ...omitUndefined({ manifest }) };
+      const name = posix.basename(path);
+      const beside = await root.namesIn(posix.dirname(path)).catch(() => undefined);
+      const notApplied = describeDeltasAfter(name, beside ?? []);
+      const json: BackupDescription = { sizeBytes, modifiedAt, ...omitUndefined({ manifest, notApplied }) };
       return { json };
     },
 
@@ -72,7 +85,7 @@ async function backupAt(given: string, { root, node }: HostNode): Promise<Backup
   throw new Failure({
     reason: 'snapshot-not-found',
     what: `cannot read ${given}`,
-    why: 'there is no such file, and no data directory',
+    why: 'there is no such file, and no folder with a backup',
     node,
     next: `on ${node}: ${quotedCommand`ls -l ${posix.dirname(given)}`}`,
   });

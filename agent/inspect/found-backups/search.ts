@@ -2,11 +2,11 @@
 import { lstat, opendir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { FoundBackup } from '../../../core/protocol/found-backups.ts';
+import type { SurveyedBackup } from '../../../core/protocol/found-backups.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
 import { isAgentOwnedFolder, mayBeSnapshot, type SearchLocation } from './places.ts';
 
-export type BackupCandidate = Pick<FoundBackup, 'kind' | 'path' | 'sizeBytes' | 'modifiedAt'>;
+export type BackupCandidate = Pick<SurveyedBackup, 'kind' | 'path' | 'sizeBytes' | 'modifiedAt'>;
 
 export interface BackupSearchResult {
   /** Newest first. */
@@ -19,13 +19,13 @@ export interface SearchOptions {
   /** The folder with the member's own data, which is not a backup. */
   readonly ownMember: string | undefined;
   readonly withinMs?: number;
+  /** Which files to consider. Default: those with a likely name. */
+  readonly isCandidate?: (path: string) => boolean;
 }
 
 /** For each place, so that one huge folder doesn't hide the others. An hourly job makes 9,000 files in a year. */
 const mostEntries = 30_000;
-const mostCandidates = 200;
-/** Even an empty database is larger than this when compressed. */
-const leastBytes = 100;
+const mostCandidates = 2_000;
 
 /**
  * Folders whose search has not returned. A call on a dead network mount blocks one of Node's four file threads for
@@ -50,7 +50,7 @@ export async function searchLocationsForBackups(
     void searched.then(() => hanging.delete(place.folder));
     return walk.result(walk.folder);
   }
-  return walk.result(walk.tooLarge);
+  return walk.result(undefined);
 }
 
 class Walk {
@@ -67,7 +67,8 @@ class Walk {
   }
 
   result(stoppedAt: string | undefined): BackupSearchResult {
-    return { candidates: this.#newest(), stoppedAt };
+    const candidates = this.#newest();
+    return { candidates, stoppedAt: stoppedAt ?? this.tooLarge };
   }
 
   /** Searches breadth first. Never rejects. */
@@ -86,7 +87,7 @@ class Walk {
 
   /** @returns the subfolders to search next. */
   async #read(place: SearchLocation, budget: { entries: number }): Promise<SearchLocation[]> {
-    const { root, ownMember } = this.#options;
+    const { root, ownMember, isCandidate = mayBeSnapshot } = this.#options;
     const folder = await root.canonical(place.folder);
     if (folder === ownMember) return [];
     if (await this.#note('data-directory', folder, posix.join(folder, 'snap/db'))) return [];
@@ -94,7 +95,7 @@ class Walk {
     for await (const entry of await opendir(await root.here(folder))) {
       if (this.#signal.aborted || --budget.entries <= 0) break;
       const path = posix.join(folder, entry.name);
-      if (!entry.isDirectory() && mayBeSnapshot(path) && (await this.#note('file', path, path))) continue;
+      if (!entry.isDirectory() && isCandidate(path) && (await this.#note('file', path, path))) continue;
       if (!entry.isFile() && place.depth > 0 && !isAgentOwnedFolder(entry.name)) next.push(...below(place, path));
     }
     return next;
@@ -108,8 +109,7 @@ class Walk {
       if (!found.isFile()) return false;
       const path = await root.canonical(given);
       const isOwn = ownMember !== undefined && path === join(ownMember, 'snap/db');
-      if (found.size >= leastBytes && !isOwn)
-        this.#found.set(path, { kind, path, sizeBytes: found.size, modifiedAt: found.mtime.toISOString() });
+      if (!isOwn) this.#found.set(path, { kind, path, sizeBytes: found.size, modifiedAt: found.mtime.toISOString() });
     } catch {
       return false;
     }
@@ -118,9 +118,12 @@ class Walk {
   }
 
   #newest(): BackupCandidate[] {
-    return [...this.#found.values()]
-      .sort((one, other) => Date.parse(other.modifiedAt) - Date.parse(one.modifiedAt))
-      .slice(0, mostCandidates);
+    const all = [...this.#found.values()].sort(
+      (one, other) => Date.parse(other.modifiedAt) - Date.parse(one.modifiedAt),
+    );
+    const dropped = all[mostCandidates];
+    if (dropped !== undefined) this.tooLarge ??= posix.dirname(dropped.path);
+    return all.slice(0, mostCandidates);
   }
 }
 

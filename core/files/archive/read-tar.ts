@@ -10,6 +10,7 @@ export interface TarEntry {
   readonly sizeBytes: number;
   /** The permission bits. */
   readonly mode: number;
+  readonly modifiedAt?: Date | undefined;
   /** The entry's content. Read it before requesting the next entry; unread bytes are skipped. */
   readonly bytes: AsyncIterable<Buffer>;
 }
@@ -29,11 +30,15 @@ export async function* readTar(archive: AsyncIterable<Buffer>): AsyncGenerator<T
   const fail = (thrown: unknown) => {
     state.failure ??= thrown instanceof Error ? thrown : new Error(String(thrown));
     state.over = true;
-    current?.destroy(state.failure);
+    // The entries before the damage stay readable.
+    const last = arrived.at(-1) ?? current;
+    if (last !== undefined && last.blockRemain > 0) last.destroy(state.failure);
     wake();
   };
   let current: ReadEntry | undefined;
   parser.on('entry', (entry: ReadEntry) => {
+    // The loop below throws the error, even if nobody is reading this entry.
+    entry.on('error', () => undefined);
     arrived.push(entry);
     wake();
   });
@@ -49,7 +54,7 @@ export async function* readTar(archive: AsyncIterable<Buffer>): AsyncGenerator<T
       current = arrived.shift();
       if (current !== undefined) {
         if (++entries > maxArchiveEntries) throw archiveDamagedFailure(`it has more than ${maxArchiveEntries} entries`);
-        yield entryOf(current);
+        yield entryOf(current, state);
         // Skip any unread content.
         if (!current.emittedEnd) current.resume();
         current = undefined;
@@ -80,19 +85,25 @@ async function feed(parser: Parser, archive: AsyncIterable<Buffer>, signal: Abor
   parser.end();
 }
 
-function entryOf(entry: ReadEntry): TarEntry {
+function entryOf(entry: ReadEntry, state: { readonly failure?: Error }): TarEntry {
   const kinds: Readonly<Record<string, TarEntry['kind']>> = { File: 'file', OldFile: 'file', Directory: 'folder' };
   return {
     path: entry.path,
     kind: kinds[entry.type] ?? 'other',
     sizeBytes: entry.size,
     mode: (entry.mode ?? 0) & 0o7777,
-    bytes: piecesOf(entry),
+    modifiedAt: entry.mtime,
+    bytes: piecesOf(entry, state),
   };
 }
 
-async function* piecesOf(entry: ReadEntry): AsyncGenerator<Buffer, void, undefined> {
+async function* piecesOf(
+  entry: ReadEntry,
+  state: { readonly failure?: Error },
+): AsyncGenerator<Buffer, void, undefined> {
   for await (const piece of entry) yield piece;
+  // An entry that is destroyed between two reads just ends.
+  if (state.failure !== undefined && entry.destroyed) throw state.failure;
 }
 
 export function archiveDamagedFailure(why: string, cause?: unknown): Failure {

@@ -7,17 +7,29 @@ import { callS3 } from './s3-failure.ts';
 
 /** Lists all pages, skipping objects whose names aren't valid in a store. */
 export async function* listObjects(session: S3Session, signal: AbortSignal): AsyncGenerator<StoredFile> {
+  for await (const { Contents = [] } of listPages(session, signal))
+    for (const { Key = '', Size = 0, LastModified = new Date(0) } of Contents) {
+      const name = Key.slice(session.prefix.length);
+      if (isValidStoredFileName(name)) yield { name, sizeBytes: Size, modifiedAt: LastModified };
+      signal.throwIfAborted();
+    }
+}
+
+export async function* listFolders(session: S3Session, signal: AbortSignal): AsyncGenerator<string> {
+  for await (const { CommonPrefixes = [] } of listPages(session, signal))
+    yield* CommonPrefixes.map(({ Prefix = '' }) => Prefix.slice(session.prefix.length, -1)).filter(
+      isValidStoredFileName,
+    );
+}
+
+async function* listPages(session: S3Session, signal: AbortSignal): AsyncGenerator<ListObjectsV2CommandOutput> {
   const { client, url, bucket, prefix } = session;
   for (let from: { ContinuationToken?: string; StartAfter?: string } = {}, more = true; more;) {
     const asked = { Bucket: bucket, Prefix: prefix, Delimiter: '/', ...from };
     const page = await callS3(session, 'list', signal, () =>
       client.send(new ListObjectsV2Command(asked), { abortSignal: signal }),
     );
-    for (const { Key = '', Size = 0, LastModified = new Date(0) } of page.Contents ?? []) {
-      const name = Key.slice(prefix.length);
-      if (isValidStoredFileName(name)) yield { name, sizeBytes: Size, modifiedAt: LastModified };
-      signal.throwIfAborted();
-    }
+    yield page;
     more = page.IsTruncated === true;
     const last = lastOf(page);
     if (page.NextContinuationToken !== undefined) from = { ContinuationToken: page.NextContinuationToken };

@@ -8,7 +8,7 @@ import { ErrorTrackingSource } from '../watched-source.ts';
 import type { S3Session } from './s3-client.ts';
 import { callS3, parseS3Error, s3Failure } from './s3-failure.ts';
 import { headObject, notFoundFailure } from './s3-head.ts';
-import { listObjects } from './s3-list.ts';
+import { listFolders, listObjects } from './s3-list.ts';
 import { choosePartSizeBytes } from './s3-parts.ts';
 import { readObject } from './s3-read.ts';
 import { uploadWithoutCompleting, type PendingUpload } from './s3-upload.ts';
@@ -34,6 +34,11 @@ export class S3Store implements Store {
 
   list(signal: AbortSignal): AsyncGenerator<StoredFile> {
     return listObjects(this.#session, signal);
+  }
+
+  async *subfolders(signal: AbortSignal): AsyncGenerator<Store> {
+    for await (const name of listFolders(this.#session, signal))
+      yield new S3Store({ ...this.#session, url: `${this.url}/${name}`, prefix: `${this.#key(name)}/` });
   }
 
   async stat(name: string, signal: AbortSignal): Promise<StoredFile> {

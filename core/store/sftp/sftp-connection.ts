@@ -3,6 +3,7 @@ import type { FileEntryWithStats, OpenMode, SFTPWrapper, Stats } from 'ssh2';
 
 export interface SftpFileInfo {
   readonly isFile: boolean;
+  readonly isFolder: boolean;
   readonly sizeBytes: number;
   readonly modifiedAt: Date;
 }
@@ -183,7 +184,12 @@ export function sftpErrorCode(thrown: unknown): number | undefined {
 }
 
 function seen(stats: Pick<Stats, 'mode' | 'size' | 'mtime'>, longName?: string): SftpFileInfo {
-  return { isFile: isRegularFile(stats, longName), sizeBytes: stats.size, modifiedAt: new Date(stats.mtime * 1000) };
+  return {
+    isFile: isRegularFile(stats, longName),
+    isFolder: (stats.mode & typeBits) === 0o040000 || longName?.startsWith('d') === true,
+    sizeBytes: stats.size,
+    modifiedAt: new Date(stats.mtime * 1000),
+  };
 }
 
 const typeBits = 0o170000;

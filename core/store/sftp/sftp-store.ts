@@ -15,9 +15,12 @@ export class SftpStore implements Store {
   readonly locality = 'shared';
   readonly #server: SftpServer;
   readonly #directory: string;
+  /** The store whose connection a subfolder uses. */
+  readonly #parent: SftpStore | undefined;
   #connection: Promise<SftpConnection> | undefined;
 
-  constructor(server: SftpServer) {
+  constructor(server: SftpServer, parent?: SftpStore) {
+    this.#parent = parent;
     this.#server = server;
     this.url = server.place.url;
     this.#directory = server.place.path;
@@ -27,6 +30,14 @@ export class SftpStore implements Store {
     for await (const { name, isFile, sizeBytes, modifiedAt } of this.#entries(signal))
       if (isFile && isValidStoredFileName(name)) yield { name, sizeBytes, modifiedAt };
     signal.throwIfAborted();
+  }
+
+  async *subfolders(signal: AbortSignal): AsyncGenerator<Store> {
+    for await (const { name, isFolder } of this.#entries(signal)) {
+      if (!isFolder || !isValidStoredFileName(name)) continue;
+      const place = { ...this.#server.place, url: `${this.url}/${name}`, path: this.#path(name) };
+      yield new SftpStore({ ...this.#server, place }, this);
+    }
   }
 
   async isThere(signal: AbortSignal): Promise<boolean> {
@@ -134,6 +145,7 @@ export class SftpStore implements Store {
 
   async #connect(signal: AbortSignal): Promise<SftpConnection> {
     signal.throwIfAborted();
+    if (this.#parent !== undefined) return await this.#parent.#connect(signal);
     // The pending connection is shared, so an abort ends only our wait for it.
     const known = await raceAbort(this.#connection?.catch(() => undefined) ?? Promise.resolve(undefined), signal);
     if (known?.open === true) return known;

@@ -76,7 +76,7 @@ export async function runSnapshotImport(
     );
   if (facts.manifest !== undefined && kept === undefined)
     terminal.note(`The manifest of ${local.title} was replaced, because this installation had not signed it`);
-  if (local.isUndated === true)
+  if (local.isUndated === true && facts.takenAt === undefined)
     terminal.note(
       `warning: ${local.title} does not say when it was taken. It counts as taken now, so "latest" means this snapshot`,
     );
@@ -109,11 +109,11 @@ export function reusableManifestFields(
 }
 
 /**
- * When the snapshot was taken: the time in its file name, or else the earlier of its mtime and its manifest's time.
- * Using the earlier one keeps a freshly copied file from looking like the newest snapshot, and an attacker gains
- * nothing by backdating.
+ * When the snapshot was taken: the time in its file name, or else the earlier of its mtime and the time in its
+ * manifest or leases. Using the earlier one keeps a freshly copied file from looking like the newest snapshot, and an
+ * attacker gains nothing by backdating.
  */
-function takenAt({ file, manifest }: SnapshotFacts, writtenAt: Date): Date {
-  const claimed = manifest === undefined ? writtenAt : new Date(manifest.time);
+function takenAt({ file, manifest, takenAt: byLeases }: SnapshotFacts, writtenAt: Date): Date {
+  const claimed = new Date(manifest?.time ?? byLeases ?? writtenAt);
   return parseBackupFileName(file)?.time ?? (claimed < writtenAt ? claimed : writtenAt);
 }

@@ -10,7 +10,7 @@ import { formatNames, formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
-import { PrivateTempDirectory } from '../../snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { StoreLocation } from '../../stores/place.ts';
 import { findStore, openStoreDirectly, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
 import { resolveBackupEncodingOptions, type BackupEncodingSpec } from '../seal-flags.ts';

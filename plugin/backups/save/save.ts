@@ -25,7 +25,7 @@ import {
 } from '../../../core/snapshot/taken.ts';
 import { openBulkTransferSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { Progress } from '../../report/progress.ts';
-import { createPartFile } from '../../snapshot-source/create-part-file.ts';
+import { createPartFile } from '../../snapshot-files/create-part-file.ts';
 
 export interface SaveOptions {
   readonly reach: ClusterConnection;

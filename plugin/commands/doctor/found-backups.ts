@@ -1,5 +1,6 @@
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import {
+  clusterQueryParam,
   foundBackupsPath,
   foundBackupsReply,
   scopeQueryParam,
@@ -26,7 +27,9 @@ export async function addNodeBackupsToInspection(
   }: { readonly reach: ClusterConnection; readonly scope: SearchScope; readonly signal: AbortSignal },
 ): Promise<Inspection> {
   const names = reachableNodes(inspection).map(({ name }) => name);
-  const target = `${foundBackupsPath.search}?${scopeQueryParam}=${scope}`;
+  const { uid } = inspection.cluster;
+  const query = new URLSearchParams({ [scopeQueryParam]: scope, [clusterQueryParam]: uid ?? '' });
+  const target = `${foundBackupsPath.search}?${query.toString()}`;
   const request = { target, schema: foundBackupsReply, withinMs: answersWithinMs };
   const answers = await Promise.all(
     names.map(async (node) => {
@@ -36,9 +39,11 @@ export async function addNodeBackupsToInspection(
   );
   signal.throwIfAborted();
   const nodes = answers.flat();
-  const { uid } = inspection.cluster;
   const needsMarks = uid === undefined && nodes.some(({ backups }) => backups.length > 0);
   const marks = needsMarks ? await fetchClusterIdentifiers(reach, names, signal) : [];
   const clusterUids = uid === undefined ? marks.flatMap((each) => each.uid ?? []) : [uid];
-  return { ...inspection, foundBackups: { nodes, clusterUids } };
+  return {
+    ...inspection,
+    foundBackups: { nodes, clusterUids, authorities: marks.flatMap((each) => each.authorities) },
+  };
 }

@@ -12,7 +12,7 @@ import { openDecodedChainFile } from '../../../core/unpack/join-links.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
-import { PrivateTempDirectory } from '../../snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSignatureVerdict, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import type { StoreConnection, StoreReader } from '../../stores/reach-store.ts';

@@ -19,7 +19,7 @@ import type { CommandInput } from '../../connect/context.ts';
 import { openMemberSession } from '../../inspect/choose-member.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
-import { PrivateTempDirectory } from '../../snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import { isHistorySufficient, gaplessHistoryStartRevision, type MissingHistory } from './need.ts';
 import { RemoteBackupSearch } from './node-search.ts';
 import { createBackupSearch } from './search-backups.ts';

@@ -1,14 +1,21 @@
-import { statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { wrongUsageFailure } from '../../../core/failure.ts';
-import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
-import { isUrl, storeNamePattern } from '../../stores/place.ts';
+import { bundleSuffix, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
+import { splitEntry } from '../../../core/unpack/entry-name.ts';
+import { isUrl, parseLatestSelector, storeNamePattern } from '../../stores/place.ts';
+
+/** A URL doesn't show whether it ends in a file. k3s, RKE2 and Gardener end their names with a Unix time. */
+const fileEnding = /\.(db|snap|snapshot|backup|bak|gz|zst|xz|bz2|age|zip|tar|tgz)$|-\d{10}$/;
 
 /**
- * Parses `--snapshot`: a snapshot's URL or file, or a store's name, URL or directory, which means its newest snapshot.
+ * Parses `--snapshot`: a snapshot's URL or file, a folder or archive of backups, or a store's name, URL or directory,
+ * which means its newest snapshot.
  */
 export function parseFromFlag(from: string): { readonly given: string; readonly store?: string } {
-  const last = from.slice(from.lastIndexOf('/') + 1);
-  const found = isUrl(from) ? undefined : statSync(from, { throwIfNoEntry: false });
+  const { file } = existsSync(from) ? { file: from } : splitEntry(from);
+  const last = file.slice(file.lastIndexOf('/') + 1);
+  const found = isUrl(from) ? undefined : statSync(file, { throwIfNoEntry: false });
   if (!isUrl(from) && found === undefined && !storeNamePattern.test(from))
     throw wrongUsageFailure({
       reason: 'wrong-usage',
@@ -16,10 +23,21 @@ export function parseFromFlag(from: string): { readonly given: string; readonly 
       next: '--snapshot takes the URL of a store or of a snapshot, or a directory or file of this machine',
     });
   const isSnapshot = isUrl(from)
-    ? last === 'latest' || parseBackupFileName(last) !== undefined
-    : found?.isFile() === true;
+    ? parseLatestSelector(last) !== undefined ||
+      parseBackupFileName(last) !== undefined ||
+      (fileEnding.test(last) && !file.endsWith(`//${last}`))
+    : found !== undefined && !(found.isDirectory() && hasRecoveryBundles(file));
   if (isSnapshot) return { given: from };
-  return { given: 'latest', store: from.replace(/(?<=[^/])\/+$/, '') };
+  return { given: 'latest', store: found === undefined ? from.replace(/(?<=[^/])\/+$/, '') : resolve(from) };
+}
+
+/** If the folder is unreadable, opening it reports why. */
+function hasRecoveryBundles(folder: string): boolean {
+  try {
+    return readdirSync(folder).some((name) => name.endsWith(bundleSuffix));
+  } catch {
+    return false;
+  }
 }
 
 /** Parses `--endpoint`. The port defaults to 6443. */

@@ -3,7 +3,7 @@ import { refusalFailure } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Progress } from '../../report/progress.ts';
-import { unpackSnapshotStream } from '../../snapshot-source/input/unpack.ts';
+import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
 import { toPlainSnapshotFile } from '../../snapshot-source/local-snapshot.ts';
 import type { StoreContext } from '../../stores/reach-store.ts';
 

@@ -1,6 +1,8 @@
+import { openDatabase } from '../../../core/database/open-database.ts';
 import { readStatus, type SnapshotStatus } from '../../../core/database/status.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { readTakenTime } from '../../../core/survey/taken-time.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -18,13 +20,14 @@ export async function runFileStatus(
   const manifest = await readManifest(source.plainFile);
   using progress = new Progress(terminal, `reading ${file}`);
   const status = await readStatus(source, { signal, onProgress: (done, total) => progress.bytes(done, total) });
+  const takenAt = await readTakenTime(await openDatabase(source));
   progress.end();
   signal.throwIfAborted();
   if (format === 'json' || format === 'yaml')
-    terminal.print(formatValue(document(source.name, status, manifest), format));
+    terminal.print(formatValue({ ...document(source.name, status, manifest), takenAt }, format));
   else
     terminal.print(
-      lines(status, manifest)
+      lines(status, manifest, takenAt)
         .map(([label, value]) => `${label.padEnd(21)}${value}\n`)
         .join(''),
     );
@@ -50,7 +53,11 @@ function document(file: string, status: SnapshotStatus, manifest: SnapshotManife
   };
 }
 
-function lines(status: SnapshotStatus, manifest: SnapshotManifest | undefined): [label: string, value: string][] {
+function lines(
+  status: SnapshotStatus,
+  manifest: SnapshotManifest | undefined,
+  takenAt: string | undefined,
+): [label: string, value: string][] {
   const { summary, hash, liveKeys, revisions, totalEntries, freePages, usedPages, encryption, leases } = status;
   const { pageBytes, databaseBytes, alarms, members, removedMembers } = summary;
   const compacted =
@@ -91,7 +98,7 @@ function lines(status: SnapshotStatus, manifest: SnapshotManifest | undefined): 
     const { name, uid, etcdClusterId } = manifest.cluster;
     found.push(['CLUSTER', `${name}${uid === undefined ? '' : `, kube-system ${uid}`}, etcd ${etcdClusterId}`]);
     found.push(['SAVED', `${manifest.time} from ${manifest.node}, etcd ${manifest.etcdVersion}`]);
-  }
+  } else if (takenAt !== undefined) found.push(['SAVED', `${takenAt}, going by its leases`]);
   return found;
 }
 

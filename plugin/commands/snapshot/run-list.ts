@@ -1,9 +1,14 @@
+import { stat } from 'node:fs/promises';
+import { resolve } from 'node:path';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { missingFullSnapshotMessage } from '../../../core/snapshot/increment/chain.ts';
+import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { backupName, describeBackup } from '../../../core/survey/describe.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { listForeignBackups } from '../../snapshot-source/choose/list-foreign.ts';
 import {
   tryGetClusterIdentity,
   belongsToCluster,
@@ -16,7 +21,7 @@ import {
   type ClusterSelector,
 } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../../stores/catalog/trust.ts';
-import { parseStoreLocation } from '../../stores/place.ts';
+import { parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';
 
 /** `snapshot list`: lists a store, newest first, including unfinished and broken entries. */
@@ -30,12 +35,21 @@ export async function runSnapshotList(
   const format = parseOutputFormat(flags.output);
   const parts = { flags, context, open: once(options.open) };
   using progress = new Progress(terminal, 'connecting to the store');
-  const found = await findStore(parseStoreLocation(options.store), parts);
-  await using stores = await connectToStore(found, parts);
+  const isFile =
+    options.store !== undefined && !storeNamePattern.test(options.store) && (await isRegularFile(options.store));
+  const found = await findStore(parseStoreLocation(isFile ? resolve(options.store) : options.store), parts);
+  await using stores = isFile ? undefined : await connectToStore(found, parts);
   progress.wait(`listing ${found.title}`);
-  const catalog = await readCatalog(stores, signal);
-  const cluster = flags.allClusters === true ? undefined : await tryGetClusterIdentity(parts);
-  const listed = buildSnapshotListRows(catalog, { cluster, trust: await createSignatureChecker(parts) });
+  const catalog: Catalog =
+    stores === undefined ? { entries: [], unreached: new Map() } : await readCatalog(stores, signal);
+  const cluster = flags.allClusters === true || isFile ? undefined : await tryGetClusterIdentity(parts);
+  const rows = buildSnapshotListRows(catalog, { cluster, trust: await createSignatureChecker(parts) });
+  const url = parseStoreUrl(found.openable.url);
+  const path = url.kind === 'file' ? url.directory : undefined;
+  const listed = withContents(
+    rows,
+    await listForeignBackups({ catalog, path, all: stores?.all ?? [] }, { progress, terminal, signal }),
+  );
   progress.end();
   const shown = { format, nowMs: Date.now(), widthColumns: terminal.widthColumns, paint: terminal.paint };
   if (listed.length === 0 && (format === 'table' || format === 'wide'))
@@ -46,7 +60,7 @@ export async function runSnapshotList(
   if (format === 'table')
     for (const [problem, [first, ...more]] of Map.groupBy(listed.filter(isBroken), (each) => each.problem))
       terminal.note(`warning: ${first?.name}${more.length === 0 ? '' : ` and ${more.length} more`}: ${problem}`);
-  const others = catalog.entries.length - listed.length;
+  const others = catalog.entries.length - rows.length;
   if (others > 0) terminal.note(`and ${others} from other clusters: --all-clusters`);
   for (const [node, { message }] of catalog.unreached) terminal.note(`warning: ${node} is not listed: ${message}`);
   return catalog.unreached.size === 0 ? exitCode.done : exitCode.degraded;
@@ -62,7 +76,44 @@ export function buildSnapshotListRows(
   );
   const linksOf = createBackupChainLookup(entries);
   const listed = wanted.map((found) => listedOf(found, { trust, linksOf }));
-  return listed.sort((one, other) => inOrder(other.time ?? '', one.time ?? '') || inOrder(one.name, other.name));
+  return listed.sort(newestFirst);
+}
+
+function newestFirst(one: ListedSnapshot, other: ListedSnapshot): number {
+  return inOrder(other.time ?? '', one.time ?? '') || inOrder(one.name, other.name);
+}
+
+async function isRegularFile(path: string): Promise<boolean> {
+  return (await stat(path).catch(() => undefined))?.isFile() === true;
+}
+
+/** Replaces the rows of other tools' files with one row for each backup in them. */
+function withContents(
+  rows: readonly ListedSnapshot[],
+  backups: Awaited<ReturnType<typeof listForeignBackups>>,
+): ListedSnapshot[] {
+  const remaining = new Set(rows);
+  const byName = Map.groupBy(rows, ({ name }) => name);
+  const added = backups.map((backup): ListedSnapshot => {
+    const { path, node, identity, verdict, sizeBytes, modifiedAt, notApplied } = backup;
+    const row = byName.get(path)?.find((each) => node === undefined || each.node?.split(',').includes(node));
+    if (row !== undefined) remaining.delete(row);
+    const why =
+      identity === undefined
+        ? describeBackup(backup)
+        : (notApplied ?? row?.problem ?? 'it has no manifest in this store');
+    return {
+      ...rowWithoutManifest({ kind: 'foreign', name: backupName(backup), sizeBytes, why }, row?.node ?? null),
+      time: identity?.takenAt ?? modifiedAt,
+      revision: identity?.revision ?? null,
+      contents: {
+        holds: identity?.contents ?? (verdict.state === 'damaged' ? 'damaged' : 'unknown'),
+        clusterUid: identity?.clusterUid ?? null,
+        takenAt: identity?.takenAt ?? null,
+      },
+    };
+  });
+  return [...remaining, ...added].sort(newestFirst);
 }
 
 function isBroken({ state }: ListedSnapshot): boolean {
@@ -79,30 +130,7 @@ function listedOf(
 ): ListedSnapshot {
   const { name } = entry;
   const node = nodes.length === 0 ? null : nodes.join(',');
-  if (entry.kind !== 'snapshot')
-    return {
-      name,
-      node,
-      problem: entry.why,
-      time: entry.modifiedAt ?? null,
-      sizeBytes: entry.sizeBytes ?? null,
-      // A file without a manifest may still be uploading. The manifest is written last, so any other mismatch is
-      // damage.
-      state: entry.kind === 'foreign' ? 'foreign' : /no manifest/.test(entry.why) ? 'unfinished' : 'broken',
-      plainBytes: null,
-      revision: null,
-      keys: null,
-      etcdVersion: null,
-      cluster: null,
-      takenFrom: null,
-      compress: null,
-      encryptTo: [],
-      schedule: null,
-      increment: null,
-      verified: null,
-      unconfirmed: null,
-      signature: { verdict: 'unsigned', by: null, why: null },
-    };
+  if (entry.kind !== 'snapshot') return rowWithoutManifest(entry, node);
   const { manifest, sizeBytes } = entry;
   const { increment } = manifest;
   const links = increment === undefined ? [] : linksOf({ store, name, manifest });
@@ -131,5 +159,34 @@ function listedOf(
     verified: problem === null ? (manifest.verified ?? null) : null,
     unconfirmed: 'unconfirmed' in manifest.confirmed ? manifest.confirmed.unconfirmed : null,
     signature: trust.of(manifest),
+  };
+}
+
+function rowWithoutManifest(
+  entry: Exclude<Catalog['entries'][number]['entry'], { kind: 'snapshot' }>,
+  node: string | null,
+): ListedSnapshot {
+  return {
+    name: entry.name,
+    node,
+    problem: entry.why,
+    time: entry.modifiedAt ?? null,
+    sizeBytes: entry.sizeBytes ?? null,
+    // A file without a manifest may still be uploading. The manifest is written last, so any other mismatch is
+    // damage.
+    state: entry.kind === 'foreign' ? 'foreign' : /no manifest/.test(entry.why) ? 'unfinished' : 'broken',
+    plainBytes: null,
+    revision: null,
+    keys: null,
+    etcdVersion: null,
+    cluster: null,
+    takenFrom: null,
+    compress: null,
+    encryptTo: [],
+    schedule: null,
+    increment: null,
+    verified: null,
+    unconfirmed: null,
+    signature: { verdict: 'unsigned', by: null, why: null },
   };
 }

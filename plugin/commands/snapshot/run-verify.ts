@@ -35,15 +35,17 @@ async function verdictOn({ given, flags, context, open }: Parameters<typeof runV
   await using source = await openFile(file);
   const manifest = await readManifest(file);
   using progress = new Progress(terminal, `verifying ${title}`);
-  const verdict = await verifySnapshot({
-    source,
-    manifest,
-    signal,
-    onProgress: (done, total) => progress.bytes(done, total),
-    onPages: () => progress.wait(`checking every page of ${title}`),
-  });
+  const verdict =
+    local.verification ??
+    (await verifySnapshot({
+      source,
+      manifest,
+      signal,
+      onProgress: (done, total) => progress.bytes(done, total),
+      onPages: () => progress.wait(`checking every page of ${title}`),
+    }));
   signal.throwIfAborted();
-  return file === title ? verdict : { ...verdict, name: title };
+  return { ...verdict, name: title, warnings: local.warnings ?? [] };
 }
 
 function sentences(verdict: SnapshotVerificationResult): string[] {
@@ -57,6 +59,7 @@ function sentences(verdict: SnapshotVerificationResult): string[] {
   const revision = summary === undefined ? '' : `, revision ${summary.revision}`;
   return [
     `${name} is intact${verdict.trailer === 'matches' ? ' and unaltered' : ''}: ${formatSize(sizeBytes)}${revision}, sha256 ${sha256}`,
+    ...(summary?.revision === 0 ? ['  but it holds no keys, so it is not a backup of a cluster'] : []),
     ...provenBy(verdict),
   ];
 }

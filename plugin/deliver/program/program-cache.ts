@@ -1,5 +1,5 @@
 import { machine as ownMachine } from 'node:os';
-import { PrivateTempDirectory } from '../../snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import {
   readSharedLibraries,
   resolveNodeJsBinary,

@@ -1,18 +1,20 @@
 /** Offers the backups that people made themselves, when no member has usable data. */
 import { Failure } from '../../../core/failure.ts';
-import { formatNodeFileUrl, type FoundBackup } from '../../../core/protocol/found-backups.ts';
+import { chooseBackup, likelyTimeMs, type BackupChoice } from '../../../core/survey/choose.ts';
+import { contentsText } from '../../../core/survey/contents.ts';
+import { backupName, describeBackup } from '../../../core/survey/describe.ts';
 import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
+import { backupsOnNodes, type NodeBackup } from '../found-backups.ts';
 import type { Remedy } from '../remedy.ts';
 import { repairStep } from '../repair.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 import { canRestartWithData } from '../why-stopped.ts';
 import { salvageableRule } from './salvage.ts';
 
-interface Backup extends FoundBackup {
-  readonly node: string;
-  /** `unnamed`: it has no kube-system namespace. `possibly`: the cluster's UID is unknown, so `restore` compares CAs. */
+interface Backup extends NodeBackup {
+  /** `unnamed`: it has no kube-system UID. `possibly`: the cluster's UID is unknown, so `restore` compares CAs. */
   readonly whose: 'ours' | 'possibly' | 'unnamed' | 'another';
 }
 
@@ -20,6 +22,8 @@ interface Backup extends FoundBackup {
 interface Way {
   readonly backup: Backup;
   readonly remedy: Remedy;
+  /** Set if another backup may be better. */
+  readonly isContested: boolean;
 }
 
 const mostListed = 8;
@@ -38,23 +42,20 @@ export function hasNoUsableData(inspection: Inspection): boolean {
 
 export const backupsFoundRule: Rule = (inspection) => {
   if (!hasNoUsableData(inspection)) return [];
-  const backups = backupsIn(inspection);
+  const { backups } = surveyOf(inspection);
   if (backups.length === 0) return [];
   const silent = silentNodes(inspection);
   const ways = waysBack(inspection, silent);
   const off = silent.length === 0 ? {} : { when: `only if ${silent.join(', ')} cannot be brought back` };
-  const stopped = (inspection.foundBackups?.nodes ?? []).flatMap(({ node, stoppedAt }) =>
-    stoppedAt === undefined ? [] : `the search on ${node} gave up at ${stoppedAt}, so there may be more`,
-  );
   return {
     severity: ways.length === 0 ? 'info' : 'critical',
     rule: 'backups-found',
     what:
       ways.length === 0
-        ? 'there are backups on the nodes, but they are damaged or from another cluster'
+        ? 'there are backups on the nodes, but they are damaged, empty or from another cluster'
         : 'no member that was reached has sound data, but there are backups on the nodes',
     where: [...new Set(backups.map(({ node }) => node))],
-    evidence: [...backups.slice(0, mostListed).map((backup) => describe(backup, inspection.nowMs)), ...stopped],
+    evidence: describeAll(inspection),
     commands: ways.map(({ remedy }) => ({ ...off, ...repairStep(remedy) })),
   };
 };
@@ -65,63 +66,59 @@ export function canSuggestBackupRestore(inspection: Inspection): boolean {
 }
 
 /**
- * The ways that `--fix` may take. It leaves a backup to the user if it could be forged, is of unknown origin, or may be
- * from a history that someone abandoned.
+ * The ways that `--fix` may take. It leaves a backup to the user if it could be forged, is of unknown origin, or if
+ * another one may be better.
  */
 export function remediesFromBackups(inspection: Inspection, dead: readonly string[]): Remedy[] {
   const isServing = reachableNodes(inspection).some(({ details }) => details.member !== undefined);
   if (isServing || silentNodes(inspection).some((node) => !dead.includes(node))) return [];
 
   const ways = waysBack(inspection, dead).filter(
-    ({ backup }) => !backup.isOpenToOthers && backup.whose !== 'unnamed' && !mayBeAbandoned(backup, inspection),
+    ({ backup, isContested }) => !backup.isOpenToOthers && backup.whose !== 'unnamed' && !isContested,
   );
   return ways.map(({ remedy }) => remedy);
-}
-
-/** After a restore by hand, the directory that was set aside can have a higher revision than later backups. */
-function mayBeAbandoned(backup: Backup, inspection: Inspection): boolean {
-  const isLaterButLower = (other: Backup) =>
-    other.whose === backup.whose &&
-    other.verdict.state === 'intact' &&
-    Date.parse(other.modifiedAt) > Date.parse(backup.modifiedAt) &&
-    revisionOf(other) < revisionOf(backup);
-  return backup.kind === 'data-directory' && backupsIn(inspection).some(isLaterButLower);
 }
 
 function silentNodes({ nodes }: Inspection): string[] {
   return nodes.filter(({ details }) => details instanceof Failure).map(({ name }) => name);
 }
 
-/** Newest first. */
-function backupsIn({ foundBackups }: Inspection): Backup[] {
-  const { nodes = [], clusterUids = [] } = foundBackups ?? {};
-  const whose = ({ verdict }: FoundBackup): Backup['whose'] => {
-    const uid = verdict.state === 'unverified' ? undefined : verdict.clusterUid;
+/** The backups, newest first, and the choice among those that may be this cluster's. */
+function surveyOf(inspection: Inspection): { backups: Backup[]; choice: BackupChoice<Backup> | undefined } {
+  const { clusterUids: uids = [], authorities = [] } = inspection.foundBackups ?? {};
+  const whose = ({ identity, verdict }: NodeBackup): Backup['whose'] => {
+    const uid = identity?.clusterUid ?? (verdict.state === 'unverified' ? undefined : verdict.clusterUid);
     if (uid === undefined) return 'unnamed';
-    return clusterUids.length === 0 ? 'possibly' : clusterUids.includes(uid) ? 'ours' : 'another';
+    return uids.length === 0 ? 'possibly' : uids.includes(uid) ? 'ours' : 'another';
   };
-  return nodes
-    .flatMap(({ node, backups }) => backups.map((backup) => ({ ...backup, node, whose: whose(backup) })))
-    .toSorted((one, other) => Date.parse(other.modifiedAt) - Date.parse(one.modifiedAt));
+  const backups = backupsOnNodes(inspection).map((backup) => ({ ...backup, whose: whose(backup) }));
+  const isKubernetes = uids.length + authorities.length > 0;
+  const fitting = backups.filter(
+    ({ identity }) => !isKubernetes || !['events', 'other'].includes(identity?.contents ?? ''),
+  );
+  const choice = [fitting, fitting.filter((each) => each.whose !== 'another')]
+    .map((some) => chooseBackup(some, { uids, authorities }))
+    .find((each) => each?.best.whose !== 'another');
+  return { backups, choice };
 }
 
 /** The ways back, with the one that keeps the most first. */
 function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
-  const backups = backupsIn(inspection).filter(({ whose }) => whose !== 'another');
-  const best = bestOf(backups);
+  const { backups, choice } = surveyOf(inspection);
+  const { best, rivals = [] } = choice ?? {};
+  const newer = backups.slice(0, best && backups.indexOf(best)).filter(({ whose }) => whose !== 'another');
   // A cron job's file that is newer, but damaged, is usually just cut short. A data directory also has its log.
-  const newer = backups.slice(0, best === undefined ? undefined : backups.indexOf(best));
   const damaged = newer.find(({ kind, verdict }) => kind === 'data-directory' && verdict.state === 'damaged');
-  const unverified = newer.find(({ verdict }) => verdict.state === 'unverified');
+  const unknown = newer.find(({ identity, verdict }) => identity === undefined && verdict.state === 'unverified');
   const canSalvage = [salvageableRule(inspection)].flat().length > 0;
-  const way = (backup: Backup | undefined, remedy: (url: string, since: string) => Remedy): Way[] => {
-    if (backup === undefined) return [];
-    const since = `everything written after ${backup.modifiedAt.slice(0, 19)}Z`;
-    return [{ backup, remedy: remedy(formatNodeFileUrl(backup.node, backup.path), since) }];
-  };
+  const way = (backup: Backup | undefined, remedy: (url: string, since: string) => Remedy): Way[] =>
+    backup === undefined
+      ? []
+      : [{ backup, remedy: remedy(backup.url, lossOf(backup)), isContested: rivals.length > 0 }];
   // Remedies without a revision keep their order, so a salvage of the member's own, newer files comes first.
-  const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(inspection, revisionOf(best));
-  const kept = best === undefined || salvageFirst || damaged !== undefined ? {} : { keepsRevision: revisionOf(best) };
+  const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(inspection, best.identity.revision);
+  const kept =
+    best === undefined || salvageFirst || damaged !== undefined ? {} : { keepsRevision: best.identity.revision };
   return [
     ...way(canSalvage ? best : undefined, (url) => ({ kind: 'salvage', exact: true, fillFrom: url, dead })),
     ...way(damaged, (url, since) => ({
@@ -130,9 +127,19 @@ function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
       dead,
       loses: `the objects that its report lists as uncertain or lost, and ${since}`,
     })),
-    ...way(unverified, (url, loses) => ({ kind: 'restore', snapshot: url, dead, loses })),
     ...way(best, (url, loses) => ({ kind: 'restore', snapshot: url, dead, loses, ...kept })),
+    ...[...new Set([...rivals.map(({ backup }) => backup), unknown])].flatMap((other) => {
+      const differentCluster = other?.whose === 'another' ? other.identity?.clusterUid : undefined;
+      return way(other, (url, loses) => ({ kind: 'restore', snapshot: url, differentCluster, dead, loses }));
+    }),
   ];
+}
+
+/** Never goes by the file's date, which may be that of a copy. */
+function lossOf({ identity }: Backup): string {
+  if (identity?.takenAt !== undefined) return `everything written after ${identity.takenAt.slice(0, 19)}Z`;
+  const point = identity === undefined ? 'the backup' : `revision ${identity.revision}`;
+  return `everything written after ${point}, whose time is unknown`;
 }
 
 /** Whether a member's damaged files may hold writes after this revision. They may be just a bad copy of a backup. */
@@ -142,40 +149,45 @@ function mayHaveLaterWrites(inspection: Inspection, revision: number): boolean {
   );
 }
 
-/**
- * The intact backup with the highest revision, since copying a file resets its time. Revisions of different clusters
- * can't be compared, so the newest file decides the cluster.
- */
-function bestOf(backups: readonly Backup[]): Backup | undefined {
-  const intact = backups.filter(({ verdict }) => verdict.state === 'intact');
-  const uidOf = ({ verdict }: Backup) => (verdict.state === 'intact' ? verdict.clusterUid : undefined);
-  const named = intact.filter(({ whose }) => whose !== 'unnamed');
-  const leader = named.find(({ isOpenToOthers }) => !isOpenToOthers) ?? named[0] ?? intact[0];
-  return intact
-    .filter((each) => leader !== undefined && uidOf(each) === uidOf(leader))
-    .toSorted(
-      (one, other) => revisionOf(other) - revisionOf(one) || Number(one.isOpenToOthers) - Number(other.isOpenToOthers),
-    )[0];
+/** Starts with the backups that decide the choice, and counts those that aren't listed. */
+function describeAll(inspection: Inspection): string[] {
+  const { backups, choice } = surveyOf(inspection);
+  const nodes = inspection.foundBackups?.nodes ?? [];
+  const decisive = choice
+    ? [choice.best, ...choice.rivals.map(({ backup }) => backup), ...choice.abandoned.slice(0, 1)]
+    : [];
+  const all = [...new Set([...decisive, ...backups])];
+  const rest = all.splice(mostListed);
+  const more = nodes.reduce((sum, { notListed = 0 }) => sum + notListed, rest.length);
+  const isPartial = rest.some(({ identity, verdict }) => identity === undefined && verdict.state === 'unverified');
+  return [
+    ...all.map((backup) => describe(backup, choice, inspection.nowMs)),
+    ...(more === 0 ? [] : [`and ${more} more${isPartial ? ', some of which were not examined' : ''}`]),
+    ...nodes.flatMap(({ node, stoppedAt }) =>
+      stoppedAt === undefined ? [] : `the search on ${node} gave up at ${stoppedAt}, so there may be more`,
+    ),
+  ];
 }
 
-function revisionOf({ verdict }: Backup): number {
-  return verdict.state === 'intact' ? verdict.revision : 0;
-}
-
-function describe(backup: Backup, nowMs: number): string {
-  const { node, path, kind, sizeBytes, modifiedAt, verdict, whose, isOpenToOthers } = backup;
+function describe(backup: Backup, choice: BackupChoice<Backup> | undefined, nowMs: number): string {
+  const { node, kind, sizeBytes, identity, verdict, whose, isOpenToOthers, notApplied } = backup;
+  const { contents = 'cluster', takenAt } = identity ?? {};
   const facts = [
     ...(kind === 'data-directory' ? ['a data directory'] : []),
-    `written ${formatAge(nowMs - Date.parse(modifiedAt))} ago`,
+    `${takenAt === undefined ? 'file written' : 'taken'} ${formatAge(nowMs - likelyTimeMs(backup))} ago`,
     formatSize(sizeBytes),
-    verdict.state === 'intact'
-      ? `verified, revision ${verdict.revision}`
-      : `${verdict.state === 'damaged' ? 'damaged' : 'not verified'}: ${verdict.why}`,
+    identity === undefined || verdict.state === 'damaged'
+      ? describeBackup(backup)
+      : `${verdict.state === 'intact' ? 'verified' : 'not verified'}, revision ${identity.revision}`,
   ];
   const doubts = [
     ...(whose === 'another' ? ['it is from another cluster'] : []),
+    ...(contents === 'cluster' ? [] : [`it holds ${contentsText[contents]}`]),
     ...(whose === 'unnamed' && verdict.state === 'intact' ? ['it does not say which cluster it is from'] : []),
+    ...(choice?.abandoned.includes(backup) === true ? ['it is from a history that a restore has replaced'] : []),
+    ...(choice?.rivals ?? []).flatMap((rival) => (rival.backup === backup ? `it ${rival.why}` : [])),
     ...(isOpenToOthers ? ['a user other than root could have changed it'] : []),
+    ...(notApplied !== undefined && backup === choice?.best ? [notApplied] : []),
   ];
-  return [`on ${node}, ${path}: ${facts.join(', ')}`, ...doubts].join('; ');
+  return [`on ${node}, ${backupName(backup)}: ${facts.join(', ')}`, ...doubts].join('; ');
 }

@@ -4,10 +4,11 @@ import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { ClusterIdentifiers } from '../../../core/protocol/cluster-marks.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { unknownEtcdClusterId } from '../../../core/snapshot/confirmed.ts';
+import { contentsText } from '../../../core/survey/contents.ts';
 
 export interface SnapshotOriginEvidence {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
-  readonly snapshot: Pick<SnapshotFacts, 'file' | 'clusterUid' | 'authorities' | 'manifest'>;
+  readonly snapshot: Pick<SnapshotFacts, 'file' | 'clusterUid' | 'authorities' | 'manifest' | 'contents'>;
   /** What the nodes' files say. Needed only if `needsClusterIdentifiers`. */
   readonly marks?: readonly ClusterIdentifiers[] | undefined;
   /** Set if this command made the snapshot from the nodes' own data. */
@@ -17,6 +18,7 @@ export interface SnapshotOriginEvidence {
 export interface ClusterIdentityEvidence extends SnapshotOriginEvidence {
   /** The value of `--different-cluster`: the cluster that the user says the snapshot is from. */
   readonly differentCluster: string | undefined;
+  readonly allowNonKubernetes?: boolean | undefined;
   /** Whether a person will read the plan before it runs. */
   readonly canAsk?: boolean | undefined;
 }
@@ -28,10 +30,10 @@ function uidOf({ clusterUid, manifest }: SnapshotOriginEvidence['snapshot']): st
   return clusterUid ?? manifest?.cluster.uid;
 }
 
-/** Whether to read the nodes' files: the snapshot has a UID, and the cluster's is unknown or different. */
+/** Whether to read the nodes' files: the snapshot is not a cluster's, or its UID isn't known to be this cluster's. */
 export function needsClusterIdentifiers({ cluster, snapshot }: SnapshotOriginEvidence): boolean {
   const uid = uidOf(snapshot);
-  return uid !== undefined && uid !== cluster.uid;
+  return (snapshot.contents ?? 'cluster') !== 'cluster' || (uid !== undefined && uid !== cluster.uid);
 }
 
 export type SnapshotClusterMatch =
@@ -106,8 +108,42 @@ export function snapshotOriginWarning(identities: ClusterIdentityEvidence): stri
   return `it is unknown whether the snapshot is from this cluster: ${verdict.because}`;
 }
 
-/** Refuses another cluster's snapshot, and one of unknown origin if nobody can be asked about it. */
+/** Refuses a snapshot that isn't known to be this Kubernetes cluster's, unless the user has allowed it. */
 export function snapshotOriginRefusals(identities: ClusterIdentityEvidence): Failure[] {
+  const {
+    cluster,
+    snapshot: { file, contents = 'cluster' },
+  } = identities;
+  if (identities.allowNonKubernetes === true || !wouldRemoveKubernetes(identities))
+    return otherClusterRefusals(identities);
+  return [
+    refusalFailure({
+      reason: 'snapshot-not-kubernetes',
+      what: `${file} is not a backup of a Kubernetes cluster`,
+      why: `it holds ${contentsText[contents]}, and would replace all objects of ${cluster.name}`,
+      next: [
+        'nothing was touched; to see what your other backups hold: kubectl etcd snapshot list ./FOLDER',
+        'to restore it anyway: --allow-non-kubernetes',
+      ].join('\n'),
+    }),
+  ];
+}
+
+/** The less the snapshot looks like a cluster, the less proof it takes that this etcd serves one. */
+function wouldRemoveKubernetes({ cluster, snapshot, marks = [], isFromNodes }: SnapshotOriginEvidence): boolean {
+  const { contents = 'cluster', manifest } = snapshot;
+  // A salvage reports its own losses.
+  if (contents === 'cluster' || isFromNodes === true) return false;
+  if (marks.some(({ uid }) => uid !== undefined)) return true;
+  const signs = [cluster.uid !== undefined, marks.some(({ authorities }) => authorities.length > 0)];
+  if (contents === 'nothing') return manifest === undefined || signs.includes(true);
+  // We also back up a second etcd on the nodes, such as one for events.
+  if (manifest !== undefined && manifest.cluster.etcdClusterId !== unknownEtcdClusterId) return false;
+  return contents === 'objects' ? !signs.includes(false) : signs.includes(true);
+}
+
+/** Refuses another cluster's snapshot, and one of unknown origin if nobody can be asked about it. */
+function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
   const { cluster, snapshot, differentCluster, canAsk = false } = identities;
   const uid = uidOf(snapshot);
   const of = snapshot.manifest?.cluster.name ?? snapshot.clusterUid;

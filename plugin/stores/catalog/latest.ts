@@ -5,6 +5,7 @@ import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { sanitizeClusterName, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { maxSnapshotTimestampMs, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { isCompanionFile, isNamedLikeSnapshot } from '../../../core/survey/names.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
 import { createBackupChainLookup } from './links.ts';
@@ -76,14 +77,18 @@ export function latestSnapshotOf(
     if (why === undefined) {
       for (const [node, { what }] of unreached) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
       const broken = brokenBackupsBetween(one.timeMs, beforeMs, entries, cluster);
-      tell([...passedOver, ...broken], terminal);
+      tell([...passedOver, ...broken, ...foreignBackupsBetween(one.timeMs, beforeMs, entries)], terminal);
       const { store, name, manifest } = one;
       const links = linksOf(one);
       return { store, name, manifest, ...(manifest.increment && typeof links !== 'string' ? { links } : {}) };
     }
     passedOver.push({ name: one.name, why });
   }
-  const [newest] = [...passedOver, ...brokenBackupsBetween(0, beforeMs, entries, cluster)];
+  const [newest] = [
+    ...passedOver,
+    ...brokenBackupsBetween(0, beforeMs, entries, cluster),
+    ...foreignBackupsBetween(0, beforeMs, entries),
+  ];
   const oldest = ofCluster.findLast((one) => one.timeMs > beforeMs && unsound(one) === undefined);
   if (oldest !== undefined)
     throw refusalFailure({
@@ -118,7 +123,7 @@ export function latestSnapshotOf(
 function whyNoneOf(cluster: ClusterSelector, others: readonly { readonly manifest: SnapshotManifest }[]): string {
   const doubtful = others.filter(({ manifest }) => cluster?.uid === undefined || manifest.cluster.uid === undefined);
   const names = [...new Set(doubtful.map(({ manifest }) => manifest.cluster.name))].slice(0, 5);
-  if (names.length === 0) return 'it has none at all';
+  if (names.length === 0) return 'it has none at all; if the backups are in a subfolder, add that to the URL';
   return `it has snapshots of ${names.join(', ')}; without a UID to compare, it is unknown whether that is this cluster`;
 }
 
@@ -193,6 +198,17 @@ export function brokenBackupsBetween(
     if (named.time.getTime() <= afterMs || named.time.getTime() > beforeMs) return [];
     const isOther = cluster !== undefined && !named.cluster.startsWith(sanitizeClusterName(cluster.name));
     return isOther ? [] : [{ name: entry.name, why: entry.why }];
+  });
+}
+
+/** Other tools' backups that were stored between the two times. */
+function foreignBackupsBetween(afterMs: number, beforeMs: number, entries: Catalog['entries']) {
+  return entries.flatMap(({ entry: { kind, name, modifiedAt = '' } }) => {
+    const isBackup = kind === 'foreign' && isNamedLikeSnapshot(name) && !isCompanionFile(name);
+    const storedMs = Date.parse(modifiedAt);
+    return isBackup && storedMs > afterMs && storedMs <= beforeMs
+      ? { name, why: 'another tool wrote it, so it is not signed' }
+      : [];
   });
 }
 

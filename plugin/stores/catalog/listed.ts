@@ -1,4 +1,5 @@
 /** The data and rendering of `snapshot list`. */
+import type { DatabaseContents } from '../../../core/protocol/found-backups.ts';
 import { formatNames, formatValue, type OutputFormat } from '../../report/output.ts';
 import { renderTable, type Cell, type Column, type TableOptions } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
@@ -42,6 +43,13 @@ export interface ListedSnapshot {
    * Why the member could not confirm that it had every acknowledged write (it may have been cut off). Null if it could.
    */
   readonly unconfirmed: string | null;
+  /** What a look into another tool's backup shows. Absent for other files. */
+  readonly contents?: {
+    readonly holds: DatabaseContents | 'damaged' | 'unknown';
+    readonly clusterUid: string | null;
+    /** Null if it has no leases; `time` is then the file's date. */
+    readonly takenAt: string | null;
+  };
   readonly signature: {
     /** `unchecked`: the cluster's CA wasn't available. */
     readonly verdict: 'good' | 'unsigned' | 'foreign' | 'revoked' | 'forged' | 'unchecked';
@@ -89,6 +97,7 @@ function usualColumns(
     { header: 'encrypted', cell: encryptedCell, leaves: true },
     { header: 'verified', cell: ({ verified }) => (verified === null ? '' : verified.how), leaves: true },
     { header: 'signed by', cell: signedCell, givesWay: true, leaves: !hasForged },
+    ...(listed.some(({ contents }) => contents !== undefined) ? [{ header: 'holds', cell: holdsCell }] : []),
     { header: 'state', cell: stateCell },
   ];
 }
@@ -103,6 +112,12 @@ const wide: readonly Column<ListedSnapshot>[] = [
   { header: 'schedule', cell: ({ schedule }) => schedule ?? '' },
   { header: 'problem', cell: ({ problem, signature, unconfirmed }) => problem ?? signature.why ?? unconfirmed ?? '' },
 ];
+
+function holdsCell({ contents }: ListedSnapshot): Cell {
+  if (contents === undefined) return '';
+  if (contents.holds === 'damaged') return { text: 'damaged', style: 'red' };
+  return contents.clusterUid === null ? contents.holds : `cluster ${contents.clusterUid.slice(0, 8)}`;
+}
 
 function encryptedCell({ state, encryptTo }: ListedSnapshot): string {
   return state === 'complete' ? (encryptTo.length === 0 ? 'no' : 'yes') : '';

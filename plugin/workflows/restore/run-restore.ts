@@ -42,7 +42,7 @@ import { formatCount } from '../../report/counted.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { type CheckedSnapshot, checkSnapshot } from '../../transfer/checked-snapshot.ts';
-import { stdinArgument } from '../../snapshot-source/input/find-input.ts';
+import { stdinArgument } from '../../snapshot-files/find-input.ts';
 import type { SnapshotSourceFlags } from '../../snapshot-source/local-snapshot.ts';
 import { sendSnapshot } from '../../transfer/send-snapshot.ts';
 import type { SignatureVerdictsToReject } from '../../stores/catalog/trust.ts';
@@ -53,7 +53,7 @@ import { computeDataLoss, chooseDownloadNode, stageDownloadedBackup } from './sn
 
 export interface RestoreFlags extends PlanFlags, SnapshotSourceFlags {
   readonly bumpRevision: string;
-  readonly differentCluster?: string;
+  readonly allowNonKubernetes?: boolean;
   readonly nodes?: readonly string[];
   readonly dead?: readonly string[];
   readonly restartKubelets?: boolean;
@@ -137,7 +137,7 @@ export async function runRestore(
     mind: doubt && `warning: ${doubt}`,
     inspectAgain,
     planAgain: async () => renderRestorePlan(await makePlan()),
-    document: { ...plan, compared: lost, warnings },
+    document: { ...plan, compared: lost, warnings: [...checked.warnings, ...warnings] },
   });
   if (planned.publication !== undefined && flags.dryRun !== true) await reconnectWorkers(reach, context);
   return exit;
@@ -175,6 +175,7 @@ async function inspectAndPlan({
       : [],
     isFromNodes: isJustSaved || salvagedNode !== undefined,
     differentCluster: flags.differentCluster,
+    allowNonKubernetes: flags.allowNonKubernetes,
   };
   const assertOurs = () => assertSameCluster(identities);
   const handed = { ...snapshot, localFile, takenAt: snapshot.manifest?.time, assertOurs, progress };

@@ -22,8 +22,8 @@ export function renderRestorePlan(shown: {
 }): string {
   const { plan, snapshot, nodes, warnings, lost, losesNothing, verdict } = shown;
   const { manifest, revision, liveKeys, sizeBytes, file } = snapshot;
-  const age =
-    manifest === undefined ? '' : `, ${formatAge(Date.parse(plan.createdAt) - Date.parse(manifest.time))} ago`;
+  const time = manifest?.time ?? snapshot.takenAt;
+  const age = time === undefined ? '' : `, ${formatAge(Date.parse(plan.createdAt) - Date.parse(time))} ago`;
   const target = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'check');
   const atLeast = target?.does.kind === 'check' ? target.does.revisionAtLeast : revision;
   const used = nodes.reduce((sum, { places }) => sum + places.usedBytes, 0);

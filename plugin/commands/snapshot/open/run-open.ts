@@ -20,7 +20,7 @@ import { resolveSnapshotSourceNode } from '../../../inspect/choose-member.ts';
 import { formatValue, parseOutputFormat } from '../../../report/output.ts';
 import { Progress } from '../../../report/progress.ts';
 import { parseDurationFlag } from '../../../report/time-flag.ts';
-import { PrivateTempDirectory } from '../../../snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../../../snapshot-files/private-folder.ts';
 import { checkSnapshot } from '../../../transfer/checked-snapshot.ts';
 import { streamSnapshotUploadBody } from '../../../transfer/send-snapshot.ts';
 import type { OpenFlags } from './flags.ts';

@@ -1,5 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
 import type { ClusterIdentifiers } from '../../../../core/protocol/cluster-marks.ts';
+import type { DatabaseContents } from '../../../../core/protocol/found-backups.ts';
 import {
   snapshotOriginWarning,
   snapshotOriginRefusals,
@@ -113,4 +114,17 @@ test("the same CA doesn't override a known UID, but the refusal mentions it", ()
   });
   expect(refused?.reason).toBe('different-cluster');
   expect(refused?.why).toContain('started empty');
+});
+
+test.each<[contents: DatabaseContents, target: string, more: Partial<ClusterIdentityEvidence>, isRefused: boolean]>([
+  ['nothing', 'any etcd', {}, true],
+  ['events', 'a cluster with a UID', { cluster: prod }, true],
+  ['other', 'nodes that have only their CA left', { marks: [files(undefined, 'prod-ca')] }, true],
+  ['objects', 'data with a kube-system namespace', { marks: [files(prod.uid)] }, true],
+  ['other', 'an etcd without Kubernetes', { marks: [files(undefined)] }, false],
+  ['cluster', 'a cluster, if its namespaces are encrypted', { cluster: prod }, false],
+])('decides whether a snapshot that holds %s needs consent to replace %s', (contents, _, more, isRefused) => {
+  const given = { ...more, canAsk: true, snapshot: { ...snapshot, clusterUid: undefined, contents } };
+  expect(reasons(given)).toEqual(isRefused ? ['snapshot-not-kubernetes'] : []);
+  expect(reasons({ ...given, allowNonKubernetes: true })).toEqual([]);
 });

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createPartFile } from '../../../plugin/snapshot-source/create-part-file.ts';
+import { createPartFile } from '../../../plugin/snapshot-files/create-part-file.ts';
 
 let directory: string;
 beforeEach(() => {

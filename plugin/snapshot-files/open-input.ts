@@ -1,15 +1,15 @@
 /** Turns any input on this machine into a plain database file. Every command that reads a snapshot comes through here. */
 import { open, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { Failure } from '../../../core/failure.ts';
-import { streamFileChunks } from '../../../core/files/file-bytes.ts';
-import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
-import { readManifest } from '../../../core/snapshot/manifest.ts';
-import { isArchive, formatProbeLengthBytes } from '../../../core/unpack/read-foreign.ts';
-import { isCompressedOrEncrypted } from '../../../core/unpack/unwrap.ts';
-import type { Progress } from '../../report/progress.ts';
-import type { Terminal } from '../../report/terminal.ts';
-import { PrivateTempDirectory } from '../private-folder.ts';
+import { Failure } from '../../core/failure.ts';
+import { streamFileChunks } from '../../core/files/file-bytes.ts';
+import type { DecryptionKeys } from '../../core/seal/unseal.ts';
+import { readManifest } from '../../core/snapshot/manifest.ts';
+import { isArchive, formatProbeLengthBytes } from '../../core/unpack/read-foreign.ts';
+import { isCompressedOrEncrypted } from '../../core/unpack/unwrap.ts';
+import type { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { PrivateTempDirectory } from './private-folder.ts';
 import { inputUnreadableFailure, type SnapshotInput } from './find-input.ts';
 import { copyLiveDatabase, isLocked, wasWrittenLately } from './live-database.ts';
 import type { PlainSnapshot } from './plain-snapshot.ts';
@@ -21,6 +21,7 @@ interface Parts {
   readonly progress: Progress;
   readonly terminal: Terminal;
   readonly signal: AbortSignal;
+  readonly warn: (text: string) => void;
   /** Leave a member's database as it is, without replaying its log. */
   readonly asStored?: boolean | undefined;
 }
@@ -32,15 +33,15 @@ export async function openSnapshotInput(input: SnapshotInput, parts: Parts): Pro
     const plain = await unpackSnapshotStream({ ...parts, bytes, title, name: title, manifest: undefined });
     return { ...plain, storedAt: writtenAt, isUndated: writtenAt === undefined };
   }
-  const { file } = input;
+  const { file, entry } = input;
   const packed = await needsUnpacking(file);
   if (packed === undefined) return inPlace(file);
-  if (packed) {
+  if (packed || entry !== undefined) {
     const manifest = await readManifest(file);
     parts.progress.wait(`unpacking ${file}`);
     const bytes = streamFileChunks(file, parts.signal);
     return {
-      ...(await unpackSnapshotStream({ ...parts, bytes, name: basename(file), title: file, manifest })),
+      ...(await unpackSnapshotStream({ ...parts, bytes, name: basename(file), title: file, manifest, entry })),
       writtenAs: file,
     };
   }

@@ -1,24 +1,25 @@
 /** Reads a file or a data directory on a node, through its agent. */
 import { createHash } from 'node:crypto';
-import { Failure } from '../../../core/failure.ts';
-import { readBlocks } from '../../../core/protocol/block-reader.ts';
+import { Failure } from '../../core/failure.ts';
+import { readBlocks } from '../../core/protocol/block-reader.ts';
 import {
   backupDescription,
   foundBackupsPath,
   pathQueryParam,
   formatNodeFileUrl,
-} from '../../../core/protocol/found-backups.ts';
-import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import type { AgentSession } from '../../connect/agent/agent-session.ts';
-import { askAgent } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, openBulkTransferSession } from '../../connect/agent/reach.ts';
-import type { NodeLocation } from '../../stores/place.ts';
-import type { StoreContext } from '../../stores/reach-store.ts';
+} from '../../core/protocol/found-backups.ts';
+import { manifestPath, parseManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
+import { getNodeByName, openBulkTransferSession } from '../connect/agent/reach.ts';
+import type { NodeLocation } from '../stores/place.ts';
+import type { StoreContext } from '../stores/reach-store.ts';
 
 export interface NodeSnapshotStream {
   readonly title: string;
-  /** A file as it is, a data directory as a tar archive. The transfer starts with the first read. */
+  /** A file as it is, a data directory as a tar archive. Each iteration transfers it anew. */
   readonly bytes: AsyncIterable<Buffer>;
+  readonly notApplied: string | undefined;
   readonly writtenAt: string;
   readonly manifest: SnapshotManifest | undefined;
 }
@@ -33,7 +34,7 @@ export async function openNodeSnapshotStream(
   const agent = getNodeByName(reach, node);
   const query = new URLSearchParams({ [pathQueryParam]: path }).toString();
   const request = { target: `${foundBackupsPath.describe}?${query}`, schema: backupDescription, withinMs: 30_000 };
-  const { modifiedAt, manifest } = await askAgent(reach, agent, request, signal);
+  const { modifiedAt, manifest, notApplied } = await askAgent(reach, agent, request, signal);
   const title = formatNodeFileUrl(node, path);
   async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
     using session = (await openBulkTransferSession(reach, agent, signal)).session;
@@ -43,7 +44,8 @@ export async function openNodeSnapshotStream(
   }
   return {
     title,
-    bytes: bytes(),
+    bytes: { [Symbol.asyncIterator]: bytes },
+    notApplied,
     writtenAt: modifiedAt,
     manifest: manifest === undefined ? undefined : parseManifest(manifest, manifestPath(title)),
   };

@@ -1,13 +1,13 @@
 /** A member's database lags behind its write-ahead log. If the log isn't replayed, the user is told what is left out. */
 import { readdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import { readSummary } from '../../../core/database/summary.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
-import type { TarEntry } from '../../../core/files/archive/read-tar.ts';
-import { openFile } from '../../../core/files/source.ts';
-import { readWal } from '../../../core/wal/read-wal.ts';
-import { sortedSegments } from '../../../core/wal/segments.ts';
-import { createPartFile } from '../create-part-file.ts';
+import { readSummary } from '../../core/database/summary.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
+import type { TarEntry } from '../../core/files/archive/read-tar.ts';
+import { openFile } from '../../core/files/source.ts';
+import { readWal } from '../../core/wal/read-wal.ts';
+import { sortedSegments } from '../../core/wal/segments.ts';
+import { createPartFile } from './create-part-file.ts';
 
 /** A segment is 64 MB, and may exceed that by one large request. */
 const largestSegmentBytes = 256 * 1024 ** 2;

@@ -1,9 +1,9 @@
 /** Reads the database of an etcd that may still be running. A read that overlaps its writes would see false damage. */
 import { constants } from 'node:fs';
 import { copyFile, readFile, stat } from 'node:fs/promises';
-import { readMetaPages } from '../../../core/bbolt/meta.ts';
-import { Failure } from '../../../core/failure.ts';
-import { openFile } from '../../../core/files/source.ts';
+import { readMetaPages } from '../../core/bbolt/meta.ts';
+import { Failure } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
 
 /**
  * A database that changed within this time may still be in use. A cluster that serves Kubernetes writes every few

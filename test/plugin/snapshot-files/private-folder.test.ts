@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
-import { PrivateTempDirectory } from '../../../plugin/snapshot-source/private-folder.ts';
+import { PrivateTempDirectory } from '../../../plugin/snapshot-files/private-folder.ts';
 
 test('the private folder has mode 0700, and is deleted with its contents even after a failure', async () => {
   const base = mkdtempSync('/tmp/kepf-');

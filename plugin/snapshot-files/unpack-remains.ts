@@ -1,11 +1,11 @@
-import { openFile } from '../../../core/files/source.ts';
-import { openSalvageFiles } from '../../../core/salvage/open-remains.ts';
-import type { SalvageFiles } from '../../../core/salvage/salvage.ts';
-import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
-import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../../core/unpack/read-foreign.ts';
-import type { Progress } from '../../report/progress.ts';
-import { createPartFile } from '../create-part-file.ts';
-import { PrivateTempDirectory } from '../private-folder.ts';
+import { openFile } from '../../core/files/source.ts';
+import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
+import type { SalvageFiles } from '../../core/salvage/salvage.ts';
+import type { DecryptionKeys } from '../../core/seal/unseal.ts';
+import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../core/unpack/read-foreign.ts';
+import type { Progress } from '../report/progress.ts';
+import { createPartFile } from './create-part-file.ts';
+import { PrivateTempDirectory } from './private-folder.ts';
 import { WalSegmentCollector } from './ignored-log.ts';
 
 /**
@@ -14,13 +14,17 @@ import { WalSegmentCollector } from './ignored-log.ts';
  * @throws {Failure} `disk-full`; the errors of `extractThirdPartySnapshot`.
  */
 export async function unpackSalvageFiles(
-  { bytes, title }: { readonly bytes: AsyncIterable<Buffer>; readonly title: string },
+  {
+    bytes,
+    title,
+    entry,
+  }: { readonly bytes: AsyncIterable<Buffer>; readonly title: string; readonly entry?: string | undefined },
   parts: { readonly held: AsyncDisposableStack; readonly identities: DecryptionKeys; readonly progress: Progress },
 ): Promise<SalvageFiles> {
   const { held, identities, progress } = parts;
   const folder = held.use(await PrivateTempDirectory.create(0));
   const log = new WalSegmentCollector(folder.path);
-  const unpacked = extractThirdPartySnapshot(bytes, { identities, onLogFile: (entry) => log.keep(entry) });
+  const unpacked = extractThirdPartySnapshot(bytes, { identities, entry, onLogFile: (segment) => log.keep(segment) });
   await using part = await createPartFile(folder.file('db'), { expectedBytes: 0, replace: false });
   for await (const piece of unpacked.bytes) {
     await part.write(piece);

@@ -1,14 +1,14 @@
 /**
  * Reads a stopped member's database together with its write-ahead log, and reads what is left of a damaged database.
  */
-import { checkPages } from '../../../core/database/check-pages.ts';
-import { Failure, catchFailure } from '../../../core/failure.ts';
-import { openSalvageFiles } from '../../../core/salvage/open-remains.ts';
-import { salvage, type SalvageResult, type SalvageOptions } from '../../../core/salvage/salvage.ts';
-import type { Progress } from '../../report/progress.ts';
-import type { Terminal } from '../../report/terminal.ts';
-import { createPartFile } from '../create-part-file.ts';
-import { PrivateTempDirectory } from '../private-folder.ts';
+import { checkPages } from '../../core/database/check-pages.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
+import { openSalvageFiles } from '../../core/salvage/open-remains.ts';
+import { salvage, type SalvageResult, type SalvageOptions } from '../../core/salvage/salvage.ts';
+import type { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { createPartFile } from './create-part-file.ts';
+import { PrivateTempDirectory } from './private-folder.ts';
 import { countUnappliedEntries, ignoredWalWarning } from './ignored-log.ts';
 
 interface Parts {

@@ -1,4 +1,4 @@
-import type { FileHashes } from '../../../core/database/checksum.ts';
+import type { FileHashes } from '../../core/database/checksum.ts';
 
 /** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */
 export interface PlainSnapshot extends AsyncDisposable {

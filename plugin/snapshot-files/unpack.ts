@@ -1,12 +1,14 @@
-import { snapshotModifiedFailure } from '../../../core/database/altered.ts';
-import { SnapshotHasher } from '../../../core/database/checksum.ts';
-import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
-import { writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../../core/unpack/read-foreign.ts';
-import type { Progress } from '../../report/progress.ts';
-import type { Terminal } from '../../report/terminal.ts';
-import { createPartFile } from '../create-part-file.ts';
-import { PrivateTempDirectory } from '../private-folder.ts';
+import { snapshotModifiedFailure } from '../../core/database/altered.ts';
+import { SnapshotHasher } from '../../core/database/checksum.ts';
+import type { DecryptionKeys } from '../../core/seal/unseal.ts';
+import { writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { backupName } from '../../core/survey/describe.ts';
+import { describeDeltasAfter, isCompanionFile, isNamedLikeSnapshot } from '../../core/survey/names.ts';
+import { isMemberDatabasePath, extractThirdPartySnapshot } from '../../core/unpack/read-foreign.ts';
+import type { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { createPartFile } from './create-part-file.ts';
+import { PrivateTempDirectory } from './private-folder.ts';
 import { WalSegmentCollector } from './ignored-log.ts';
 import type { PlainSnapshot } from './plain-snapshot.ts';
 import { replayWalIfNeeded } from './salvaged.ts';
@@ -19,6 +21,9 @@ export async function unpackSnapshotStream(options: {
   readonly bytes: AsyncIterable<Buffer>;
   readonly name: string;
   readonly title: string;
+  /** Selects one database in an archive. */
+  readonly entry?: string | undefined;
+  readonly warn?: (text: string) => void;
   readonly manifest: SnapshotManifest | undefined;
   readonly identities: DecryptionKeys;
   readonly progress: Progress;
@@ -26,7 +31,8 @@ export async function unpackSnapshotStream(options: {
   readonly signal?: AbortSignal;
   readonly asStored?: boolean | undefined;
 }): Promise<PlainSnapshot> {
-  const { bytes, name, title, manifest, identities, progress, terminal } = options;
+  const { bytes, name, entry, manifest, identities, progress, terminal, warn } = options;
+  const title = entry === undefined ? options.title : backupName({ path: options.title, entry });
   const stored = manifest?.stored;
   if (stored !== undefined && stored.name !== name)
     throw snapshotModifiedFailure(name, `its manifest belongs to ${stored.name}`);
@@ -37,7 +43,13 @@ export async function unpackSnapshotStream(options: {
   await using part = await createPartFile(file, { expectedBytes, replace: false });
   const hash = new SnapshotHasher();
   const log = new WalSegmentCollector(folder.path);
-  const unsealed = extractThirdPartySnapshot(bytes, { identities, onLogFile: (entry) => log.keep(entry) });
+  const others: string[] = [];
+  const unsealed = extractThirdPartySnapshot(bytes, {
+    identities,
+    entry,
+    onLogFile: (segment) => log.keep(segment),
+    onOtherFile: (other) => others.push(other),
+  });
   for await (const piece of unsealed.bytes) {
     await part.write(piece);
     hash.update(piece);
@@ -50,6 +62,10 @@ export async function unpackSnapshotStream(options: {
     throw snapshotModifiedFailure(name, 'its unpacked content does not match its manifest');
   await part.commit({ replace: false });
   if (manifest !== undefined) await writeManifest(file, manifest);
+  const notApplied = describeDeltasAfter(unsealed.found().entry ?? '', others);
+  if (notApplied !== undefined) warn?.(`${title}: ${notApplied}`);
+  const unread = others.filter((other) => isNamedLikeSnapshot(other) && !isCompanionFile(other));
+  if (unread.length > 0) warn?.(`${title} also has files that can't be read as snapshots, such as ${unread.at(-1)}`);
   const { signal = new AbortController().signal, asStored } = options;
   const member = { title, database: file, snap: log.folder, logFolder: log.folder };
   const isMember = log.isSeen || isMemberDatabasePath(unsealed.found().entry);

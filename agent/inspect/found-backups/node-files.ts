@@ -1,0 +1,86 @@
+/** Gives a survey access to the files on this node. */
+import { lstat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { streamFileChunks } from '../../../core/files/file-bytes.ts';
+import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
+import type { SurveyedBackup } from '../../../core/protocol/found-backups.ts';
+import { unpackToScratch, type BackupFile, type OpenScratch } from '../../../core/survey/examine-file.ts';
+import {
+  extractThirdPartySnapshot,
+  formatProbeLengthBytes,
+  looksLikeBbolt,
+} from '../../../core/unpack/read-foreign.ts';
+import { readFilesystemStats } from '../../host/fs/disk.ts';
+import { findLockHolderPid } from '../../host/fs/lock-holder.ts';
+import type { HostFilesystem } from '../../host/fs/root.ts';
+import { openScratchFile } from '../../host/fs/scratch-file.ts';
+import type { BackupCandidate } from './search.ts';
+
+/** The part of the free space that an unpacked file may take. */
+const scratchShare = 0.1;
+
+export function candidateDatabasePath({ kind, path }: Pick<BackupCandidate, 'kind' | 'path'>): string {
+  return kind === 'file' ? path : posix.join(path, 'snap/db');
+}
+
+/** Leaves out the data of a running etcd. @param trusted the users whose files count as private. */
+export async function toBackupFiles(
+  candidates: readonly BackupCandidate[],
+  trusted: ReadonlySet<number>,
+  root: HostFilesystem,
+): Promise<BackupFile[]> {
+  const isWritableByOthers = createWritableCheck(trusted, root);
+  const files: BackupFile[] = [];
+  for (const candidate of candidates) {
+    const path = await root.canonical(candidateDatabasePath(candidate));
+    const file = await root.here(path);
+    if (candidate.kind === 'data-directory' && (await findLockHolderPid(file, root)) !== undefined) continue;
+    files.push({
+      listed: { ...candidate, isOpenToOthers: await isWritableByOthers(path) },
+      open: () => openFile(file),
+      read: (signal) => streamFileChunks(file, signal),
+    });
+  }
+  return files;
+}
+
+export function scratchIn(folder: string): OpenScratch {
+  return async () => {
+    const mostBytes = Math.floor((await readFilesystemStats(folder)).freeBytes * scratchShare);
+    const handle = await openScratchFile(folder, mostBytes);
+    return handle && { handle, mostBytes };
+  };
+}
+
+/** Opens a backup's database, unpacking it if necessary. */
+export async function openPlainDatabase(
+  backup: SurveyedBackup,
+  parts: { readonly root: HostFilesystem; readonly openScratch: OpenScratch; readonly signal: AbortSignal },
+): Promise<RandomAccessSource> {
+  const { root, signal } = parts;
+  const path = candidateDatabasePath(backup);
+  const file = await root.here(path);
+  if (looksLikeBbolt(await root.firstBytes(path, formatProbeLengthBytes))) return await openFile(file);
+  const { bytes } = extractThirdPartySnapshot(streamFileChunks(file, signal), { identities: [], entry: backup.entry });
+  return await unpackToScratch(bytes, parts);
+}
+
+/**
+ * Checks whether anyone but the trusted users can write to a canonical path, or replace it through one of its folders.
+ * Whoever gets a snapshot of their own restored controls the cluster.
+ */
+function createWritableCheck(trusted: ReadonlySet<number>, root: HostFilesystem): (path: string) => Promise<boolean> {
+  const known = new Map([['/', false]]);
+  async function isOpen(path: string): Promise<boolean> {
+    const found = await lstat(await root.here(path));
+    const isSticky = found.isDirectory() && (found.mode & 0o1000) !== 0;
+    const isWritable = (found.mode & (found.gid === 0 ? 0o002 : 0o022)) !== 0;
+    return !trusted.has(found.uid) || (isWritable && !isSticky) || (await check(posix.dirname(path)));
+  }
+  async function check(path: string): Promise<boolean> {
+    const result = known.get(path) ?? (await isOpen(path).catch(() => true));
+    known.set(path, result);
+    return result;
+  }
+  return check;
+}

@@ -1,0 +1,28 @@
+/** Tells from its keys what a database holds. Works with any key prefix: OpenShift's is /kubernetes.io. */
+import { kubeSystemKey } from '../keyspace/cluster-uid.ts';
+import { databaseContents, type DatabaseContents } from '../protocol/found-backups.ts';
+
+export function isKubeSystemKey(key: string): boolean {
+  return key.endsWith('/namespaces/kube-system') && (key === kubeSystemKey || !key.startsWith('/registry/'));
+}
+
+/** Matches the keys that come and go by themselves. An API server writes them even to an etcd that was wiped. */
+export function isTransientKey(key: string): boolean {
+  return /^\/[^/]+\/(?:events|leases|masterleases|peerserverleases)\/|^compact_rev_key$/.test(key);
+}
+
+/** What a database holds, given what is known so far and one more key. */
+export function contentsWithKey(known: DatabaseContents, key: string): DatabaseContents {
+  if (known === 'cluster' || isKubeSystemKey(key)) return 'cluster';
+  if (known === 'objects') return known;
+  const found = isTransientKey(key) ? 'events' : /^\/(?:registry|kubernetes\.io)\//.test(key) ? 'objects' : 'other';
+  return databaseContents.indexOf(found) < databaseContents.indexOf(known) ? found : known;
+}
+
+export const contentsText: Readonly<Record<DatabaseContents, string>> = {
+  cluster: 'a Kubernetes cluster',
+  objects: 'Kubernetes objects, but no kube-system namespace',
+  events: 'no Kubernetes objects except events and leases',
+  other: "another application's keys",
+  nothing: 'no keys',
+};

@@ -1,0 +1,45 @@
+/** Puts surveyed backups into words. Pure. */
+import type { SurveyedBackup } from '../protocol/found-backups.ts';
+import { entrySeparator } from '../unpack/entry-name.ts';
+import { likelyTimeMs, mayBeNewer, type BackupChoice } from './choose.ts';
+import { contentsText } from './contents.ts';
+
+const mostNamed = 3;
+
+/** How a SNAPSHOT argument names the backup. */
+export function backupName({ path, entry }: Pick<SurveyedBackup, 'path' | 'entry'>): string {
+  return entry === undefined ? path : `${path}${entrySeparator}${entry}`;
+}
+
+/** What the backup holds, or why that is unknown. */
+export function describeBackup({ identity, verdict }: SurveyedBackup): string {
+  if (verdict.state === 'damaged') return `damaged: ${verdict.why}`;
+  if (identity === undefined) return verdict.state === 'intact' ? 'intact' : `not examined: ${verdict.why}`;
+  const { contents, clusterUid, revision, takenAt } = identity;
+  if (contents === 'nothing') return `holds ${contentsText.nothing}`;
+  return [
+    clusterUid === undefined ? `holds ${contentsText[contents]}` : `kube-system ${clusterUid.slice(0, 8)}`,
+    `revision ${revision}`,
+    takenAt === undefined ? 'no date in its contents' : `taken ${takenAt.slice(0, 19)}Z`,
+  ].join(', ');
+}
+
+/** Names everything that was passed over, except the chosen cluster's older backups. */
+export function describeSkipped(backups: readonly SurveyedBackup[], { best, abandoned }: BackupChoice): string[] {
+  const reasonOf = (backup: SurveyedBackup) => {
+    const { identity, verdict } = backup;
+    if (abandoned.includes(backup)) return 'from a history that a restore has replaced';
+    if (verdict.state === 'damaged') return mayBeNewer(backup, best) ? 'unusable, and possibly newer' : 'unusable';
+    if (identity === undefined) return 'of unknown content';
+    if (identity.contents !== best.identity.contents) return 'not a Kubernetes cluster';
+    return identity.clusterUid === best.identity.clusterUid ? undefined : 'from another cluster';
+  };
+  const newestFirst = backups.toSorted((one, other) => likelyTimeMs(other) - likelyTimeMs(one));
+  return [...Map.groupBy(newestFirst, reasonOf)].flatMap(([reason, group]) => {
+    if (reason === undefined) return [];
+    const named = group
+      .slice(0, mostNamed)
+      .map((backup) => `skipping ${backupName(backup)}, which is ${reason} (${describeBackup(backup)})`);
+    return group.length > mostNamed ? [...named, `skipping ${group.length - mostNamed} more, also ${reason}`] : named;
+  });
+}

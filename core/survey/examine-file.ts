@@ -1,0 +1,165 @@
+/** Identifies the databases in one file, which may be compressed, encrypted or an archive. */
+import type { FileHandle } from 'node:fs/promises';
+import { guessFileFormat, formatProbeBytes } from '../database/looks-like.ts';
+import { openDatabase } from '../database/open-database.ts';
+import { omitUndefined } from '../defined.ts';
+import { Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { sourceOfHandle, type RandomAccessSource } from '../files/source.ts';
+import { searchClusterUid } from '../keyspace/cluster-uid.ts';
+import type { BackupVerdict, SurveyedBackup } from '../protocol/found-backups.ts';
+import type { DecryptionKeys } from '../seal/unseal.ts';
+import { sizeProblems } from '../snapshot/verify.ts';
+import { databasesIn, isArchive, looksLikeBbolt } from '../unpack/read-foreign.ts';
+import { isCompressedOrEncrypted } from '../unpack/unwrap.ts';
+import { identifyDatabase, type IdentifyOptions } from './identify.ts';
+import { describeDeltasAfter, isCompanionFile, isDelta, isNamedLikeSnapshot, isUnfinishedFile } from './names.ts';
+
+/** A file that may hold backups: on this machine, on a node or in a store. */
+export interface BackupFile {
+  readonly listed: Pick<SurveyedBackup, 'kind' | 'path' | 'sizeBytes' | 'modifiedAt' | 'isOpenToOthers'>;
+  /** Set if each read is a round trip over the network. */
+  readonly isRemote?: boolean;
+  /** Absent if the file can only be streamed. */
+  readonly open?: (signal: AbortSignal) => Promise<RandomAccessSource>;
+  readonly read: (signal: AbortSignal) => AsyncIterable<Buffer>;
+}
+
+/** Opens an unlinked file for unpacking one database, and says how large it may get. */
+export type OpenScratch = () => Promise<{ readonly handle: FileHandle; readonly mostBytes: number } | undefined>;
+
+export interface ExamineOptions extends IdentifyOptions {
+  readonly identities: DecryptionKeys;
+  readonly openScratch: OpenScratch;
+}
+
+type Finding = Pick<SurveyedBackup, 'verdict' | 'identity'>;
+
+/** Reads a few pages of a plain file. @returns no backup if it is some other file, and undefined if it needs unpacking. */
+export async function examineInPlace(file: BackupFile, options: ExamineOptions): Promise<SurveyedBackup[] | undefined> {
+  const { listed } = file;
+  const isExpected = isNamedLikeSnapshot(listed.path);
+  if (listed.kind === 'file' && isUnfinishedFile(listed.path))
+    return isExpected ? [{ ...listed, verdict: unfinished }] : [];
+  if (file.open === undefined) return undefined;
+  try {
+    await using source = await file.open(options.signal);
+    const beginning = await source.read(0, Math.min(formatProbeBytes, source.sizeBytes));
+    if (isCompressedOrEncrypted(beginning) || isArchive(beginning)) return undefined;
+    if (listed.kind === 'data-directory')
+      return (await identifyMember(source, options)).map((found) => ({ ...listed, ...found }));
+    if (looksLikeBbolt(beginning)) return (await identify(source, options)).map((found) => ({ ...listed, ...found }));
+    const verdict = isExpected ? verdictOnOtherFormat(listed.path, beginning) : undefined;
+    return verdict === undefined ? [] : [{ ...listed, verdict }];
+  } catch (thrown) {
+    return [{ ...listed, verdict: verdictOnError(thrown, options.signal) }];
+  }
+}
+
+/** Unpacks each database in turn. An archive that is cut off still yields the databases before the cut. */
+export async function examineByUnpacking(file: BackupFile, options: ExamineOptions): Promise<SurveyedBackup[]> {
+  const { listed } = file;
+  const { identities, signal } = options;
+  const backups: SurveyedBackup[] = [];
+  const deltas: string[] = [];
+  let databases = 0;
+  const onOtherFile = (entry: string | undefined, beginning: Buffer | Failure) => {
+    const name = entry ?? listed.path;
+    if (isDelta(name)) deltas.push(name);
+    else if (isNamedLikeSnapshot(name) && !isCompanionFile(name)) {
+      const verdict =
+        beginning instanceof Failure ? verdictOnError(beginning, signal) : verdictOnOtherFormat(name, beginning);
+      if (verdict !== undefined) backups.push({ ...listed, ...omitUndefined({ entry }), verdict });
+    }
+  };
+  try {
+    for await (const { entry, bytes, modifiedAt } of databasesIn(file.read(signal), { identities, onOtherFile })) {
+      databases += 1;
+      const backup = { ...listed, ...omitUndefined({ entry }), modifiedAt: modifiedAt ?? listed.modifiedAt };
+      try {
+        await using source = await unpackToScratch(bytes, options);
+        const findings = isUnfinishedFile(entry ?? '') ? [{ verdict: unfinished }] : await identify(source, options);
+        backups.push(
+          ...findings.map((found) => ({ ...backup, ...found, ...(entry && { sizeBytes: source.sizeBytes }) })),
+        );
+      } catch (thrown) {
+        backups.push({ ...backup, verdict: verdictOnError(thrown, signal) });
+      }
+    }
+  } catch (thrown) {
+    backups.push({ ...listed, verdict: verdictOnError(thrown, signal) });
+  }
+  return backups.map(({ entry, ...backup }) => ({
+    ...backup,
+    // An archive with a single database goes by its own name.
+    ...omitUndefined({ entry: Math.max(databases, backups.length) > 1 ? entry : undefined }),
+    ...omitUndefined({ notApplied: entry && describeDeltasAfter(entry, deltas) }),
+  }));
+}
+
+/** @throws {Failure} `disk-full`; the errors of `bytes`. */
+export async function unpackToScratch(
+  bytes: AsyncIterable<Buffer>,
+  { openScratch, signal }: Pick<ExamineOptions, 'openScratch' | 'signal'>,
+): Promise<RandomAccessSource> {
+  const noRoom = () => new Failure({ reason: 'disk-full', what: 'there is too little free space to unpack it' });
+  const scratch = await openScratch();
+  if (scratch === undefined) throw noRoom();
+  await using undo = new AsyncDisposableStack();
+  const handle = undo.use(scratch.handle);
+  let sizeBytes = 0;
+  for await (const piece of bytes) {
+    signal.throwIfAborted();
+    sizeBytes += piece.length;
+    if (sizeBytes > scratch.mostBytes) throw noRoom();
+    await handle.writeFile(piece);
+  }
+  const source = await sourceOfHandle('the unpacked database', handle);
+  undo.move();
+  return source;
+}
+
+/** @returns nothing for the bbolt database of another program, such as containerd. */
+async function identify(source: RandomAccessSource, options: IdentifyOptions): Promise<Finding[]> {
+  const database = await openDatabase(source);
+  const [problem] = sizeProblems(database, source);
+  if (problem !== undefined) return [{ verdict: { state: 'damaged', why: problem.text } }];
+  if ((await database.bucket('key')) === undefined && (await database.bucket('meta')) === undefined) return [];
+  const identity = await identifyDatabase(database, options);
+  return [{ identity, verdict: { state: 'unverified', why: notChosen } }];
+}
+
+/** A damaged data directory may be salvaged with its log, so it is worth a search for whose it is. */
+async function identifyMember(source: RandomAccessSource, options: IdentifyOptions): Promise<Finding[]> {
+  const { signal } = options;
+  const findings = await identify(source, options).catch((thrown: unknown) => [
+    { verdict: verdictOnError(thrown, signal) },
+  ]);
+  const verdict = findings[0]?.verdict;
+  if (verdict?.state !== 'damaged') return findings;
+  return [{ verdict: { ...verdict, ...omitUndefined({ clusterUid: await searchClusterUid(source, signal) }) } }];
+}
+
+export const notChosen = 'only the chosen backup is verified';
+export const noTime = 'there was no time';
+const unfinished: BackupVerdict = { state: 'damaged', why: 'it is still being written, or was interrupted' };
+const damageReasons = ['seal-damaged', 'archive-damaged', 'snapshot-damaged', 'snapshot-altered', 'not-a-database'];
+
+/** Undefined for a file that only shares its name with backups, such as the script that makes them. */
+function verdictOnOtherFormat(name: string, beginning: Buffer): BackupVerdict | undefined {
+  if (beginning.length === 0) return { state: 'damaged', why: 'it is empty' };
+  const format = guessFileFormat(beginning);
+  if (/\.(gpg|pgp|asc|enc|aes|lz4|7z|Z|zlib)$/.test(name) || /^(encrypted|lz4)/.test(format ?? ''))
+    return { state: 'unverified', why: 'it must first be decrypted or unpacked with another tool' };
+  if (/SQLite|program/.test(format ?? '') || (/^(text|JSON)$/.test(format ?? '') && !/\.db\b/.test(name)))
+    return undefined;
+  return { state: 'damaged', why: `it is not a database${format === undefined ? '' : `, but looks like ${format}`}` };
+}
+
+/** A file that we couldn't read is unknown, not damaged. Rethrows errors in the program. */
+export function verdictOnError(thrown: unknown, signal: AbortSignal): BackupVerdict {
+  if (signal.aborted) return { state: 'unverified', why: noTime };
+  if (!(thrown instanceof Failure) && systemErrorCode(thrown) === undefined) throw thrown;
+  const reason = thrown instanceof Failure ? thrown.reason : '';
+  if (reason === 'seal-identity-needed') return { state: 'unverified', why: 'it is encrypted, and needs --identity' };
+  return { state: damageReasons.includes(reason) ? 'damaged' : 'unverified', why: messageOf(thrown).slice(0, 300) };
+}

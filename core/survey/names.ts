@@ -1,0 +1,52 @@
+/** The little that file names are trusted for. Pure. */
+import { parseBackupFileName } from '../snapshot/store-names.ts';
+
+export function baseName(path: string): string {
+  return path.replace(/^.*[/\\]/s, '');
+}
+
+/** Manifests, logs, keys, recovery bundles and etcd's other files, which aren't worth opening. */
+export function isCompanionFile(path: string): boolean {
+  return /\.(json|meta|log|txt|md|wal|sh|ya?ml|crt|key|pem|conf|csr|env|service|timer|damaged|lock|sig|(md5|sha\d*)(sum)?)$|^[\da-f]{16}(-[\da-f]{16})?\.snap|^db\.tmp|^\._|\.pki\.|^static_kuberesources/.test(
+    baseName(path),
+  );
+}
+
+/** Whether a file that can't be read as a database was meant to be one, and so deserves a mention. */
+export function isNamedLikeSnapshot(path: string): boolean {
+  const name = baseName(path);
+  return /\.db\b|^db$|snap|etcd|^on-demand-|^Full-\d/i.test(name) && !/pki|certs|etcd[cu]tl|^etcd(-v\d|$)/i.test(name);
+}
+
+export function isUnfinishedFile(path: string): boolean {
+  return /\.(part|partial|tmp)$/.test(path);
+}
+
+/** Gardener's etcd-backup-restore calls its deltas Incr-FIRST-LAST-TIME. @returns LAST; undefined for any other file. */
+export function lastRevisionOfDelta(path: string): number | undefined {
+  const [, last] = /^Incr-\d+-(\d{1,15})-\d+/.exec(baseName(path)) ?? [];
+  return last === undefined ? undefined : Number(last);
+}
+
+/** Whether the file has only the changes since another backup. */
+export function isDelta(path: string): boolean {
+  return lastRevisionOfDelta(path) !== undefined || parseBackupFileName(baseName(path))?.kind === 'inc';
+}
+
+/** Names the deltas among `paths` that continue a full snapshot. Undefined if there are none. */
+export function describeDeltasAfter(snapshot: string, paths: readonly string[]): string | undefined {
+  const name = baseName(snapshot);
+  const beside = paths.filter((path) => path === snapshot.slice(0, -name.length) + baseName(path)).map(baseName);
+  const own = parseBackupFileName(name);
+  if (own !== undefined) {
+    const later = beside.map(parseBackupFileName).filter((each) => each?.kind === 'inc' && each.time > own.time);
+    return later.length === 0
+      ? undefined
+      : `the increments beside it (${later.length}) are not applied; to apply them, give the arguments latest --store FOLDER`;
+  }
+  const revision = Number(/^Full-\d+-(\d+)-\d+/.exec(name)?.[1]);
+  const ends = beside.flatMap((each) => lastRevisionOfDelta(each) ?? []).filter((end) => end > revision);
+  if (ends.length === 0) return undefined;
+  const last = ends.reduce((one, other) => Math.max(one, other));
+  return `Gardener's deltas beside it (Incr-*, ${ends.length} in all) are not applied, so revisions ${revision + 1} to ${last} are left out; only Gardener's etcdbrctl can apply them`;
+}

@@ -1,0 +1,141 @@
+/** Examines a collection of files, and verifies only the backups that the choice depends on. See DESIGN.md. */
+import { omitUndefined } from '../defined.ts';
+import type { SurveyedBackup } from '../protocol/found-backups.ts';
+import { mayBeNewer, type BackupChoice } from './choose.ts';
+import {
+  examineByUnpacking,
+  examineInPlace,
+  noTime,
+  verdictOnError,
+  type BackupFile,
+  type ExamineOptions,
+} from './examine-file.ts';
+import type { Identified } from './history.ts';
+import { describeDeltasAfter, isDelta } from './names.ts';
+import { verifyBackup, type OpenedBackup } from './verify-backup.ts';
+
+export interface SurveyOptions extends Omit<ExamineOptions, 'namespaceRevisions'> {
+  /** Aborting it ends the survey without an error, and leaves the remaining backups unverified. */
+  readonly signal: AbortSignal;
+  /** Ends only the identifying, to leave time for verifying. */
+  readonly stopExamining?: AbortSignal;
+  /** For this long, slow files are examined whatever their dates say. */
+  readonly thoroughForMs?: number;
+  readonly onFile?: (path: string, done: number, total: number) => void;
+}
+
+export interface Chooser<File> {
+  /** The choices to settle. @param isPartial some files have not been examined. */
+  readonly choose: (backups: readonly SurveyedBackup[], isPartial: boolean) => Promise<readonly BackupChoice[]>;
+  /** Older files are examined until a backup of one of these clusters is found. Empty if any cluster will do. */
+  readonly wantedUids: () => readonly string[];
+  /** Opens a backup as a plain database. The survey closes the source. */
+  readonly open: (backup: SurveyedBackup, file: File) => Promise<OpenedBackup>;
+}
+
+const defaultThoroughMs = 4_000;
+/** Enough to notice that the newest backup is of an emptied cluster. */
+const leastSlowFiles = 3;
+
+export class BackupSurvey<File extends BackupFile> {
+  readonly #files: ReadonlyMap<string, File>;
+  readonly #deltas: readonly string[];
+  readonly #options: SurveyOptions;
+  readonly #examining: ExamineOptions;
+  readonly #examined: SurveyedBackup[] = [];
+  /** Files that are slow to examine, newest first. */
+  #pending: File[] = [];
+  #doneCount = 0;
+
+  private constructor(files: readonly File[], options: SurveyOptions) {
+    const newestFirst = files.toSorted(
+      (one, other) => Date.parse(other.listed.modifiedAt) - Date.parse(one.listed.modifiedAt),
+    );
+    this.#files = new Map(newestFirst.flatMap((file) => (isDelta(file.listed.path) ? [] : [[file.listed.path, file]])));
+    this.#deltas = files.map(({ listed }) => listed.path).filter(isDelta);
+    this.#options = options;
+    const signal = AbortSignal.any([options.signal, options.stopExamining ?? options.signal]);
+    this.#examining = { ...options, signal, namespaceRevisions: new Set() };
+  }
+
+  /** Identifies every plain local file, and as many of the packed and remote files as a few seconds allow. */
+  static async of<File extends BackupFile>(
+    files: readonly File[],
+    options: SurveyOptions,
+  ): Promise<BackupSurvey<File>> {
+    const survey = new BackupSurvey(files, options);
+    for (const file of survey.#files.values()) await survey.#examine(file, 'if quick');
+    const untilMs = performance.now() + (options.thoroughForMs ?? defaultThoroughMs);
+    for (let count = 0; count < leastSlowFiles || performance.now() < untilMs; count++)
+      if (!(await survey.#examineNext())) break;
+    return survey;
+  }
+
+  /** Everything that is or may be a backup, including the files that were not examined. */
+  get backups(): SurveyedBackup[] {
+    const why = this.#examining.signal.aborted ? noTime : 'its file is older, and slow to read';
+    return [
+      ...this.#examined,
+      ...this.#pending.map(({ listed }) => ({ ...listed, verdict: { state: 'unverified', why } as const })),
+    ];
+  }
+
+  fileOf({ path }: SurveyedBackup): File {
+    const file = this.#files.get(path);
+    if (file === undefined) throw new Error(`${path} is not part of the survey`);
+    return file;
+  }
+
+  /** Examines and verifies until the choices no longer change. A damaged backup makes way for the next. */
+  async settle(chooser: Chooser<File>): Promise<void> {
+    const tried = new Set<SurveyedBackup>();
+    while (!this.#options.signal.aborted) {
+      const [slow] = this.#pending;
+      const choices = await chooser.choose(this.#examined, slow !== undefined);
+      const uids = chooser.wantedUids();
+      const wanted = choices.filter(({ best: { identity } }) =>
+        uids.length === 0 ? identity.contents === 'cluster' : uids.includes(identity.clusterUid ?? ''),
+      );
+      const mayMatter = slow && (wanted.length === 0 || wanted.some(({ best }) => mayBeNewer(slow.listed, best)));
+      if (mayMatter === true && (await this.#examineNext())) continue;
+      const next = choices.flatMap(({ dependsOn }) => dependsOn).find((backup) => !tried.has(backup));
+      if (next === undefined) return;
+      const verified = { ...next, verdict: await this.#verify(next, chooser) };
+      this.#examined[this.#examined.indexOf(next)] = verified;
+      tried.add(verified);
+    }
+  }
+
+  async #verify(backup: Identified, { open }: Chooser<File>): Promise<SurveyedBackup['verdict']> {
+    const { signal } = this.#options;
+    try {
+      const opened = await open(backup, this.fileOf(backup));
+      await using source = opened.source;
+      const others = this.#examined.flatMap(({ identity }) => identity ?? []);
+      return await verifyBackup(backup.identity, others, { ...opened, source, signal });
+    } catch (thrown) {
+      return verdictOnError(thrown, signal);
+    }
+  }
+
+  /** @returns false if no file or no time is left. */
+  async #examineNext(): Promise<boolean> {
+    const file = this.#examining.signal.aborted ? undefined : this.#pending.shift();
+    if (file !== undefined) await this.#examine(file, 'always');
+    return file !== undefined;
+  }
+
+  async #examine(file: File, when: 'if quick' | 'always'): Promise<void> {
+    const { path } = file.listed;
+    const options = this.#examining;
+    this.#options.onFile?.(path, this.#doneCount, this.#files.size);
+    const isPutOff = when === 'if quick' && (file.isRemote === true || options.signal.aborted);
+    const found =
+      (isPutOff ? undefined : await examineInPlace(file, options)) ??
+      (when === 'always' ? await examineByUnpacking(file, options) : undefined);
+    if (found === undefined) return void this.#pending.push(file);
+    this.#doneCount += 1;
+    const deltas = found.length === 0 ? {} : omitUndefined({ notApplied: describeDeltasAfter(path, this.#deltas) });
+    this.#examined.push(...found.map((backup) => ({ ...backup, ...deltas })));
+  }
+}

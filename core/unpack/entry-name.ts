@@ -1,0 +1,8 @@
+/** ARCHIVE::PATH names one database in an archive that holds several. */
+export const entrySeparator = '::';
+
+/** Splits off the path inside the archive. Ignores the colons of an IPv6 address in a URL. */
+export function splitEntry(given: string): { readonly file: string; readonly entry?: string } {
+  const [, file, entry] = /^(.+?)::(?![\da-f:.]*\])(.+)$/is.exec(given) ?? [];
+  return file === undefined || entry === undefined ? { file: given } : { file, entry };
+}

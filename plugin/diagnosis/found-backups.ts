@@ -1,0 +1,27 @@
+/** The backups that the agents found on their nodes, as one list. Pure. */
+import { formatNodeFileUrl, type SurveyedBackup } from '../../core/protocol/found-backups.ts';
+import { likelyTimeMs } from '../../core/survey/choose.ts';
+import { backupName } from '../../core/survey/describe.ts';
+import type { Inspection } from '../inspect/facts.ts';
+
+export interface NodeBackup extends SurveyedBackup {
+  readonly node: string;
+  /** The argument for `restore`. */
+  readonly url: string;
+}
+
+/** Newest first. */
+export function backupsOnNodes({ foundBackups }: Inspection): NodeBackup[] {
+  return (foundBackups?.nodes ?? [])
+    .flatMap(({ node, backups }) =>
+      backups.map((backup) => ({ ...withIdentity(backup), node, url: formatNodeFileUrl(node, backupName(backup)) })),
+    )
+    .sort((one, other) => likelyTimeMs(other) - likelyTimeMs(one));
+}
+
+/** Older agents send only a verdict. */
+function withIdentity(backup: SurveyedBackup): SurveyedBackup {
+  if (backup.identity !== undefined || backup.verdict.state !== 'intact') return backup;
+  const { revision, clusterUid } = backup.verdict;
+  return { ...backup, identity: { contents: clusterUid === undefined ? 'objects' : 'cluster', revision, clusterUid } };
+}

@@ -1,0 +1,55 @@
+/** Resolves a path argument to a path or a stream. */
+import { fstatSync } from 'node:fs';
+import { stat } from 'node:fs/promises';
+import { addAbortSignal } from 'node:stream';
+import { Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
+import { streamFileChunks } from '../../core/files/file-bytes.ts';
+import { splitEntry } from '../../core/unpack/entry-name.ts';
+import type { CommandContext } from '../connect/context.ts';
+
+export type SnapshotInput =
+  | { readonly kind: 'file'; readonly file: string; readonly entry?: string | undefined }
+  | {
+      readonly kind: 'stream';
+      readonly title: string;
+      readonly bytes: AsyncIterable<Buffer>;
+      /** Known if standard input is redirected from a file. */
+      readonly writtenAt?: string | undefined;
+    };
+
+export const stdinArgument = '-';
+
+/**
+ * A path without a snapshot is returned as a file, so that opening it reports the problem.
+ * @throws {Failure} `wrong-usage` if standard input is a terminal.
+ */
+export async function resolveSnapshotInput(
+  given: string,
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<SnapshotInput> {
+  if (given === stdinArgument) {
+    const input = terminal.takeInput();
+    if (input.isTTY === true)
+      throw wrongUsageFailure({
+        reason: 'wrong-usage',
+        what: '- stands for standard input, but nothing is piped in',
+        next: 'name a file, or pipe the snapshot into this command',
+      });
+    const found = 'fd' in input && typeof input.fd === 'number' ? fstatSync(input.fd) : undefined;
+    const writtenAt = found?.isFile() === true ? found.mtime.toISOString() : undefined;
+    return { kind: 'stream', title: 'standard input', bytes: addAbortSignal(signal, input), writtenAt };
+  }
+  const found = await stat(given).catch(() => undefined);
+  if (found?.isFIFO() === true) return { kind: 'stream', title: given, bytes: streamFileChunks(given, signal) };
+  return { kind: 'file', ...(found === undefined ? splitEntry(given) : { file: given }) };
+}
+
+export function inputUnreadableFailure(path: string, cause: unknown): Failure {
+  return new Failure({
+    reason: 'snapshot-unreadable',
+    what: `cannot read ${path}`,
+    why: messageOf(cause),
+    next: systemErrorCode(cause) === 'EACCES' ? 'run the command as its owner, or as root' : undefined,
+    cause,
+  });
+}

@@ -1,0 +1,72 @@
+/** Opens a file, data directory or folder of backups on a node. A folder is surveyed there, by the agent. */
+import { posix } from 'node:path';
+import { Failure, catchFailure } from '../../../core/failure.ts';
+import {
+  clusterQueryParam,
+  formatNodeFileUrl,
+  foundBackupsPath,
+  foundBackupsReply,
+  pathQueryParam,
+} from '../../../core/protocol/found-backups.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { chooseBackup } from '../../../core/survey/choose.ts';
+import { backupName } from '../../../core/survey/describe.ts';
+import { splitEntry } from '../../../core/unpack/entry-name.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { getNodeByName } from '../../connect/agent/reach.ts';
+import { checkFileSignature } from '../../stores/catalog/trust.ts';
+import type { NodeLocation } from '../../stores/place.ts';
+import { openNodeSnapshotStream } from '../../snapshot-files/node-input.ts';
+import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
+import type { ConnectedOpening, LocalSnapshot } from '../opening.ts';
+import { acceptChoice, findWantedCluster } from './accept-choice.ts';
+import { openOrChooseInArchive, streamedFile } from './choose-snapshot.ts';
+import { refuseDelta } from './from-path.ts';
+
+/** The agent stops after ten minutes. */
+const surveyedWithinMs = 660_000;
+
+export async function openOnNode(place: NodeLocation, opening: ConnectedOpening): Promise<LocalSnapshot> {
+  const { parts, refused, progress } = opening;
+  const { file: path, entry } = splitEntry(await chooseOnNode(place, opening));
+  const { writtenAt, notApplied, ...input } = await openNodeSnapshotStream({ ...place, path }, parts);
+  const { title, manifest, bytes } = input;
+  refuseDelta(title, quotedCommand`${formatNodeFileUrl(place.node, posix.dirname(path))}`);
+  if (notApplied !== undefined) opening.warn(`${title}: ${notApplied}`);
+  const verdict = manifest && (await checkFileSignature(title, manifest, { parts, refused }));
+  const open = async (chosen?: string) => {
+    progress.wait(`fetching ${title}`);
+    const plain = await unpackSnapshotStream({ ...opening, ...input, name: posix.basename(path), entry: chosen });
+    return { ...plain, storedAt: writtenAt, verdict };
+  };
+  return await openOrChooseInArchive(
+    streamedFile(title, writtenAt, () => bytes),
+    { entry, open },
+    opening,
+  );
+}
+
+/** @returns the path of the best backup in a folder; any other path as it is. */
+async function chooseOnNode({ node, path }: NodeLocation, opening: ConnectedOpening): Promise<string> {
+  const { parts, flags, progress, signal, warn } = opening;
+  const title = formatNodeFileUrl(node, path);
+  progress.wait(`examining ${title}`);
+  const reach = await parts.open();
+  const cluster = flags.differentCluster ?? reach.cluster.uid ?? '';
+  const query = new URLSearchParams({ [pathQueryParam]: path, [clusterQueryParam]: cluster }).toString();
+  const request = {
+    target: `${foundBackupsPath.folder}?${query}`,
+    schema: foundBackupsReply,
+    withinMs: surveyedWithinMs,
+  };
+  const reply = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
+  // An older agent serves only files and data directories.
+  if (reply instanceof Failure && reply.reason === 'unknown-request') return path;
+  if (reply instanceof Failure) throw reply;
+  if (reply.stoppedAt !== undefined) warn(`the search on ${node} gave up at ${reply.stoppedAt}, so there may be more`);
+  if (reply.backups.length < 2) return reply.backups[0]?.path ?? path;
+  const backups = reply.backups.map((backup) => ({ ...backup, path: formatNodeFileUrl(node, backup.path) }));
+  const best = acceptChoice(chooseBackup(backups, await findWantedCluster(opening)), { title, backups }, opening);
+  if (best.isOpenToOthers) warn(`a user other than root could have changed ${best.path}`);
+  return backupName(best).slice(formatNodeFileUrl(node, '').length);
+}

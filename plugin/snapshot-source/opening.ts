@@ -1,0 +1,63 @@
+/** What every way of opening a snapshot is given, and what it returns. */
+import type { DecryptionKeys } from '../../core/seal/unseal.ts';
+import type { SnapshotVerificationResult } from '../../core/snapshot/verify.ts';
+import type { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import type { SignatureVerdict, SignatureVerdictsToReject } from '../stores/catalog/trust.ts';
+import type { StoreContext } from '../stores/reach-store.ts';
+import type { PlainSnapshot } from '../snapshot-files/plain-snapshot.ts';
+
+export interface LocalSnapshot extends PlainSnapshot {
+  /** The verdict on the manifest's signature; undefined if there is no manifest or it wasn't checked. */
+  readonly verdict?: SignatureVerdict['verdict'] | undefined;
+  /** Set if the snapshot was verified in order to choose it. */
+  readonly verification?: SnapshotVerificationResult;
+  /** What was skipped or can't be applied. They have been printed, and are repeated here for `-o json`. */
+  readonly warnings?: readonly string[];
+}
+
+export interface SnapshotSourceFlags {
+  readonly store?: string;
+  readonly identity?: readonly string[];
+  /** Also accept snapshots that this installation hasn't signed. */
+  readonly allowUnsigned?: boolean;
+  /** Selects a cluster, if there are backups of several. */
+  readonly differentCluster?: string;
+}
+
+export interface Opening {
+  readonly flags: SnapshotSourceFlags;
+  readonly parts?: StoreContext | undefined;
+  /** Absent if signatures are not checked. */
+  readonly refused?: SignatureVerdictsToReject;
+  readonly identities: DecryptionKeys;
+  readonly progress: Progress;
+  readonly terminal: Terminal;
+  readonly signal: AbortSignal;
+  /** Leave a member's database as it is, without replaying its log. */
+  readonly asStored?: boolean | undefined;
+  readonly warn: (text: string) => void;
+}
+
+export interface ConnectedOpening extends Opening {
+  readonly parts: StoreContext;
+  readonly refused: SignatureVerdictsToReject;
+}
+
+/** Prints each warning once, and adds them all to the snapshot. */
+export async function withWarnings(
+  terminal: Terminal,
+  open: (warn: Opening['warn']) => Promise<LocalSnapshot>,
+): Promise<LocalSnapshot> {
+  const warnings = new Set<string>();
+  const warn = (text: string) => {
+    if (!warnings.has(text)) terminal.note(`warning: ${text}`);
+    warnings.add(text);
+  };
+  const local = await open(warn);
+  if (local.title.includes('__POSSIBLY_DIRTY__'))
+    warn(
+      `OpenShift marked ${local.title} as possibly dirty, because the backup was forced during an operator's rollout`,
+    );
+  return { ...local, warnings: [...warnings] };
+}

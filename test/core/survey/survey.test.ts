@@ -1,0 +1,76 @@
+import { expect, test } from '@jest/globals';
+import { Readable } from 'node:stream';
+import type { BackupIdentity, SurveyedBackup } from '../../../core/protocol/found-backups.ts';
+import { anyCluster, chooseBackup, choosePerCluster } from '../../../core/survey/choose.ts';
+import { BackupSurvey } from '../../../core/survey/survey.ts';
+import { inMemory } from '../snapshot/fixtures/fixtures.ts';
+import { History, hoursAgo, uids } from './histories.ts';
+
+function listed(path: string, fileHours: number) {
+  return {
+    kind: 'file',
+    path,
+    sizeBytes: 1,
+    modifiedAt: hoursAgo(fileHours).toISOString(),
+    isOpenToOthers: false,
+  } as const;
+}
+
+test.each([
+  ['skips slow files that are older than the best backup', (hours: number) => hours, 7],
+  ['examines every slow file if their dates are those of a copy', (hours: number) => 0.5 - hours / 100, 0],
+])('%s, and verifies only one', async (_, fileHours, skipped) => {
+  let history = History.cluster(uids.ours);
+  const files = [10, 9, 8, 7, 6, 5, 4, 3, 2, 1].map((hours) => {
+    const bytes = (history = history.leases(hours)).snapshot();
+    return {
+      listed: listed(`${hours}.db`, fileHours(hours)),
+      isRemote: true,
+      open: () => Promise.resolve(inMemory(bytes)),
+      read: () => Readable.from([bytes]),
+    };
+  });
+  const { signal } = new AbortController();
+  const survey = await BackupSurvey.of(files, {
+    signal,
+    identities: [],
+    openScratch: () => Promise.resolve(undefined),
+    thoroughForMs: 0,
+  });
+  await survey.settle({
+    choose: (backups) => Promise.resolve(choosePerCluster(backups)),
+    wantedUids: () => [],
+    open: async (_backup, file) => ({ source: await file.open() }),
+  });
+  expect(survey.backups.filter(({ verdict }) => verdict.state === 'intact')).toMatchObject([{ path: '1.db' }]);
+  expect(survey.backups.filter(({ identity }) => identity === undefined)).toHaveLength(skipped);
+  expect(chooseBackup(survey.backups, anyCluster)?.rivals).toEqual([]);
+});
+
+/** A compacted backup, which shares no write with any other. */
+function compacted(
+  path: string,
+  hours: number,
+  more: Partial<BackupIdentity> & { objects?: number; ca?: string },
+): SurveyedBackup {
+  const { revision = 9000, objects = 100, ca = 'ca' } = more;
+  const takenAt = hoursAgo(hours).toISOString();
+  return {
+    ...listed(path, hours),
+    identity: { contents: 'cluster', clusterUid: uids.ours, revision, raftIndex: revision * 1.2, takenAt, ...more },
+    verdict: { state: 'intact', revision, objects, authorities: [ca] },
+  };
+}
+
+test.each<[when: string, other: SurveyedBackup, best: string, rivals: string[]]>([
+  ['is just older', compacted('b', 48, { revision: 8000 }), 'a', []],
+  ['follows a restore', compacted('b', 2, { revision: 8000, raftIndex: 500 }), 'b', []],
+  ['is later, but only by its clock', compacted('b', 2, { revision: 8000 }), 'a', ['b']],
+  ['has far more objects', compacted('b', 48, { revision: 8000, objects: 900 }), 'a', ['b']],
+  ['had far more objects weeks ago', compacted('b', 500, { revision: 8000, objects: 900 }), 'a', []],
+  ['has another CA', compacted('b', 1, { clusterUid: uids.theirs, ca: 'theirs' }), 'a', []],
+  ['has our CA, but another UID', compacted('b', 1, { clusterUid: uids.theirs }), 'b', ['a']],
+])('chooses between compacted backups if the other %s', (_, other, best, rivals) => {
+  const choice = chooseBackup([compacted('a', 24, {}), other], { uids: [], authorities: ['ca'] });
+  expect([choice?.best.path, choice?.rivals.map(({ backup }) => backup.path)]).toEqual([best, rivals]);
+});
