@@ -78,6 +78,11 @@ export async function findRestoreTool(options: FindToolOptions): Promise<EtcdRes
   });
 }
 
+/** The tool that a restore uses by default: one that can bump the revision, or else any. */
+export function findBestRestoreTool(options: Omit<FindToolOptions, 'needsBump'>): Promise<EtcdRestoreTool> {
+  return findRestoreTool({ ...options, needsBump: true }).catch(() => findRestoreTool(options));
+}
+
 function wantedVersion(version: string): string {
   const isEtcdctl =
     etcdVersionHasBehavior(version, 'etcdctlRestores') && !etcdVersionHasBehavior(version, 'etcdutlRestores');

@@ -151,7 +151,18 @@ export class MemberClient implements Disposable {
    * equal too.
    */
   async hashKv(revision: number, timeoutMs: number): Promise<{ hash: number; compactRevision: number }> {
-    return this.#call(hashReply, 'Maintenance', 'HashKV', { revision: String(revision) }, timeoutMs);
+    const hashAt = (at: number) => this.#call(hashReply, 'Maintenance', 'HashKV', { revision: String(at) }, timeoutMs);
+    try {
+      return await hashAt(revision);
+    } catch (thrown) {
+      // Before 3.4.27 and 3.5.10, etcd refuses to hash the compacted revision (etcd#14457), even if that is also the
+      // newest, as it is after a bump. Revision 0 means the newest, and is never refused.
+      const isOutOfRange = thrown instanceof GrpcError && thrown.code === grpcStatus.outOfRange;
+      if (!isOutOfRange || (await this.status(timeoutMs)).header.revision !== revision) throw thrown;
+      const newest = await hashAt(0);
+      if (newest.header.revision !== revision) throw thrown;
+      return newest;
+    }
   }
 
   /** Writes one key. Needs a quorum, and is never retried. @param lease the lease to attach the key to. */

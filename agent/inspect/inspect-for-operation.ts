@@ -11,7 +11,7 @@ import type { TlsFiles } from '../config-files/options.ts';
 import { findWorkloadStopBlockers } from '../control/stop-obstacles.ts';
 import { resolveStoredMembers, membersFromSummary, readDatabaseSummary } from '../data-dir/stored-members.ts';
 import { findEtcdProgram } from '../etcd-tools/find-etcd.ts';
-import { findRestoreTool } from '../etcd-tools/find-tool.ts';
+import { findBestRestoreTool } from '../etcd-tools/find-tool.ts';
 import { toMemberStatus } from '../etcd/inspect-member.ts';
 import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
@@ -221,7 +221,7 @@ async function toolsFor(
   const [tool, etcd] = await Promise.all([
     // Choose the tool as the `build` step does: prefer a newer one on the host if our saved copy cannot bump the
     // revision.
-    catchFailure(findRestoreTool({ ...wanted, needsBump: true }).catch(() => findRestoreTool(wanted))),
+    catchFailure(findBestRestoreTool(wanted)),
     catchFailure(findEtcdProgram(wanted)),
   ]);
   return {

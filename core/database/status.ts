@@ -7,6 +7,7 @@ import { parseEncryptedValueHeader, isEncrypted } from '../kubernetes/encryption
 import { KeySet } from './key-set.ts';
 import { KeyValueParser } from './key-value.ts';
 import { openDatabase } from './open-database.ts';
+import { revisionKey } from './revision.ts';
 import { summarizeDatabase, type SnapshotSummary } from './summary.ts';
 
 export interface SnapshotStatus {
@@ -72,19 +73,28 @@ export interface KeyBucketSummary extends Pick<SnapshotStatus, 'revisions' | 'li
   readonly hash: number;
 }
 
-/** One scan that also checks every page in use. @throws {Failure} as `readStatus`. */
+/**
+ * One scan that also checks every page in use.
+ * @param options.bumpedTo leaves out the record with which a restore has bumped the database to this revision.
+ * @throws {Failure} as `readStatus`.
+ */
 export async function readKeyBucketSummary(
   source: RandomAccessSource,
-  signal?: AbortSignal,
+  { signal, bumpedTo }: { readonly signal?: AbortSignal; readonly bumpedTo?: number | undefined } = {},
 ): Promise<KeyBucketSummary> {
   const tally = new Tally();
-  const { buckets } = await checkDatabase(await openDatabase(source), {
+  const bump = bumpedTo === undefined ? undefined : revisionKey(bumpedTo);
+  let revisions = 0;
+  await checkDatabase(await openDatabase(source), {
     onLeaf: ({ name }, page) => {
-      if (name === 'key') tally.leaf(name, page);
+      if (name !== 'key' || page.count === 0) return;
+      const count = bump?.equals(page.key(page.count - 1)) === true ? page.count - 1 : page.count;
+      tally.leaf(name, page, count);
+      revisions += count;
     },
     signal,
   });
-  return { hash: tally.hash, revisions: entriesOf('key', buckets), liveKeys: tally.live.size };
+  return { hash: tally.hash, revisions, liveKeys: tally.live.size };
 }
 
 function entriesOf(bucket: string, buckets: DatabaseCheckResult['buckets']): number {
@@ -101,12 +111,12 @@ class Tally {
     this.hash = crc32c(Buffer.from(name), this.hash);
   }
 
-  leaf(bucket: string, page: Page): void {
-    if (page.count === 0) return;
+  leaf(bucket: string, page: Page, count = page.count): void {
+    if (count === 0) return;
     // Keys and values are contiguous, as the page's validation has confirmed.
-    this.hash = crc32c(page.bytes.subarray(page.keyStart(0), page.usedBytes), this.hash);
+    this.hash = crc32c(page.bytes.subarray(page.keyStart(0), page.valueEnd(count - 1)), this.hash);
     if (bucket !== 'key') return;
-    for (let index = 0; index < page.count; index++) this.#revision(page, index);
+    for (let index = 0; index < count; index++) this.#revision(page, index);
   }
 
   #revision(page: Page, index: number): void {

@@ -65,24 +65,16 @@ function identity(name: string): Identity {
   return { clusterId: header.cluster_id, members: members.map((member) => `${member.name} ${member.ID}`).sort() };
 }
 
-/** Whether the revision can be bumped. Debian's 3.4 tools can't do it, so on 3.4 the cluster also keeps its old ID. */
-const canRaise = (version: EtcdVersion) => version !== '3.4';
-
 const revisionOn = (name: string) =>
   (JSON.parse(etcdctl(name, 'get', '/none', '--consistency=s', '-w', 'json')) as { header: { revision: number } })
     .header.revision;
 
 /** Expects a single-member cluster that accepts writes, at a revision higher than any seen before. */
-async function expectAlone(
-  name: string,
-  before: Identity,
-  keys: readonly string[],
-  version: EtcdVersion = '3.5',
-): Promise<void> {
+async function expectAlone(name: string, before: Identity, keys: readonly string[]): Promise<void> {
   const now = identity(name);
   expect(now.members.map((member) => member.split(' ')[0])).toEqual([name]);
-  expect(now.clusterId === before.clusterId).toBe(!canRaise(version));
-  if (canRaise(version)) expect(revisionOn(name)).toBeGreaterThan(1_000_000_000);
+  expect(now.clusterId).not.toBe(before.clusterId);
+  expect(revisionOn(name)).toBeGreaterThan(1_000_000_000);
   expect(keysOn(name)).toEqual(expect.arrayContaining([...keys]));
   expect(await write(name, '/after/', 3)).toHaveLength(3);
   expect(keysOn(name).filter((key) => key.startsWith('/after/'))).toHaveLength(3);
@@ -118,7 +110,7 @@ describe.each(versions)('two of three nodes lost permanently, etcd %s', (version
     expect(shown.stdout).toContain('left out and fenced: n2 (declared dead), n3 (declared dead)');
     const done = expectCode(await recover('--dead', 'n2,n3'), 0);
     expect(done.stdout).toMatch(/^Recovered in /);
-    await expectAlone('n1', before, keys, version);
+    await expectAlone('n1', before, keys);
 
     // n2 and n3 together form a quorum of the old cluster.
     for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
@@ -138,7 +130,7 @@ describe.each(versions)('two of three nodes lost permanently, etcd %s', (version
       const shown = expectCode(await plugin('recover', '--dead', 'n2,n3', '--dry-run'), 0);
       expect(shown.stdout).toContain('from its disk');
       expectCode(await recover('--dead', 'n2,n3'), 0);
-      await expectAlone('n1', before, keys, version);
+      await expectAlone('n1', before, keys);
     },
     120_000,
   );
@@ -156,7 +148,7 @@ describeEach(versions, ['3.5'])('all nodes went down and one came back, etcd %s'
     await sleep(scaledDelayMs(5_000));
     expect(await savedOnly()).toMatch(/Restore local-recover-.*\.db/);
     expectCode(await recover('--dead', 'n2,n3'), 0);
-    await expectAlone('n1', before, keys, version);
+    await expectAlone('n1', before, keys);
   }, 120_000);
 });
 
@@ -380,7 +372,7 @@ function killedAt(step: string, version: EtcdVersion): void {
     await lost();
     const id = await scene.killPluginAt(step, recovering);
     expectCode(await plugin('operation', 'resume', id), 0);
-    await expectAlone('n1', before, keys, version);
+    await expectAlone('n1', before, keys);
   }, 120_000);
 
   test('rolls back to the old cluster after the plugin is killed', async () => {
@@ -403,7 +395,7 @@ function killedAt(step: string, version: EtcdVersion): void {
     async () => {
       await lost();
       expectCode(await scene.killAgentAt(step, recovering), 0);
-      await expectAlone('n1', before, keys, version);
+      await expectAlone('n1', before, keys);
     },
     120_000,
   );

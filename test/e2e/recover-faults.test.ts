@@ -104,10 +104,8 @@ describe('recover', () => {
       await using _crashing = await crashingEtcd(stage, 'cp1');
       done(await recovering.plugin('recover', ...dead, '--method', 'restore', ...consent));
       expect(await keysOn(stage, 'cp1', '/kept')).toEqual(['/kept/1']);
-      if (!stage.lab.etcdVersion.startsWith('3.4.')) {
-        const { document } = await stage.status(['--access', stage.accessFile]);
-        expect(document.members[0]?.revision ?? 0).toBeGreaterThan(before * 1.1);
-      }
+      const { document } = await stage.status(['--access', stage.accessFile]);
+      expect(document.members[0]?.revision ?? 0).toBeGreaterThan(before * 1.1);
       await broughtBack(off);
     },
     caseMs,

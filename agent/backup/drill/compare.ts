@@ -4,23 +4,16 @@ import type { KeyBucketSummary } from '../../../core/database/status.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { readSortedKeyRuns, readValue, type KeyRecord } from '../../../core/keyspace/keyspace.ts';
-import type { MemberClient } from '../../etcd/member-client.ts';
+import { checkRestoredCluster, type RestoredClusterCheck } from '../../etcd/check-restored.ts';
+import { MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
 
 /**
  * Timeout for counting or hashing the keys. Both visit every key, which is slow on a busy node with gigabytes of data.
  */
-const walkWithinMs = 300_000;
+const scanWithinMs = 300_000;
 const answerWithinMs = 10_000;
 
-/** The snapshot's contents, according to our own reader. */
-export interface ExpectedContent extends KeyBucketSummary {
-  readonly revision: number;
-  /**
-   * The revision up to which the history was compacted. etcd resumes from it if compaction removed all keys of the
-   * latest revisions.
-   */
-  readonly compactedRevision: number | undefined;
-}
+const next = 'do not rely on this snapshot: save another, and run a drill on the new one';
 
 /** @throws {Failure} `drill-differs`, naming the first difference from the snapshot. */
 export function assertRestoredContentMatches(expected: KeyBucketSummary, restored: KeyBucketSummary): void {
@@ -33,17 +26,24 @@ export function assertRestoredContentMatches(expected: KeyBucketSummary, restore
 }
 
 /**
- * Checks the revision and key count of the etcd that runs on the restored data.
+ * Runs a restore's final checks on the drill's etcd.
  * @returns its HashKV.
  * @throws {Failure} `drill-differs`.
  */
-export async function verifyRestoredEtcd(client: MemberClient, expected: ExpectedContent): Promise<number> {
-  const { header } = await client.status(answerWithinMs);
-  const least = Math.max(expected.revision, expected.compactedRevision ?? 0, 1);
-  if (header.revision !== least) throw differs('revision', least, header.revision);
-  const keys = await client.countKeys(header.revision, walkWithinMs);
-  if (keys !== expected.liveKeys) throw differs('keys', expected.liveKeys, keys);
-  return (await client.hashKv(header.revision, walkWithinMs)).hash;
+export async function verifyRestoredEtcd(
+  endpoint: MemberEndpoint,
+  expected: Pick<RestoredClusterCheck, 'identity' | 'revisionAtLeast' | 'liveKeys' | 'signal'>,
+): Promise<number> {
+  const connect = () => new MemberClient(endpoint);
+  const { hash } = await checkRestoredCluster({
+    ...expected,
+    members: expected.identity.members.map(({ name }) => ({ name, connect })),
+    connectOwn: connect,
+    scanWithinMs,
+    fail: (problem) => new Failure({ ...problem, reason: 'drill-differs', next }),
+    progress: () => undefined,
+  });
+  return hash;
 }
 
 /** Compares a sample of recently changed objects with the snapshot, byte by byte. @returns how many. @throws {Failure} `drill-differs`. */
@@ -96,6 +96,6 @@ function differs(what: string, wanted: number | string, given: number | string):
     reason: 'drill-differs',
     what: 'the restored data differs from the snapshot',
     why: `${what}: ${wanted} in the snapshot, ${given} in the etcd restored from it`,
-    next: 'do not rely on this snapshot: save another, and run a drill on the new one',
+    next,
   });
 }

@@ -7,12 +7,13 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../../core/files/room.ts';
 import { openFile } from '../../../core/files/source.ts';
+import { restoredClusterIdentity } from '../../../core/operation/identity.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
 import { buildDataDirFromSnapshot } from '../../etcd-tools/build-data.ts';
 import { findEtcdProgram } from '../../etcd-tools/find-etcd.ts';
-import { findRestoreTool } from '../../etcd-tools/find-tool.ts';
+import { findBestRestoreTool } from '../../etcd-tools/find-tool.ts';
 import { stopStandaloneMember, withStandaloneMember } from '../../etcd-tools/lone-member.ts';
 import { reservedBytes } from '../../host/fs/disk.ts';
 import { makeFolders } from '../../host/fs/durable.ts';
@@ -50,6 +51,9 @@ type Part = DrillReport['parts'][number]['part'];
 
 const mostSampled = 100;
 const { name, peerUrls } = scratchMember;
+const token = 'kubectl-etcd-drill';
+/** A drill bumps the revision because a restore does. The amount is fixed, so that a snapshot always gets the same hash. */
+const revisionBump = 1_000_000_000;
 
 /**
  * Restores a snapshot into a throw-away etcd and checks its contents, which is the only proof that a backup can be
@@ -84,19 +88,22 @@ export async function runRestoreDrill(drill: RestoreDrillOptions): Promise<Drill
   await cleanUpDrill(place);
   try {
     await makeFolders(folder);
-    const tool = await findRestoreTool({ version, stateDirectory, root, etcdFolder });
+    const tool = await findBestRestoreTool({ version, stateDirectory, root, etcdFolder });
     const program = await findEtcdProgram({ version, stateDirectory, root, etcdFolder });
     await checkNeeds(drill.expectedBytes, place);
     if (apiServer !== undefined) await assertMemoryForScratchCluster(drill.expectedBytes, place);
     await timed('fetch', (tell) => writeDatabase({ ...drill, file, tell }));
     const expected = await timed('verify', (tell) => verified({ file, manifest, node, signal, tell }));
+    const bumpRevision = tool.canBump ? revisionBump : 0;
+    const restoredRevision = expected.revision + bumpRevision;
     await timed('restore', (tell) =>
       buildDataDirFromSnapshot({
         tool,
         snapshot: file,
         into: data,
         name,
-        token: 'kubectl-etcd-drill',
+        token,
+        bumpRevision,
         peerUrls,
         signal,
         initialCluster: `${name}=${peerUrls.join(',')}`,
@@ -104,7 +111,8 @@ export async function runRestoreDrill(drill: RestoreDrillOptions): Promise<Drill
         onProgress: tell,
       }),
     );
-    assertRestoredContentMatches(expected, await contentOf(join(data, 'member/snap/db'), signal));
+    const bumpedTo = tool.canBump ? restoredRevision : undefined;
+    assertRestoredContentMatches(expected, await contentOf(join(data, 'member/snap/db'), bumpedTo, signal));
     const starting = begin('start');
     const found = await withStandaloneMember(
       {
@@ -120,9 +128,17 @@ export async function runRestoreDrill(drill: RestoreDrillOptions): Promise<Drill
         isPatient: true,
         next: `do not rely on this snapshot: save another; also check the disk and memory of ${node}`,
       },
-      async (client) => {
+      async (client, endpoint) => {
         starting.end();
-        const hash = await timed('compare', () => verifyRestoredEtcd(client, expected));
+        const hash = await timed('compare', () =>
+          verifyRestoredEtcd(endpoint, {
+            identity: restoredClusterIdentity([scratchMember], token),
+            // etcd resumes from the compacted revision if compaction has removed all keys of the latest revisions.
+            revisionAtLeast: Math.max(restoredRevision, expected.compactedRevision ?? 0),
+            liveKeys: expected.liveKeys,
+            signal,
+          }),
+        );
         await using source = await openFile(file);
         const sampledObjects = await timed('sample', () =>
           verifySampledObjects(client, source, { most: mostSampled, signal }),
@@ -209,10 +225,10 @@ async function verified(options: {
       next: 'do not rely on it; to see the damage: kubectl etcd snapshot verify SNAPSHOT; to save another: kubectl etcd snapshot save',
     });
   const { revision, compactedRevision } = await readSummary(source);
-  return { ...(await readKeyBucketSummary(source, signal)), revision, compactedRevision, trailer: verdict.trailer };
+  return { ...(await readKeyBucketSummary(source, { signal })), revision, compactedRevision, trailer: verdict.trailer };
 }
 
-async function contentOf(file: string, signal: AbortSignal) {
+async function contentOf(file: string, bumpedTo: number | undefined, signal: AbortSignal) {
   await using source = await openFile(file);
-  return await readKeyBucketSummary(source, signal);
+  return await readKeyBucketSummary(source, { bumpedTo, signal });
 }

@@ -1,7 +1,8 @@
-/** The last check before an API server sees the new data, against three real etcd members. */
+/** The last check before an API server sees the new data, against three members of etcd 3.4, whose HashKV is the strictest. */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer, type AddressInfo } from 'node:net';
+import { MemberClient } from '../../../../agent/etcd/member-client.ts';
 import { checkClusterStep } from '../../../../agent/operation/steps/check.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOfKind } from '../../../../core/operation/steps.ts';
@@ -10,7 +11,7 @@ import { names, ThreeEtcds } from './three-etcds.ts';
 const written = 10;
 let cluster: ThreeEtcds;
 beforeAll(async () => {
-  cluster = await ThreeEtcds.start('3.5');
+  cluster = await ThreeEtcds.start('3.4');
   for (let index = 0; index < written; index += 1) await cluster.put('n1', `key-${index}`);
 }, 60_000);
 afterAll(() => cluster[Symbol.asyncDispose]());
@@ -70,8 +71,24 @@ test.each([
   30_000,
 );
 
+test('passes if the newest revision is also the compacted one, as after a bump', async () => {
+  cluster.ctl('n1', 'compact', String(written + 1));
+  expect(await checkClusterStep.apply(step(), context)).toMatchObject({ revision: written + 1, keys: written });
+}, 30_000);
+
+test('hashes a newer revision if a write overtakes the compacted one during the check', async () => {
+  using _write = jest.spyOn(MemberClient.prototype, 'hashKv').mockImplementationOnce(async function (
+    this: MemberClient,
+    ...request
+  ) {
+    await cluster.put('n1', 'later');
+    return await this.hashKv(...request);
+  });
+  expect(await checkClusterStep.apply(step(), context)).toMatchObject({ revision: written + 2, keys: written });
+}, 30_000);
+
 test('skips the key count if etcd has already compacted the restored revision, as when an operation is resumed late', async () => {
-  for (let index = 0; index < 3; index += 1) await cluster.put('n1', 'later');
+  for (let index = 0; index < 2; index += 1) await cluster.put('n1', 'later');
   cluster.ctl('n1', 'compact', String(written + 3));
   expect(await checkClusterStep.apply(step(), context)).toMatchObject({ revision: written + 4, keys: undefined });
 }, 30_000);

@@ -1,0 +1,141 @@
+/** The final checks of a restore, a recovery and a drill. Sharing them lets a drill fail wherever a restore would. */
+import { messageOf, type Failure } from '../../core/failure.ts';
+import type { StepOfKind } from '../../core/operation/plan.ts';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { GrpcError, grpcStatus } from '../grpc/session.ts';
+import type { MemberClient } from './member-client.ts';
+
+interface Member {
+  readonly name: string;
+  readonly connect: () => MemberClient;
+}
+
+export interface RestoredClusterCheck extends Pick<StepOfKind<'check'>, 'identity' | 'revisionAtLeast' | 'liveKeys'> {
+  readonly members: readonly Member[];
+  /** Connects to this node's member, which counts the keys. */
+  readonly connectOwn: Member['connect'];
+  /** Timeout for hashing or counting the keys. It grows with `liveKeys`. */
+  readonly scanWithinMs: number;
+  /** Builds the error, with the caller's advice. */
+  readonly fail: (problem: Pick<Failure, 'reason' | 'what'> & { readonly why: string }) => Failure;
+  readonly progress: (text: string) => void;
+  readonly signal: AbortSignal;
+}
+
+export interface RestoredContent {
+  readonly revision: number;
+  readonly hash: number;
+  readonly compactRevision: number;
+  /** Undefined if etcd has already compacted the restored revision. */
+  readonly keys: number | undefined;
+}
+
+const answerWithinMs = 2_000;
+const healthyWithinMs = 90_000;
+const pollEveryMs = 100;
+
+/** etcd reads every key when it starts and when it hashes, so allow another 100 s for each million. */
+const extraMs = ({ liveKeys = 0 }: RestoredClusterCheck) => Math.round(liveKeys / 10);
+
+/** Checks that the cluster has the expected members, a leader, and the snapshot's keys on every member. */
+export async function checkRestoredCluster(check: RestoredClusterCheck): Promise<RestoredContent> {
+  const { revisionAtLeast, liveKeys, fail } = check;
+  const timeoutMs = check.scanWithinMs + extraMs(check);
+  await waitUntilHealthy(check);
+  check.progress('comparing the members');
+  const hashes = await hashMembers(check, timeoutMs);
+  const [first] = hashes;
+  if (first === undefined || new Set(hashes.map(describeHash)).size > 1)
+    throw fail({
+      reason: 'members-differ',
+      what: "the members' data differs",
+      why: hashes.map((each) => `${each.name}: ${describeHash(each)}`).join(', '),
+    });
+  // Count the keys at the snapshot's revision, because leases expire over time. If the operation resumes hours later,
+  // auto-compaction may have removed that revision. Then either an earlier attempt counted the keys, or the matching
+  // hashes must suffice.
+  if (first.compactRevision > revisionAtLeast) return { ...first, keys: undefined };
+  using client = check.connectOwn();
+  const keys = await client.countKeys(revisionAtLeast, timeoutMs);
+  if (liveKeys !== undefined && keys !== liveKeys)
+    throw fail({
+      reason: 'keys-differ',
+      what: "the restored cluster does not have the snapshot's keys",
+      why: `${keys} keys at revision ${revisionAtLeast}; the snapshot has ${liveKeys}`,
+    });
+  return { ...first, keys };
+}
+
+export function describeHash({ hash, compactRevision }: Pick<RestoredContent, 'hash' | 'compactRevision'>): string {
+  return `${hash} (compacted to ${compactRevision})`;
+}
+
+async function waitUntilHealthy(check: RestoredClusterCheck): Promise<void> {
+  const polling = { timeoutMs: healthyWithinMs + extraMs(check), intervalMs: pollEveryMs, signal: check.signal };
+  await pollUntil(polling, async (hasTimedOut) => {
+    const problems = await Promise.all(check.members.map((member) => findProblem(check, member)));
+    const first = problems.find((problem) => problem !== undefined);
+    if (first === undefined) return undefined;
+    if (first.final || hasTimedOut())
+      throw check.fail({
+        reason: 'members-not-healthy',
+        what: 'the members of the restored cluster are not as planned',
+        why: first.text,
+      });
+    check.progress(`waiting for the members: ${first.text}`);
+    return keepPolling;
+  });
+}
+
+/** @returns the member's problem, if any; `final` means that waiting won't fix it. */
+async function findProblem(
+  { identity, revisionAtLeast }: RestoredClusterCheck,
+  { name, connect }: Member,
+): Promise<{ readonly text: string; readonly final: boolean } | undefined> {
+  const say = (text: string, final = false) => ({ text: `${name} ${text}`, final });
+  try {
+    using client = connect();
+    const [status, list, read] = await Promise.all([
+      client.status(answerWithinMs),
+      client.members(answerWithinMs),
+      client.confirmRead(answerWithinMs),
+    ]);
+    const found = list.members.map((member) => `${member.id}${member.learner ? ' (learner)' : ''}`).sort();
+    const wanted = identity.members.map(({ id }) => id).sort();
+    if (status.header.clusterId !== identity.clusterId)
+      return say(`is in cluster ${status.header.clusterId}, not ${identity.clusterId}`, true);
+    const itself = identity.members.find((member) => member.name === name)?.id;
+    if (status.header.memberId !== itself)
+      return say(`is member ${status.header.memberId}, not ${itself ?? 'one of the plan'}`, true);
+    if (found.join() !== wanted.join())
+      return say(`has the members ${found.join(', ')}, not ${wanted.join(', ')}`, true);
+    if (status.leader === '0') return say('has no leader yet');
+    if (!('revision' in read)) return say(`does not confirm reads yet: ${read.unconfirmed}`);
+    if (read.revision < revisionAtLeast) return say(`is at revision ${read.revision}, below ${revisionAtLeast}`, true);
+    return undefined;
+  } catch (thrown) {
+    return say(`does not answer yet: ${messageOf(thrown)}`);
+  }
+}
+
+/** Hashes every member at the newest revision that they all have. */
+async function hashMembers({ members, signal }: RestoredClusterCheck, timeoutMs: number) {
+  const askAll = <Answer>(ask: (client: MemberClient) => Promise<Answer>) =>
+    Promise.all(
+      members.map(async ({ name, connect }) => {
+        using client = connect();
+        return { name, ...(await ask(client)) };
+      }),
+    );
+  return await pollUntil({ timeoutMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
+    const statuses = await askAll((client) => client.status(answerWithinMs));
+    const revision = Math.min(...statuses.map(({ header }) => header.revision));
+    try {
+      return await askAll(async (client) => ({ ...(await client.hashKv(revision, timeoutMs)), revision }));
+    } catch (thrown) {
+      // A compaction or an expiring lease has just put this revision out of reach, so try a newer one.
+      if (thrown instanceof GrpcError && thrown.code === grpcStatus.outOfRange && !hasTimedOut()) return keepPolling;
+      throw thrown;
+    }
+  });
+}
