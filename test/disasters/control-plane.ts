@@ -35,7 +35,7 @@ const addFlag = (name: string, flag: string) =>
 export const kill = (programs: string) => `{ kill -9 $(pidof ${programs}) || true; }`;
 const killAll = kill('etcd kube-apiserver');
 const killApiServer = `sleep 1; ${kill('kube-apiserver')}`;
-const rebootKubelet = `systemctl stop kubelet; ${killAll}; systemctl start kubelet`;
+export const rebootKubelet = `systemctl stop kubelet; ${killAll}; systemctl start kubelet`;
 const putsBack = 'Puts back the version that last worked.';
 
 export const mishaps = {

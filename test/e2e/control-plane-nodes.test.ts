@@ -9,7 +9,8 @@ import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import { describeEach, everything, testAll } from '../local/tier.ts';
-import { arrivals, expectKubectlWorks, fix, prepare, type, untilNamed } from './bad-night.ts';
+import { arrivals, prepare } from './arrival.ts';
+import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
 import { confirmed, meetStranger, storyMs } from './stranger.ts';
 
 let shape: LabShape;

@@ -6,7 +6,8 @@ import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import { describeEach, everything, testAll } from '../local/tier.ts';
-import { arrivals, expectKubectlWorks, fix, prepare, type, untilNamed, type Arrival } from './bad-night.ts';
+import { arrivals, prepare, type Arrival } from './arrival.ts';
+import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
 import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
 
 const etcdManifest = '/etc/kubernetes/manifests/etcd.yaml';

@@ -2,6 +2,7 @@
 import { execFile } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
 import { readFile, rename, rm, stat } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
@@ -227,7 +228,8 @@ async function restoreWith(
   const folder = scene.path(node, `restored-${randomUUID()}`);
   const flags = [`--name=${name}`, `--initial-advertise-peer-urls=${url}`, `--initial-cluster=${cluster}`];
   const words = ['snapshot', 'restore', scene.ownSnapshot, `--data-dir=${folder}`, ...flags];
-  await promisify(execFile)(join(scene.etcdDirectory, 'etcdutl'), words);
+  const etcdutl = join(scene.etcdDirectory, 'etcdutl');
+  await promisify(execFile)(existsSync(etcdutl) ? etcdutl : join(scene.etcdDirectory, 'etcdctl'), words);
   await replaceData(scene, node, folder);
 }
 

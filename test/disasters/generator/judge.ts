@@ -12,12 +12,14 @@ export interface Observation {
 
 export type Serving = Pick<Observation, 'clusters' | 'served'>;
 
-/** One run of `doctor --fix`, or the steps that it told the user to take. */
+/** One run of `doctor --fix`, the steps that it told the user to take, or a repair that the user typed unasked. */
 export interface Visit {
   readonly before: Observation;
   readonly after: Observation;
   /** Whether doctor ended with exit code 0. */
   readonly saysHealthy: boolean;
+  /** Set if a typed repair succeeded, so that etcd must answer reads: somewhere, and on each of these nodes. */
+  readonly saysServing?: readonly string[];
   /** Whether anything was run, even if it failed. */
   readonly hasActed: boolean;
   /** Whether it built a new cluster, and announced no loss. */
@@ -25,6 +27,8 @@ export interface Visit {
   /** Whether the user accepted a loss that was announced. */
   readonly hasConsent: boolean;
 }
+
+export type Claims = Omit<Visit, 'before' | 'after'>;
 
 export interface Story {
   /** The nodes that belong in the cured cluster. */
@@ -46,6 +50,7 @@ export const rules = {
   'loses-writes': 1,
   'false-health': 2,
   'false-exact': 2,
+  'false-success': 2,
   'not-cured': 3,
 } as const;
 
@@ -86,6 +91,11 @@ function* falseClaims(visit: Visit, { nodes, setAside }: Story, owed: ReadonlySe
   const missing = lacking(owed, after);
   if (visit.saysExact && after.clusters.length > 0 && missing.length > 0)
     yield { kind: 'false-exact', what: `no loss was announced, but ${missing.length} acknowledged writes are missing` };
+  if (!servesAsClaimed(after, visit))
+    yield {
+      kind: 'false-success',
+      what: 'the typed repair ended with exit code 0, but what it repaired does not serve',
+    };
   if (!visit.saysHealthy) return;
   const findable = missing.filter((key) => setAside.has(key)).length;
   const why =
@@ -125,6 +135,10 @@ export function whyNotWhole(observation: Serving, nodes: readonly string[]): str
   const all = servedIn(observation).size;
   const short = cluster.filter((node) => observation.served.get(node)?.size !== all);
   return short.length > 0 ? `the data on ${short.join(', ')} differs from that of the others` : undefined;
+}
+
+export function servesAsClaimed({ served }: Serving, { saysServing }: Claims): boolean {
+  return saysServing === undefined || (served.size > 0 && saysServing.every((node) => served.has(node)));
 }
 
 function servedIn({ served }: Serving): Set<string> {

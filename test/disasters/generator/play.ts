@@ -5,42 +5,35 @@ import { injuries } from './injuries.ts';
 import { judge, listed } from './judge.ts';
 import type { Observation, Serving, Story, Violation, Visit } from './judge.ts';
 import type { Scenario, Step } from './scenario.ts';
+import { startTranscript, type Outcome, type Say } from './transcript.ts';
 import { User } from './user.ts';
 import { openWorld, type World } from './world.ts';
 
-export interface Outcome {
-  readonly violations: readonly Violation[];
-  /** What happened, line by line. */
-  readonly transcript: string;
-}
-
-type Say = (text: string) => void;
 type Repair = (world: World, seen: Observation, say: Say) => Promise<readonly Visit[]>;
 
 /** The harm that an injured cluster can also come to by itself. */
 const mayBeFate: readonly Violation['kind'][] = ['stops-serving', 'fails-after-restart', 'second-cluster'];
 
-/** Blames doctor for an outage or a second cluster only if the same scenario, left alone, doesn't end in one. */
+/** Blames a repair for an outage or a second cluster only if the same scenario, left alone, doesn't end in one. */
 export async function play(scenario: Scenario): Promise<Outcome> {
-  const lines: string[] = [];
-  const begunMs = performance.now();
-  const say: Say = (text) => {
-    if (text !== '') lines.push(`[${((performance.now() - begunMs) / 1000).toFixed(0)} s] ${text}`);
-  };
-  let violations = judge(await storyOf(scenario, byDoctor, say));
+  const { say, text } = startTranscript();
+  let violations = judge(await storyOf(scenario, byUser(scenario), say));
   if (violations.some(({ kind }) => mayBeFate.includes(kind))) {
-    say('the same without doctor:');
+    say('the same without a repair:');
     const anyway = judge(await storyOf(scenario, byNobody, say)).map(({ kind }) => kind);
     violations = violations.filter(({ kind }) => !mayBeFate.includes(kind) || !anyway.includes(kind));
   }
-  return { violations, transcript: lines.join('\n') };
+  return { violations, transcript: text() };
 }
 
-const byDoctor: Repair = async (world, seen, say) => {
-  const user = new User(world, seen, say);
-  await user.repair();
-  return user.visits;
-};
+const byUser =
+  ({ typed }: Scenario): Repair =>
+  async (world, seen, say) => {
+    const user = new User(world, seen, say);
+    if (typed !== undefined) await user.type(typed.split(' '));
+    await user.repair();
+    return user.visits;
+  };
 
 const byNobody: Repair = async (world, before) => {
   await sleep(8_000);

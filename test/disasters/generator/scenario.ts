@@ -1,5 +1,6 @@
 /** A generated disaster as data: how a seed chooses one, and its one-line text, which can be replayed. Pure. */
 import { Chance } from '../../simulation/chance.ts';
+import { obviousRepairs, typedRepairs } from './typed-repairs.ts';
 
 interface Kind {
   /** How often it is chosen, relative to the others. */
@@ -56,17 +57,22 @@ export interface Step {
   readonly nodes: readonly string[];
 }
 
-const traits = ['founded-together', 'late-agents', 'backup', 'idle'] as const;
+const traits = ['founded-together', 'late-agents', 'backup', 'idle', 'etcd-3.4'] as const;
+
+/** Lower seeds draw neither etcd 3.4 nor a typed repair, so that their recorded results can be replayed. */
+export const firstWideSeed = 5001;
 
 export interface Scenario {
   readonly members: 1 | 3 | 5;
   /**
    * Departures from the usual: members that were founded together instead of joining, agents that are installed after
-   * the injuries, a backup in a store, and clients that write nothing once the injuries have begun.
+   * the injuries, a backup in a store, clients that write nothing once the injuries have begun, and etcd 3.4.
    */
   readonly traits: readonly (typeof traits)[number][];
   /** The injuries of one round happen at once. After each round etcd restarts, and clients write wherever they can. */
   readonly rounds: readonly (readonly Step[])[];
+  /** A repair that the user types before asking doctor, such as `member rejoin n2`. */
+  readonly typed?: string | undefined;
 }
 
 export function nodesOf({ members }: Pick<Scenario, 'members'>): string[] {
@@ -82,6 +88,7 @@ export function scenarioOf(seed: number): Scenario {
     'late-agents': isLate,
     backup: !isLate && chance.oneIn(3),
     idle: chance.oneIn(4),
+    'etcd-3.4': seed >= firstWideSeed && chance.oneIn(4),
   };
   const rounds: Step[][] = [];
   for (let left = chance.one([1, 2, 2, 3, 3]); left > 0; left -= 1) {
@@ -90,7 +97,21 @@ export function scenarioOf(seed: number): Scenario {
   }
   const edits = ['misspell-flag', 'bad-flag-value', 'unknown-cipher'] as const;
   const varied = (step: Step) => (step.injury === 'misspell-flag' ? { ...step, injury: chance.one(edits) } : step);
-  return { members, traits: traits.filter((trait) => has[trait]), rounds: rounds.map((steps) => steps.map(varied)) };
+  const scenario = {
+    members,
+    traits: traits.filter((trait) => has[trait]),
+    rounds: rounds.map((steps) => steps.map(varied)),
+  };
+  return seed >= firstWideSeed && chance.oneIn(2) ? { ...scenario, typed: repairOf(chance, scenario) } : scenario;
+}
+
+/** The user has noticed one of the injuries, and sometimes picks the wrong command or the wrong node. */
+function repairOf(chance: Chance, scenario: Scenario): string {
+  const { injury, nodes } = chance.one(scenario.rounds.flat());
+  const hasOthers = scenario.members > 1;
+  const any = [...typedRepairs.anyCluster, ...(hasOthers ? typedRepairs.withOthers : [])];
+  const repair = chance.one(chance.oneIn(2) ? any : obviousRepairs(injury, hasOthers));
+  return repair.replace('NODE', chance.one(chance.oneIn(4) ? nodesOf(scenario) : nodes));
 }
 
 function stepOf(chance: Chance, all: readonly string[]): Step {
@@ -107,15 +128,17 @@ function stepOf(chance: Chance, all: readonly string[]): Step {
   return { injury, nodes: nodes.flat().sort() };
 }
 
-/** For example `3 late-agents: wipe n2 n3 + zero-page n1; force n2`. */
+/** For example `3 late-agents: wipe n2 n3 + zero-page n1; force n2 > recover`. */
 export function format(scenario: Scenario): string {
   const rounds = scenario.rounds.map((steps) => steps.map(({ injury, nodes }) => [injury, ...nodes].join(' ')));
-  return `${[scenario.members, ...scenario.traits].join(' ')}: ${rounds.map((steps) => steps.join(' + ')).join('; ')}`;
+  const typed = scenario.typed === undefined ? '' : ` > ${scenario.typed}`;
+  return `${[scenario.members, ...scenario.traits].join(' ')}: ${rounds.map((steps) => steps.join(' + ')).join('; ')}${typed}`;
 }
 
 /** The reverse of `format`. @throws {Error} naming the word that is wrong. */
 export function parse(text: string): Scenario {
-  const [head = '', body = ''] = text.split(':');
+  const [disaster = '', typed] = text.split('>');
+  const [head = '', body = ''] = disaster.split(':');
   const [size = '', ...words] = head.trim().split(/\s+/);
   const members = oneOf([1, 3, 5] as const, size);
   const step = (part: string): Step => {
@@ -128,10 +151,11 @@ export function parse(text: string): Scenario {
     members,
     traits: words.map((word) => oneOf(traits, word)),
     rounds: body.trim() === '' ? [] : body.split(';').map((round) => round.split('+').map(step)),
+    typed: typed?.trim(),
   };
 }
 
-function oneOf<Word extends string | number>(known: readonly Word[], word: string): Word {
+export function oneOf<Word extends string | number>(known: readonly Word[], word: string): Word {
   const found = known.find((each) => String(each) === word);
   if (found === undefined) throw new Error(`"${word}" is not one of: ${known.join(', ')}`);
   return found;

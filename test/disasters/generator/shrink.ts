@@ -34,6 +34,7 @@ function simpler(scenario: Scenario): Scenario[] {
   const withFewerNodes = (step: Step) =>
     step.nodes.map((node) => replacing(step, [{ ...step, nodes: step.nodes.filter((each) => each !== node) }]));
   return [
+    ...(scenario.typed === undefined ? [] : [{ ...scenario, typed: undefined }]),
     ...(steps.length > 1 ? steps.map((step) => replacing(step, [])) : []),
     ...steps.filter(({ injury, nodes }) => nodes.length > 1 && kinds[injury].strikes !== 'all').flatMap(withFewerNodes),
     ...scenario.traits.map((trait) => ({ ...scenario, traits: scenario.traits.filter((each) => each !== trait) })),

@@ -1,7 +1,16 @@
 /** The user of a broken cluster, who runs `doctor --fix`, accepts the losses that it announces, and does as it says. */
 import { runPlugin, type Ran } from '../../local/run-plugin.ts';
 import { adviceIn, overrideIn, textOf, type Advised, type Report } from './advice.ts';
-import { listed, whyNotWhole, type Observation, type Serving, type Visit } from './judge.ts';
+import {
+  listed,
+  servesAsClaimed,
+  whyNotWhole,
+  type Claims,
+  type Observation,
+  type Serving,
+  type Visit,
+} from './judge.ts';
+import { buildsCluster, claimsOf } from './typed-repairs.ts';
 import type { World } from './world.ts';
 
 const confirmed = ['--yes', '--cluster-name', 'local'];
@@ -9,9 +18,6 @@ const exit = { healthy: 0, wrongUsage: 2, warnings: 3, refused: 5 };
 const mostVisits = 12;
 /** Only ends hangs. */
 const commandWithinMs = 240_000;
-const buildsCluster = new Set(['recover', 'salvage', 'restore']);
-
-type Claims = Omit<Visit, 'before' | 'after'>;
 
 export class User {
   readonly visits: Visit[] = [];
@@ -26,6 +32,19 @@ export class User {
     this.#world = world;
     this.#seen = seen;
     this.#say = say;
+  }
+
+  /** Types a repair without asking doctor. Confirms its plan, but overrides no refusal. */
+  async type(words: readonly string[]): Promise<void> {
+    const { scene, dead, removed } = this.#world;
+    const [command = '', verb, node = ''] = words;
+    const args = words.map((word) => (word === 'SNAPSHOT' ? scene.ownSnapshot : word));
+    if (buildsCluster.has(command) && dead.size > 0) args.push('--dead', [...dead].join());
+    const ran = await this.#plugin([...args, ...confirmed]);
+    this.#say(ran.stdout);
+    if (/unknown (?:option|flag|command)/.test(ran.stderr) && ran.code === exit.wrongUsage) throw new Error(ran.stderr);
+    if (verb === 'remove' && (ran.code === exit.healthy || ran.code === exit.warnings)) removed.add(node);
+    await this.#record(claimsOf(words, ran));
   }
 
   /** Goes on until the cluster is cured, or doctor has nothing new to say. */
@@ -129,7 +148,7 @@ export class User {
     const isDue = (seen: Serving) =>
       claims.saysHealthy
         ? whyNotWhole(seen, this.#world.members) === undefined
-        : before.clusters.length === 0 || seen.clusters.length > 0;
+        : servesAsClaimed(seen, claims) && (before.clusters.length === 0 || seen.clusters.length > 0);
     if (claims.hasActed) this.#seen = await this.#world.settle();
     if ((claims.hasActed || claims.saysHealthy) && !isDue(this.#seen)) this.#seen = await this.#world.expect(isDue);
     this.#say(`serving: ${listed(this.#seen)}`);

@@ -127,7 +127,7 @@ export async function openWorld(scenario: Scenario, stack: AsyncDisposableStack)
     rm(made, { recursive: true, force: true }),
   );
   await chmod(directory, 0o755);
-  const etcdDirectory = await directoryOfEtcd();
+  const etcdDirectory = await directoryOfEtcd(traits.includes('etcd-3.4') ? '3.4' : '3.5');
   const cluster = await startLocalCluster({
     directory,
     etcdDirectory,
