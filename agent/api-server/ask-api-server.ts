@@ -67,6 +67,7 @@ interface Asked {
   readonly json?: unknown;
   /** The content type of `json`; set it for a patch. */
   readonly contentType?: string;
+  readonly withinMs?: number;
 }
 
 /**
@@ -91,12 +92,12 @@ export async function sendApiServerRequest(
 async function askAs(
   pair: ClientKeyPair | undefined,
   url: string,
-  { path, method = 'GET', json, contentType = 'application/json' }: Asked,
+  { path, method = 'GET', json, contentType = 'application/json', withinMs = answerWithinMs }: Asked,
   signal: AbortSignal,
 ): Promise<ApiResponse> {
   const headers = json === undefined ? {} : { 'content-type': contentType };
   const body = json === undefined ? undefined : JSON.stringify(json);
-  const connection = { agent: false, timeout: answerWithinMs, rejectUnauthorized: false, ...pair };
+  const connection = { agent: false, timeout: withinMs, rejectUnauthorized: false, ...pair };
   const { status, text } = await requestText(new URL(path, url), { ...connection, method, headers, body, signal });
   return { status, body: text };
 }

@@ -4,6 +4,7 @@ import { omitUndefined } from '../../core/defined.ts';
 import { Failure, catchFailure } from '../../core/failure.ts';
 import { nodeRecord } from '../../core/kubernetes/node.ts';
 import type { FormerControlPlane, PublicationReport } from '../../core/protocol/certificates.ts';
+import { hostOf } from '../../core/url.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findApiServer } from './api-server.ts';
@@ -56,7 +57,16 @@ export async function reportPublication(host: HostNode, signal: AbortSignal): Pr
   const cutOff = nodes
     .filter(({ name }) => (reports.get(name) ?? 0) < sinceMs)
     .map(({ name, addresses: [address], isControlPlane }) => ({ name, isControlPlane, ...omitUndefined({ address }) }));
-  return { ...report, controlPlane, cutOff };
+  const reporting = nodes.filter(({ name }) => !cutOff.some((each) => each.name === name));
+  const isPending = former !== undefined && former.pending.length > 0;
+  // Without a controlPlaneEndpoint, the published address may be that of another API server.
+  const isPeer =
+    endpoint !== undefined && reporting.some(({ addresses }) => addresses.includes(hostOf(`https://${endpoint.from}`)));
+  if (isPeer && !isPending && outdatedAuthority === undefined)
+    return { outdated: [], wasReplaced, controlPlane, cutOff };
+  const mayBeIntended =
+    !isPending && (cutOff.length === 0 || reporting.some((each) => !each.isControlPlane && each.name !== host.node));
+  return { ...report, controlPlane, cutOff, mayBeIntended };
 }
 
 async function lastReportsMs(api: KubernetesClient): Promise<Map<string, number>> {

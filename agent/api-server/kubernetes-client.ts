@@ -17,6 +17,8 @@ export interface KubernetesClient {
 
 /** Keeps a page of large objects within the size limit of a response. */
 const itemsPerPage = 50;
+/** The API server waits up to 30 s for a webhook that is down. */
+const writtenWithinMs = 35_000;
 
 /** @param failure makes the error for a request that fails or is refused. */
 export function createKubernetesClient(
@@ -26,7 +28,7 @@ export function createKubernetesClient(
 ): KubernetesClient {
   const ask = async (method: string, path: string, json?: unknown): Promise<string | undefined> => {
     const contentType = method === 'PATCH' ? ({ contentType: 'application/merge-patch+json' } as const) : {};
-    const request = { path, method, json, ...contentType };
+    const request = { path, method, json, ...contentType, ...(method === 'GET' ? {} : { withinMs: writtenWithinMs }) };
     const { status, body } = await sendApiServerRequest(apiServer, request, context).catch((thrown: unknown) => {
       context.signal.throwIfAborted();
       throw failure(`${method} ${path}: ${messageOf(thrown)}`);

@@ -25,6 +25,8 @@ export const formerControlPlane = v.object({
   servers: v.array(v.string()),
   newServer: v.string(),
   replacedAt: isoTimeString,
+  /** When the ConfigMaps and tokens were up to date. Younger pods need no restart. */
+  updatedAt: v.optional(isoTimeString),
   /** The changes that haven't been applied to all objects yet. */
   pending: v.array(v.picklist(['ca', 'tokens', 'endpoint'])),
 });
@@ -37,6 +39,8 @@ export const publicationReport = v.object({
   endpoint: v.optional(endpointChange),
   /** Whether a former control plane had another CA or address. */
   wasReplaced: v.boolean(),
+  /** Set if the nodes work in spite of the difference, as behind a proxy with a CA of its own. */
+  mayBeIntended: v.optional(v.boolean()),
   /** The Nodes with the control-plane role. This list and the next are empty unless a control plane was replaced. */
   controlPlane: v.array(nodeName),
   /** The Nodes that haven't reported to this control plane. */

@@ -2,7 +2,8 @@
 import { createHash } from 'node:crypto';
 import { posix } from 'node:path';
 import type { BundleFile } from '../../core/bundle/bundle.ts';
-import { readBundleIndex, bundleIndexPath } from '../../core/bundle/contents.ts';
+import { parseBundledPod } from '../../core/bundle/bundled-pod.ts';
+import { readBundleIndex, bundleIndexPath, type BundleEntry } from '../../core/bundle/contents.ts';
 import { accessStateFolder, kubeadmIssuedFiles, type BundleFiles } from '../../core/bundle/lacks.ts';
 import { applyAddressMappings } from '../../core/operation/address-moves.ts';
 import type { ConfigurationDraft } from '../../core/operation/member-host.ts';
@@ -124,11 +125,26 @@ function ownership(copied: ReadonlySet<string>, { files, old }: RebuildTarget): 
   const folders = contents.folders.filter(({ path }) => !path.startsWith('/var/lib/kubectl-etcd'));
   const lines = {
     accounts: old.units.flatMap(({ account }) => account?.replace(':', ' ') ?? []),
-    owners: [...folders, ...owned].map(({ mode, owner = '0:0', path }) => `${mode} ${owner} ${path}`),
+    owners: [
+      ...folders,
+      ...mountedFolders(files).filter(({ path }) => !folders.some((each) => each.path === path)),
+      ...owned,
+    ].map(({ mode, owner = '0:0', path }) => `${mode} ${owner} ${path}`),
   };
   return Object.entries(lines)
     .filter(([, each]) => each.length > 0)
     .map(([name, each]) => file(`${stagedManifestsFolder}/${name}`, `${each.join('\n')}\n`));
+}
+
+/** The mounted folders that the kubelet doesn't create, and those that a pod may read as another user. */
+function mountedFolders(files: BundleFiles): BundleEntry[] {
+  return listBundledStaticPods(files).flatMap(({ name, text }) =>
+    (parseBundledPod(text)?.mounts ?? []).flatMap(({ path, type }) => {
+      const runsAsRoot = name === 'etcd' || controlPlaneComponents.includes(name);
+      const isShared = !runsAsRoot && [...files.keys()].some((each) => each.startsWith(posix.join(path, '/')));
+      return isShared || type === 'Directory' ? [{ path, mode: isShared ? '755' : '700' }] : [];
+    }),
+  );
 }
 
 /** The old manifest, including manual changes, with the new node's name and address. */

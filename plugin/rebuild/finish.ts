@@ -35,7 +35,8 @@ export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promi
   return isSaved && areConnected && bare.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }: Parts): Promise<boolean> {
+/** @returns false if a worker still lacks its new credentials, or one in --ssh its new address. */
+export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }: Parts): Promise<boolean> {
   const { backup, machines, keys, old, endpoint } = rebuild;
   const named = rebuild.workers.filter(({ joined }) => joined !== undefined);
   const workers = await Promise.all(
@@ -45,10 +46,10 @@ async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }:
   // An interrupted run may have generated a CA, even if this run has found the old one.
   const isResumed = machines.some(({ operation }) => operation !== undefined);
   if (keys !== undefined && (keys.generated.includes('ca') || isResumed))
-    return await reconnectWorkers({ ...reach, ssh: { nodes, workers } }, context);
+    return (await reconnectWorkers({ ...reach, ssh: { nodes, workers } }, context)) === 'done';
   if (endpoint === old.endpoint) return true;
   const edit = `s#https://${old.endpoint.replace(/[[\]]/g, '\\$&')}#https://${endpoint}#`;
-  const line = quotedCommand`sed -i.before-rebuild ${edit} /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
+  const line = quotedCommand`sed -i.before-rebuild ${edit} /etc/kubernetes/kubelet.conf && grep -F ${`https://${endpoint}`} /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
   const results = await Promise.all(workers.map(({ root }) => catchFailure(root.run(['/bin/sh', '-c', line]))));
   const moved = results.flatMap((ran, at) =>
     ran instanceof Failure || ran.code !== 0 ? [] : (named[at]?.joined?.node ?? []),

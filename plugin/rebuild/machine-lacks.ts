@@ -39,6 +39,17 @@ const mostAheadMs = 60_000;
 
 /** Returns all blockers; empty if every machine is ready. */
 export function machineBlockers(machines: readonly Machine[], wanted: MachineRequirements): Failure[] {
+  const rebuilt = machines.find(({ isRebuilt }) => isRebuilt);
+  if (rebuilt !== undefined) {
+    const all = [...machines, ...(wanted.workers ?? [])].map(({ destination }) => destination).join();
+    const next = quotedCommand`to finish whatever is left: kubectl etcd doctor --fix --ssh ${all}; for other data, use restore`;
+    return [
+      lackOf(rebuilt.destination, {
+        what: 'this machine already has files of a control plane, which a rebuild has set up',
+        next,
+      }),
+    ];
+  }
   const shared = machines.filter(({ name, address }) =>
     machines.some((other) => other.name === name && other.address !== address),
   );
@@ -109,7 +120,7 @@ function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
     lacks.push({
       what: 'this machine already has files of a control plane',
       why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
-      next: quotedCommand`to see what runs there, or what a rebuild has left to do: kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: kubeadm reset`,
+      next: quotedCommand`to see what runs there: kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: kubeadm reset`,
     });
   const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
   // Processes started by an earlier run may be using these ports.

@@ -47,6 +47,8 @@ export interface Machine {
   readonly begun: string | undefined;
   /** The id of a rebuild that was interrupted in its restore phase. */
   readonly operation: string | undefined;
+  /** Whether it runs a control plane that an earlier rebuild has started. */
+  readonly isRebuilt?: boolean;
   /** What the API servers' host name resolves to on the machine. */
   readonly endpoint: readonly string[];
   /** How far its clock is ahead of ours. */
@@ -97,6 +99,7 @@ export function parseMachineInspection(
   }
   const all = (fact: string) => facts.get(fact) ?? [];
   const [addresses, images, name = ''] = [all('address'), all('image'), ...all('name')];
+  const rebuilds = rebuildsIn(all('operations')[0]);
   const old = new Set(nodes.flatMap((node) => node.addresses));
   const address =
     addresses.find((each) => each === host) ?? addresses.find((each) => old.has(each)) ?? addresses[0] ?? host;
@@ -120,7 +123,9 @@ export function parseMachineInspection(
     hasKubeletConf: facts.has('joined'),
     left: all('left'),
     begun: all('begun')[0],
-    operation: openRebuild(all('operations')[0]),
+    operation: rebuilds.find(({ open }) => open)?.id,
+    isRebuilt:
+      rebuilds.length > 0 && !facts.has('begun') && all('left').some((path) => path.includes('kube-apiserver')),
     // Some distributions resolve a machine's own name to a loopback address.
     endpoint: all('endpoint').map((each) => (/^(127\.|::1$)/.test(each) ? address : each)),
     aheadMs: Number(all('time')[0] ?? 0) * 1000 - nowMs,
@@ -144,9 +149,7 @@ export function roleOfMachine(
 const listed = v.object({ operations: v.array(v.object({ id: v.string(), title: v.string(), open: v.boolean() })) });
 
 /** @param text the output of `operation list -o json` on the machine; undefined if its agent didn't respond. */
-function openRebuild(text: string | undefined): string | undefined {
+function rebuildsIn(text: string | undefined): v.InferOutput<typeof listed>['operations'] {
   const read = v.safeParse(listed, text === undefined ? undefined : JSON.parse(text));
-  return read.success
-    ? read.output.operations.find(({ open, title }) => open && /^rebuild /.test(title))?.id
-    : undefined;
+  return read.success ? read.output.operations.filter(({ title }) => /^rebuild /.test(title)) : [];
 }

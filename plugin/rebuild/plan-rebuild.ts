@@ -21,8 +21,8 @@ export interface RebuildPlanInput extends RestorePlanInput {
   readonly old: BackedUpNode;
   readonly recorded: ClusterInSnapshot;
   readonly endpoint: string;
-  /** The shared keys that had to be generated: see `ClusterKeys`. */
-  readonly newKeys?: readonly string[];
+  /** The shared keys that had to be generated: see `ClusterKeys`. Absent if a recovery bundle has all keys. */
+  readonly newKeys?: readonly string[] | undefined;
   /** The text of etcd's manifest, by node, for the nodes that don't have it yet. */
   readonly drafts: ReadonlyMap<string, string>;
 }
@@ -104,12 +104,14 @@ function controlPlanePhases(machines: RebuildPlanInput['machines'], facts: Rebui
 
 /** Comes before `update-records`, which would erase the old address, and leaves the Nodes to that step. */
 function publishPhases(node: string, apiServer: ApiServerEndpoint, facts: RebuildPlanInput): Phase[] {
-  const { recorded, machines, old, endpoint, newKeys = [] } = facts;
-  if (!newKeys.includes('sa') && endpoint === old.endpoint) return [];
+  const { recorded, machines, old, endpoint, newKeys } = facts;
+  if (newKeys === undefined && endpoint === old.endpoint) return [];
   const keep = [...recorded.nodes.filter(({ isControlPlane }) => isControlPlane), ...machines].map(({ name }) => name);
-  const moved = endpoint === old.endpoint ? {} : { endpoint };
   return [
-    publishPhase({ node, step: { apiServer, nodes: [], keep, hasNewTokenKey: newKeys.includes('sa'), ...moved } }),
+    publishPhase({
+      node,
+      step: { apiServer, nodes: [], keep, hasNewTokenKey: newKeys?.includes('sa') === true, endpoint },
+    }),
   ];
 }
 

@@ -26,7 +26,7 @@ export async function restoreData(
     old,
     recorded,
     endpoint,
-    newKeys: keys?.generated ?? [],
+    newKeys: keys?.generated,
   };
   const plan = await planDataRestore(reach, { ...facts, files, signal });
   waiting.end();

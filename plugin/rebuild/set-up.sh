@@ -15,21 +15,18 @@ if ls $parked/kube-apiserver.* > /dev/null 2>&1 && [ "$(cat $parked/ready 2> /de
   exit 0
 fi
 # Keys that the machine already has may be the only copy.
-if ! ls $parked/kube-apiserver.* > /dev/null 2>&1; then
-  mkdir -p $parked
-  rm -f $parked/earlier-pki
-  if ls "$pki"/*.key > /dev/null 2>&1; then
-    kept=$(mktemp -d /etc/kubernetes-pki-before-rebuild-XXXXXX)
-    cp -a "$pki/." "$kept"
-    chmod 700 "$kept"
-    ln -s "$kept" $parked/earlier-pki
-    sync
-  fi
+mkdir -p $parked
+kept=none
+if ls "$pki"/*.key > /dev/null 2>&1; then
+  kept=$(mktemp -d /etc/kubernetes-pki-before-rebuild-XXXXXX)
+  cp -a "$pki/." "$kept"
+  chmod 700 "$kept"
+  sync
 fi
+ls $parked/kube-apiserver.* > /dev/null 2>&1 || ln -sfn "$kept" $parked/earlier-pki
 ! systemctl cat kubelet > /dev/null 2>&1 || systemctl stop kubelet
 rm -f $parked/ready $parked/whole /etc/kubernetes/admin.conf /etc/kubernetes/super-admin.conf /etc/kubernetes/kubelet.conf \
   /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf
-mkdir -p $parked
 tar -xpf - -C / --no-same-owner
 # tar accepts an archive that was cut off between two files.
 [ -e $parked/whole ]

@@ -54,7 +54,7 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
     ...workerLines(shown),
     ...(isBegun
       ? [
-          `  Continues the rebuild that was interrupted${open === undefined ? '' : ` (${open}), with the keys and files that it began with`}.`,
+          `  Continues the rebuild that was interrupted${open === undefined ? '' : ` (${open}). If it got past the preparation, it keeps its keys and files`}.`,
         ]
       : []),
     ...(gone.length === 0 ? [] : [`  These nodes are removed from the cluster: ${gone.join(', ')}`]),

@@ -52,9 +52,11 @@ async function keysOn(
 ): Promise<Omit<ClusterKeys, 'generated'> | undefined> {
   const script =
     'cd "$1" || exit; shift; for name; do [ ! -f "$name" ] || echo "$name $(base64 <"$name" | tr -d "\\n")"; done';
-  for (const { destination, begun, operation } of machines) {
-    // An interrupted run may have generated keys. set-up.sh has kept the ones that the machine had before.
-    const folder = (begun ?? operation) === undefined ? old.pki : `${stagedManifestsFolder}/earlier-pki`;
+  // An interrupted run may have added generated keys, so prefer set-up.sh's copy of what the machine had before.
+  const places = [`${stagedManifestsFolder}/earlier-pki`, old.pki].flatMap((folder) =>
+    machines.map(({ destination }) => ({ destination, folder })),
+  );
+  for (const { destination, folder } of places) {
     const { root } = await logins.to(destination);
     const { stdout } = await root.run(['/bin/sh', '-c', script, 'kubectl-etcd', folder, ...sharedKeyFiles]);
     const lines = [...stdout.matchAll(/^(\S+) (\S+)$/gm)];

@@ -33,9 +33,12 @@ export function guessWorkerLogins(workers: PublicationReport['cutOff'], controlP
 
 /**
  * Gives the workers in --ssh the new CA, address and credentials, and prints the commands for the others.
- * @returns whether all workers report, and all objects are up to date.
+ * @returns `failed` if an object or a named worker is left, and `left-to-user` if only other workers may be.
  */
-export async function reconnectWorkers(reach: ClusterConnection, context: CommandContext): Promise<boolean> {
+export async function reconnectWorkers(
+  reach: ClusterConnection,
+  context: CommandContext,
+): Promise<'done' | 'left-to-user' | 'failed'> {
   const { terminal, signal } = context;
   const report = await catchFailure(renewAndWait(reach, context)).catch((thrown: unknown) => {
     if (!signal.aborted) throw thrown;
@@ -45,10 +48,13 @@ export async function reconnectWorkers(reach: ClusterConnection, context: Comman
     const why = signal.aborted ? 'interrupted' : formatFailureSummary(report);
     terminal.note(`warning: the workers were not checked (${why}); check them: kubectl etcd doctor`);
     signal.throwIfAborted();
-    return false;
+    return (reach.ssh?.workers.length ?? 0) > 0 ? 'failed' : 'left-to-user';
   }
   const left = cutOffWorkers(report);
-  if (left.length === 0) return report.outdated.length === 0;
+  const hasFailed =
+    report.outdated.length > 0 ||
+    report.outcomes.some((each) => each instanceof Failure || left.some(({ name }) => name === each));
+  if (left.length === 0) return hasFailed ? 'failed' : 'done';
   const logins = guessWorkerLogins(left, reach.ssh?.nodes ?? []);
   terminal.note(
     [
@@ -57,15 +63,15 @@ export async function reconnectWorkers(reach: ClusterConnection, context: Comman
       'For a worker without SSH, save a script and run it there as root: kubectl etcd certs workers --script NODE > reconnect.sh',
     ].join('\n'),
   );
-  return false;
+  return hasFailed ? 'failed' : 'left-to-user';
 }
 
 async function renewAndWait(
   reach: ClusterConnection,
   { terminal, signal }: CommandContext,
-): Promise<PublicationReport> {
+): Promise<PublicationReport & { readonly outcomes: readonly (string | Failure)[] }> {
   const before = await fetchPublicationReport(reach, signal);
-  if (!before.wasReplaced) return before;
+  if (!before.wasReplaced) return { ...before, cutOff: [], outcomes: [] };
   using progress = new Progress(terminal, 'reconnecting the workers');
   const outcomes = [...(await renewWorkerCertificates(reach.ssh?.workers ?? [], reach, signal)).values()];
   const begunMs = performance.now();
@@ -82,5 +88,5 @@ async function renewAndWait(
         ? `warning: ${outcome.message}`
         : `${outcome}: its kubelet has new credentials, and was restarted`,
     );
-  return report;
+  return { ...report, outcomes };
 }

@@ -3,7 +3,7 @@
  * that the one before has brought back.
  */
 import { afterAll, beforeAll, expect } from '@jest/globals';
-import { appendFile, copyFile } from 'node:fs/promises';
+import { appendFile, copyFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
 import { down } from '../lab/down.ts';
@@ -178,7 +178,11 @@ testAll(
     await loseControlPlane('cp2');
     const line = 'rebuild --snapshot nightly.db --ssh root@cp2,root@worker1 --endpoint cp2:6443';
     expect(await run(line, 5, ...confirmed)).toContain('--file /etc/kubernetes/enc/config.yaml=FILE');
-    const output = await run(`${line} --file /etc/kubernetes/enc/config.yaml=enc.yaml`, 3, ...confirmed);
+    const supplied = `${line} --file /etc/kubernetes/enc/config.yaml=enc.yaml`;
+    // The tar from the first case has an earlier CA.
+    expect(await run(supplied, 5, ...confirmed)).toContain('pki.tar.gz is not used');
+    await rm(onLaptop('pki.tar.gz'));
+    const output = await run(supplied, 3, ...confirmed);
     expect(output).toMatch(/gets a new CA[^]*until you recreate them: default\/bare\n/);
     await expectWholeCluster();
     expect(await containersOf('shop,bare')).toBe(untouched);

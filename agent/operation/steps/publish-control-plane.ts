@@ -1,13 +1,15 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { nodeRecord } from '../../../core/kubernetes/node.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { FormerControlPlane } from '../../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { hostOf } from '../../../core/url.ts';
 import { endpointOf, readClusterInfo, writeClusterInfo, type ClusterInfo } from '../../api-server/cluster-info.ts';
 import type { KubernetesClient } from '../../api-server/kubernetes-client.ts';
-import { createStepKubernetesClient, restartKubeProxy } from './cluster-records.ts';
-import { reissueStoredTokens } from './reissue-tokens.ts';
-import { restartApiClients } from './restart-api-clients.ts';
+import { createStepKubernetesClient, listNames, restartKubeProxy } from './cluster-records.ts';
+import { checkStoredTokens, reissueStoredTokens } from './reissue-tokens.ts';
+import { findPodsCalling, publishCaToApiClients, restartApiClients } from './restart-api-clients.ts';
 import type { StepContext, StepDriverWithoutUndo } from './step.ts';
 import { markControlPlaneNode, moveEndpoint, removeNode } from './update-records.ts';
 
@@ -20,45 +22,76 @@ type Publish = StepOfKind<'publish-control-plane'>;
  */
 export const publishControlPlaneStep: StepDriverWithoutUndo<'publish-control-plane'> = {
   apply: async (step, context) => {
-    const outcome = await catchFailure(publish(step, context));
-    context.signal.throwIfAborted();
-    const warnings = outcome instanceof Failure ? [describeFailures([outcome])] : outcome;
+    const warnings: string[] = [];
+    const failures: Failure[] = [];
+    const attempt = async (work: Promise<unknown>): Promise<void> => {
+      const outcome = await catchFailure(work);
+      context.signal.throwIfAborted();
+      if (outcome instanceof Failure) failures.push(outcome);
+    };
+    await attempt(
+      publish(step, { ...context, api: createStepKubernetesClient(step, context), warnings, failures, attempt }),
+    );
+    if (failures.length > 0) warnings.push(describeFailures(failures));
     return warnings.length === 0 ? undefined : { warning: warnings.join('\n') };
   },
 };
 
-/** @returns warnings. */
-async function publish(step: Publish, context: StepContext): Promise<string[]> {
-  const api = createStepKubernetesClient(step, context);
-  const info = await readClusterInfo(api, context);
-  if (info === undefined) return [];
-  const former = pendingChange(info, step);
-  if (former === undefined) return await replaceNodes(api, { ...step, hasNewCa: false }, context);
-  await writeClusterInfo(api, info, former);
-
-  const warnings: string[] = [];
-  const failures: Failure[] = [];
-  const attempt = async (work: Promise<unknown>): Promise<void> => {
-    const outcome = await catchFailure(work);
-    if (outcome instanceof Failure) failures.push(outcome);
-  };
-  const noting = (work: Promise<string[]>) => attempt(work.then((found) => warnings.push(...found)));
-  const { pending, servers, newServer } = former;
-  await noting(replaceNodes(api, { ...step, hasNewCa: pending.includes('ca') }, context));
-  if (pending.includes('endpoint'))
-    for (const from of servers.map(endpointOf)) await attempt(moveEndpoint(api, { from, to: endpointOf(newServer) }));
-  if (pending.includes('tokens')) {
-    await noting(reissueStoredTokens(api, context));
-    const authority = pending.includes('ca') ? info.authority : undefined;
-    await noting(restartApiClients(api, { authority, mark: former.replacedAt, attempt }, context));
-  } else await attempt(restartKubeProxy(api, context.operation));
-  if (failures.length > 0) return [...warnings, describeFailures(failures)];
-  await writeClusterInfo(api, info, { ...former, pending: [] });
-  return warnings;
+interface Run extends StepContext {
+  readonly api: KubernetesClient;
+  readonly warnings: string[];
+  readonly failures: readonly Failure[];
+  /** For a change that nothing else depends on: records its failure instead of throwing it. */
+  readonly attempt: (work: Promise<unknown>) => Promise<void>;
 }
 
-/** What has changed, added to the record of earlier changes. Undefined if no work is left. */
-function pendingChange(info: ClusterInfo, step: Publish): FormerControlPlane | undefined {
+async function publish(step: Publish, run: Run): Promise<void> {
+  const { api, warnings } = run;
+  const info = await readClusterInfo(api, run);
+  if (info === undefined) return;
+  let former = withCurrentChange(info, step);
+  const { pending, servers, newServer } = former;
+  if (pending.length > 0) await writeClusterInfo(api, info, former);
+  await run.attempt(
+    replaceNodes(api, { ...step, hasNewCa: pending.includes('ca') }, run).then((found) => warnings.push(...found)),
+  );
+
+  const moved = pending.includes('endpoint') ? servers : [];
+  for (const from of moved) await moveEndpoint(api, { from: endpointOf(from), to: endpointOf(newServer) });
+  const except = moved.length === 0 ? [] : await findPodsCalling(api, moved.map(hostOf));
+  if (except.length > 0)
+    warnings.push(
+      `these pods call the old address; set their KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT to ${endpointOf(newServer)}: ${listNames(except)}`,
+    );
+  if (pending.includes('tokens')) {
+    if (pending.includes('ca')) await publishCaToApiClients(api, info.authority);
+    warnings.push(...(await reissueStoredTokens(api, run)));
+    const updatedAt = former.updatedAt ?? (await untilNextSecond());
+    former = { ...former, updatedAt };
+    await writeClusterInfo(api, info, former);
+    warnings.push(...(await restartApiClients(api, { updatedAt, except, attempt: run.attempt }, run)));
+  } else if (moved.length > 0) await restartKubeProxy(api, run.operation);
+  if (run.failures.length > 0) return;
+
+  // The plan has announced no restarts for this, so they are left to the user.
+  const hasOtherKey = !pending.includes('tokens') && (await checkStoredTokens(api)).hasOtherKey;
+  if (hasOtherKey)
+    warnings.push(
+      'the stored service-account tokens were signed with another sa.key; to reissue them: kubectl etcd certs publish',
+    );
+  if (hasOtherKey || pending.length > 0)
+    await writeClusterInfo(api, info, { ...former, updatedAt: undefined, pending: hasOtherKey ? ['tokens'] : [] });
+}
+
+/** Kubernetes records creation times in whole seconds. */
+async function untilNextSecond(): Promise<string> {
+  const atMs = Math.ceil(Date.now() / 1000) * 1000;
+  await sleep(Math.max(0, atMs - Date.now()));
+  return new Date(atMs).toISOString();
+}
+
+/** What has changed, added to the record of earlier changes. */
+function withCurrentChange(info: ClusterInfo, step: Publish): FormerControlPlane {
   const { outdatedAuthority, former, server } = info;
   const to = step.endpoint ?? info.endpoint?.to;
   const newServer = to === undefined ? server : `https://${to}`;
@@ -67,7 +100,7 @@ function pendingChange(info: ClusterInfo, step: Publish): FormerControlPlane | u
     ...(step.hasNewTokenKey === true ? (['tokens'] as const) : []),
     ...(newServer === server ? [] : (['endpoint'] as const)),
   ];
-  if (found.length === 0) return former?.pending.length === 0 ? undefined : former;
+  if (found.length === 0 && former !== undefined) return { ...former, newServer };
   return {
     // A worker may have missed an earlier change too.
     authorities: [...new Set([...(former?.authorities ?? []), outdatedAuthority ?? []].flat())],

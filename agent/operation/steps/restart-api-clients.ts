@@ -7,6 +7,7 @@ import type { StepContext } from './step.ts';
 const metadata = v.object({
   name: v.string(),
   namespace: v.nullish(v.string(), ''),
+  creationTimestamp: v.string(),
   ownerReferences: v.nullish(v.array(v.object({ apiVersion: v.string(), kind: v.string(), name: v.string() })), []),
 });
 const binding = v.object({
@@ -14,27 +15,39 @@ const binding = v.object({
   subjects: v.nullish(v.array(v.object({ kind: v.string(), name: v.string(), namespace: v.nullish(v.string()) })), []),
 });
 const mounts = v.nullish(v.array(v.object({ mountPath: v.string() })), []);
+const hostVariable = 'KUBERNETES_SERVICE_HOST';
+const apiHosts = v.pipe(
+  v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),
+  v.transform((all) => all.filter(({ name }) => name === hostVariable).map(({ value }) => value)),
+);
+const strategy = v.nullish(v.object({ type: v.string() }));
 const pod = v.object({
   metadata,
   spec: v.object({
     serviceAccountName: v.nullish(v.string()),
-    containers: v.array(v.object({ volumeMounts: mounts })),
+    containers: v.array(
+      v.object({
+        volumeMounts: mounts,
+        env: apiHosts,
+        envFrom: v.nullish(v.array(v.object({ configMapRef: v.nullish(v.object({ name: v.string() })) })), []),
+      }),
+    ),
   }),
 });
 type Pod = v.InferOutput<typeof pod>;
 const workload = v.object({
   metadata,
-  spec: v.object({ paused: v.nullish(v.boolean()), updateStrategy: v.nullish(v.object({ type: v.string() })) }),
+  spec: v.object({ paused: v.nullish(v.boolean()), updateStrategy: strategy, strategy }),
 });
 
 const livePodsPath = `/api/v1/pods?fieldSelector=${encodeURIComponent('status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!=')}`;
 const tokenFolder = '/var/run/secrets/kubernetes.io/serviceaccount';
 
 interface Options {
-  /** The new CA, if it has changed. */
-  readonly authority: string | undefined;
-  /** Identifies the change, so that a retry rolls out nothing twice. */
-  readonly mark: string;
+  /** When the ConfigMaps and tokens were up to date. A retry restarts no pod that is younger. */
+  readonly updatedAt: string;
+  /** Pods that could not start again, as `NAMESPACE/NAME`. */
+  readonly except: readonly string[];
   /** Runs one change, and records its failure instead of throwing it. */
   readonly attempt: (work: Promise<unknown>) => Promise<void>;
 }
@@ -46,17 +59,14 @@ interface Options {
  */
 export async function restartApiClients(
   api: KubernetesClient,
-  { authority, mark, attempt }: Options,
+  { updatedAt, except, attempt }: Options,
   { progress }: Pick<StepContext, 'progress'>,
 ): Promise<string[]> {
   progress('restarting the pods that call the API server');
-  const clients = await listApiClients(api);
-  // The controller-manager updates this ConfigMap too, but possibly only after the pods have restarted.
-  if (authority !== undefined)
-    for (const namespace of new Set(clients.map((each) => each.metadata.namespace)))
-      await attempt(
-        api.patch(`/api/v1/namespaces/${namespace}/configmaps/kube-root-ca.crt`, { data: { 'ca.crt': authority } }),
-      );
+  const clients = (await listApiClients(api)).filter(
+    ({ metadata: own }) =>
+      Date.parse(own.creationTimestamp) < Date.parse(updatedAt) && !except.includes(`${own.namespace}/${own.name}`),
+  );
   const left: string[] = [];
   const rollouts = new Set<string>();
   for (const { metadata: own } of clients) {
@@ -67,8 +77,30 @@ export async function restartApiClients(
       await attempt(api.delete(`/api/v1/namespaces/${own.namespace}/pods/${own.name}`));
     else rollouts.add(owner.path);
   }
-  for (const path of rollouts) await attempt(restartWorkload(api, path, mark));
+  for (const path of rollouts) await attempt(restartWorkload(api, path, updatedAt));
   return left.length === 0 ? [] : [`these pods cannot call the API server until you recreate them: ${listNames(left)}`];
+}
+
+/** The controller-manager updates this ConfigMap too, but possibly only after the pods have restarted. */
+export async function publishCaToApiClients(api: KubernetesClient, authority: string): Promise<void> {
+  for (const namespace of new Set((await listApiClients(api)).map((each) => each.metadata.namespace)))
+    await api.patch(`/api/v1/namespaces/${namespace}/configmaps/kube-root-ca.crt`, { data: { 'ca.crt': authority } });
+}
+
+/** The pods that are set to call the API server at one of these hosts, as Cilium and Calico are without kube-proxy. */
+export async function findPodsCalling(api: KubernetesClient, hosts: readonly string[]): Promise<string[]> {
+  const ofCalico = 'kubernetes-services-endpoint';
+  const hasOldHost = v.object({ data: v.object({ [hostVariable]: v.picklist(hosts) }) });
+  const found: string[] = [];
+  for (const { metadata: own, spec } of await listApiClients(api)) {
+    const isCalico = spec.containers.some(({ envFrom }) =>
+      envFrom.some((each) => each.configMapRef?.name === ofCalico),
+    );
+    const settings = isCalico ? await api.get(`/api/v1/namespaces/${own.namespace}/configmaps/${ofCalico}`) : undefined;
+    if (v.is(hasOldHost, settings) || spec.containers.some(({ env }) => env.some((host) => hosts.includes(host))))
+      found.push(`${own.namespace}/${own.name}`);
+  }
+  return found;
 }
 
 async function listApiClients(api: KubernetesClient): Promise<Pod[]> {
@@ -99,5 +131,7 @@ async function findRestartableOwner(
   if (!found.success) return undefined;
   if (owner.kind === 'ReplicaSet') return await findRestartableOwner(api, found.output.metadata);
   const { paused, updateStrategy } = found.output.spec;
-  return paused === true || updateStrategy?.type === 'OnDelete' ? undefined : { kind: owner.kind, path };
+  // These stop before their replacements start. Rook has one for each disk, and must not lose them all at once.
+  const stopsFirst = found.output.spec.strategy?.type === 'Recreate' && namespace !== 'kube-system';
+  return stopsFirst || paused === true || updateStrategy?.type === 'OnDelete' ? undefined : { kind: owner.kind, path };
 }

@@ -42,5 +42,7 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
     });
     await confirmAndRun({ reach, plan, context, format, flags, lines });
   }
-  return flags.dryRun === true || (await reconnectWorkers(reach, context)) ? exitCode.done : exitCode.degraded;
+  return flags.dryRun === true || (await reconnectWorkers(reach, context)) === 'done'
+    ? exitCode.done
+    : exitCode.degraded;
 }

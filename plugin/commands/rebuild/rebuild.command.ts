@@ -24,6 +24,7 @@ export const rebuild = defineCommand({
     },
     ...sshFlag('Machines of the new control plane, and any workers: root@cp1,root@worker1'),
     ...savedFileFlags,
+    '--new-keys': 'With --yes: allow a new CA even if there are signs that the old keys were saved',
     '--endpoint <host:port>': 'New address of the API servers; default: the old one',
     '--port <number>': 'Port on which the agents listen; default: 2378',
     ...ageIdentityFlag,

@@ -1,6 +1,6 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
-import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode, Failure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
@@ -8,7 +8,7 @@ import { ProgramCache } from '../../deliver/through-pods.ts';
 import { combineRefusals } from '../../operation/planning.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
 import { provisionMachines, type RebuildInputs } from '../../rebuild/bring-up.ts';
-import { finishRebuild } from '../../rebuild/finish.ts';
+import { finishRebuild, finishWorkers } from '../../rebuild/finish.ts';
 import { describeNeededFile, machineWarnings, machineBlockers } from '../../rebuild/machine-lacks.ts';
 import { readBackedUpNode, readBackup, type RebuildBackup } from '../../rebuild/read-backup.ts';
 import { restoreData } from '../../rebuild/restore-data.ts';
@@ -26,6 +26,7 @@ export interface RebuildFlags extends SnapshotSourceFlags, SavedFileFlags, Confi
   readonly ssh?: readonly string[];
   readonly endpoint?: string;
   readonly port?: string;
+  readonly newKeys?: boolean;
   readonly dryRun?: boolean;
   readonly output?: string;
 }
@@ -74,7 +75,8 @@ export async function runRebuild({
     ...surveyed,
     endpoint,
   };
-  const hasNewCa = keys?.generated.includes('ca') === true && !isUnderWay;
+  const hasNewCa = keys?.generated.includes('ca') === true;
+  if (hasNewCa && skipped.length > 0 && flags.yes === true && flags.newKeys !== true) throw keysMayExist(skipped);
   const doubts = [...machineWarnings(machines, wanted), ...(hasNewCa ? [...skipped, newCaWarning] : [])];
   const lines = renderRebuildPlan({ ...rebuild, doubts });
   if (flags.dryRun === true) {
@@ -85,11 +87,31 @@ export async function runRebuild({
   terminal.note(lines);
   await confirmDestructiveAction(flags, { terminal, cluster: rebuild.name, signal });
 
-  const reach = await provisionMachines(rebuild, { logins, stock, isUnderWay, port: flags.port, context });
+  const parts = { logins, stock, port: flags.port, context };
+  let reach = await provisionMachines(rebuild, { ...parts, isUnderWay });
   const [id] = machines.flatMap(({ operation }) => operation ?? []);
-  const isResumed = id !== undefined && (await resumeOpenOperation(reach, { id, flags, context }));
-  if (!isResumed) await restoreData(reach, rebuild, { context, format });
+  try {
+    const isResumed = id !== undefined && (await resumeOpenOperation(reach, { id, flags, context }));
+    // The earlier attempt was discarded, and this one may have other keys.
+    if (!isResumed && isUnderWay && keys !== undefined)
+      reach = await provisionMachines(rebuild, { ...parts, isUnderWay: false });
+    if (!isResumed) await restoreData(reach, rebuild, { context, format });
+  } catch (thrown) {
+    // The webhook that has rejected a change may be waiting for the workers.
+    if (thrown instanceof Failure && thrown.cause instanceof Failure && thrown.cause.reason === 'records-not-updated')
+      await finishWorkers(rebuild, { reach, logins, context });
+    throw thrown;
+  }
   return await finishRebuild(rebuild, { reach, logins, context });
+}
+
+function keysMayExist(signs: readonly string[]): Failure {
+  return refusalFailure({
+    reason: 'backup-incomplete',
+    what: 'the old keys were not found, but they seem to have been saved',
+    why: signs.join('\n'),
+    next: 'nothing was touched; name them in --pki; or if they are lost, add --new-keys',
+  });
 }
 
 function nothingNamed(): Failure {

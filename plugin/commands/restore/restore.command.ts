@@ -50,7 +50,11 @@ Works without an API server.`,
     'Restore to two nodes; cp3 is gone for good': 'kubectl etcd restore prod-eu1.db --nodes cp1,cp2 --dead cp3',
     'Run it in a script': 'kubectl etcd restore prod-eu1.db --yes --cluster-name prod-eu1',
   },
-  exits: { done: 'restored', ...operationExitCodes },
+  exits: {
+    done: 'restored',
+    degraded: 'restored to a new control plane, but an object or a worker in --ssh could not be updated',
+    ...operationExitCodes,
+  },
   run: async (given: CommandHandlerInput<RestoreFlags>, snapshot: string) =>
     (await import('../../workflows/restore/run-restore.ts')).runRestore({ ...given, given: snapshot }),
 });

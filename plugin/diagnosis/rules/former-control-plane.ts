@@ -12,7 +12,7 @@ const evidenceOf: Readonly<Record<PublicationReport['outdated'][number], string>
 
 export const formerControlPlaneRule: Rule = ({ publication, ssh }) => {
   if (publication === undefined) return [];
-  const { outdated, cutOff, logins } = publication;
+  const { outdated, cutOff, logins, mayBeIntended = false } = publication;
   const workers = cutOffWorkers(publication);
   const where = workers.map(({ name }) => name);
   const named = (ssh?.workers ?? []).filter(({ node }) => where.includes(node ?? ''));
@@ -21,7 +21,7 @@ export const formerControlPlaneRule: Rule = ({ publication, ssh }) => {
   const all = [...guessWorkerLogins(others, logins), ...machines];
   if (outdated.length > 0)
     return {
-      severity: workers.length > 0 ? 'critical' : 'warning',
+      severity: workers.length > 0 && !mayBeIntended ? 'critical' : 'warning',
       rule: 'former-control-plane',
       what: "the cluster's objects still describe a former control plane",
       where: [],
@@ -30,8 +30,7 @@ export const formerControlPlaneRule: Rule = ({ publication, ssh }) => {
         ...(cutOff.length === 0 ? [] : [`not reporting: ${cutOff.map(({ name }) => name).join(', ')}`]),
       ],
       commands: [repairStep({ kind: 'publish', ssh: all.length === 0 ? undefined : all })],
-      // If all nodes report, the difference may be intended, as with a proxy that has a CA of its own.
-      remedies: cutOff.length === 0 ? [] : [{ kind: 'publish' }],
+      remedies: mayBeIntended ? [] : [{ kind: 'publish' }],
     };
   if (workers.length === 0 || !publication.wasReplaced) return [];
   const remedy: Repair = { kind: 'renew-workers', ssh: [...logins.slice(0, 1), ...machines] };

@@ -1,4 +1,4 @@
-import type { ExitCode } from '../../../core/failure.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { SortedKeys } from '../../../core/keyspace/sorted-keys.ts';
 import { once } from '../../../core/once.ts';
 import { type NodeStep, allSteps } from '../../../core/operation/plan.ts';
@@ -139,8 +139,8 @@ export async function runRestore(
     planAgain: async () => renderRestorePlan(await makePlan()),
     document: { ...plan, compared: lost, warnings: [...checked.warnings, ...warnings] },
   });
-  if (planned.publication !== undefined && flags.dryRun !== true) await reconnectWorkers(reach, context);
-  return exit;
+  if (planned.publication === undefined || flags.dryRun === true) return exit;
+  return (await reconnectWorkers(reach, context)) === 'failed' ? exitCode.degraded : exit;
 }
 
 async function inspectAndPlan({
