@@ -1,7 +1,14 @@
 /** Requests and responses for operations. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { encryptionConfiguration } from '../keyspace/decryptable.ts';
-import { failureRecord, etcdSetup, memberDamage, memberStatus, type EtcdProcess } from '../protocol/messages.ts';
+import {
+  failureRecord,
+  etcdSetup,
+  memberDamage,
+  memberStatus,
+  type EtcdProcess,
+  type FailureRecord,
+} from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import type { NodeData } from '../protocol/node-data.ts';
 import { nonNegativeInt, shortText } from '../protocol/values.ts';
@@ -211,6 +218,8 @@ export const nodeStateReply = v.object({
 /** For the planners that replace the members' data, the plugin adds `data`, and `process` if etcd doesn't answer. */
 export type NodeState = v.InferOutput<typeof nodeStateReply> & {
   readonly data?: NodeData | undefined;
+  /** Why `data` could not be read, unless the agent is just too old. */
+  readonly noData?: Pick<FailureRecord, 'what' | 'why'> | undefined;
   readonly process?: EtcdProcess | undefined;
 };
 

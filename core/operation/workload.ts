@@ -46,6 +46,10 @@ export const workload = v.variant('by', [
 ]);
 export type Workload = v.InferOutput<typeof workload>;
 
+export const isEtcd = ({ component }: Workload) => component === 'etcd';
+export const isApiServer = ({ component }: Workload) => component === 'kube-apiserver';
+export const isControlPlane = (workload: Workload) => !isEtcd(workload);
+
 export function isHeldPod(each: Workload): boolean {
   return each.by === 'static-pod' && each.isHeld === true;
 }

@@ -1,14 +1,15 @@
 /** Adapts the rules' advice to the cluster as a whole, so that no step is refused or misleads. Pure. */
 import { stepRunsAnyCommand, adviceText, type AdviceStep, toAdviceStep, withCondition } from '../../core/advice.ts';
-import { omitUndefined } from '../../core/defined.ts';
 import { adaptAdviceToInstaller } from '../distributions/advice.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
+import { clusterOfInspection } from '../inspect/cluster.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/facts.ts';
 import { withEtcdFlag } from '../inspect/inspect-cluster.ts';
 import { broaderRenewalAdvice } from '../plans/certs/renew-advice.ts';
+import { objectionsTo } from '../safety/review.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
 import { toFlags } from './repair.ts';
-import { mayJoinWrongData, requiredJoinFlags } from './weigh-remedy.ts';
+import { effectsOfRepair, joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
 
 export function adaptAdviceToCluster(findings: readonly Finding[], inspection: Inspection): ReportedFinding[] {
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
@@ -45,13 +46,15 @@ const operations = ['member add', 'member rejoin', 'member remove', 'member repl
 /** Says what a join loses. Drops it if that data is the better one: another finding then offers the choice. */
 function joinStep(step: AdviceStep, inspection: Inspection): AdviceStep[] {
   if (step.args === undefined || !stepRunsAnyCommand(step, 'member rejoin', 'member add')) return [step];
-  const [, , node = ''] = step.args;
-  const { flags, lost } = requiredJoinFlags(node, inspection);
-  const added = toFlags(flags, 'wiped', 'allowDataLoss').filter((word) => !step.args?.includes(word));
-  const args = [...step.args, ...added];
-  if (step.args.includes('--allow-data-loss')) return [{ ...step, args }];
-  if (lost?.isAhead === true || mayJoinWrongData(node, inspection)) return [];
-  return [{ ...step, args, ...omitUndefined({ note: lost && `give up the writes that only ${lost.copy.node} has` }) }];
+  const [, verb, node = ''] = step.args;
+  const repair = { kind: verb === 'add' ? 'add' : 'rejoin', node } as const;
+  const objections = objectionsTo(effectsOfRepair(repair, inspection), clusterOfInspection(inspection));
+  const isAccepted = step.args.includes('--allow-data-loss');
+  const loses = !isAccepted && objections.some((each) => 'loses' in each);
+  const args = [...step.args, ...toFlags(joinFlags(node, loses, inspection), 'wiped', 'allowDataLoss')];
+  if (!isAccepted && (objections.some(({ level }) => level === 'consent') || needsChoiceOfData(repair, inspection)))
+    return [];
+  return [{ ...step, args, ...(loses && { note: `give up the writes that only ${node} has` }) }];
 }
 
 function needsQuorum(step: AdviceStep): boolean {

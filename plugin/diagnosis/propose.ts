@@ -81,7 +81,7 @@ const proposers: Readonly<Record<string, Proposer>> = {
     ...rejoinAsAdvised(finding),
     ...removeDead(finding, inspection, dead),
   ],
-  'member-damaged': rejoinAsAdvised,
+  'member-damaged': (finding, inspection) => [...rejoinAsAdvised(finding), ...moveLeaderAway(finding, inspection)],
   'member-stays-behind': rejoinAsAdvised,
   'hashes-differ': rejoinOutvoted,
   'revisions-differ': rejoinOutvoted,
@@ -131,6 +131,17 @@ function start(where: readonly string[], inspection: Inspection): Remedy[] {
         (other.data?.own?.newestRevision ?? 0) - (one.data?.own?.newestRevision ?? 0),
     )
     .map(({ name }) => ({ kind: 'start', node: name }));
+}
+
+/** No member may join while a damaged one leads. That one can't rejoin first if another member is damaged or down. */
+function moveLeaderAway({ where }: Finding, inspection: Inspection): Remedy[] {
+  const { answering, voters } = deriveClusterFacts(inspection);
+  const leader = answering.find(({ details: { member } }) => member?.status.leader === member?.memberId);
+  const sound = answering.filter(
+    ({ backups, details }) => backups?.damage === undefined && details.member?.status.readMs !== undefined,
+  );
+  if (!where.includes(leader?.name ?? '') || sound.length >= voters - 1) return [];
+  return sound.slice(0, 1).map(({ name }) => ({ kind: 'move-leader', node: name }));
 }
 
 function isRunning({ details }: ReachableNode): boolean {

@@ -6,7 +6,7 @@ type Text = string | undefined;
 
 /** The fields are named after the commands' flags. */
 export type Repair = Readonly<
-  | { kind: 'start'; node: string }
+  | { kind: 'start' | 'move-leader'; node: string }
   | { kind: 'rejoin' | 'add'; node: string; wiped?: Names; allowDataLoss?: true }
   | { kind: 'remove'; member: string }
   | { kind: 'recover'; node?: string; method?: 'restore'; dead?: Names }
@@ -36,7 +36,8 @@ export type Repair = Readonly<
 export function repairArguments(repair: Repair): string[] {
   switch (repair.kind) {
     case 'start':
-      return ['member', 'start', repair.node];
+    case 'move-leader':
+      return ['member', repair.kind, repair.node];
     case 'rejoin':
     case 'add':
       return ['member', repair.kind, repair.node, ...toFlags(repair, 'wiped', 'allowDataLoss')];
@@ -96,7 +97,7 @@ export function repairStep(repair: Repair): { readonly args: readonly string[] }
 
 /** Whether the command destroys nothing, and so has neither `--dry-run` nor `--yes`. */
 export function needsNoConfirmation({ kind }: Repair): boolean {
-  return kind === 'disarm' || kind === 'save' || kind === 'renew-kubeconfig' || kind === 'renew-workers';
+  return ['disarm', 'move-leader', 'save', 'renew-kubeconfig', 'renew-workers'].includes(kind);
 }
 
 export function continuesOperation({ kind }: Repair): boolean {

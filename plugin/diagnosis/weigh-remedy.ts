@@ -1,27 +1,19 @@
-/** Works out what a remedy loses, by comparing the data that it sets aside with the data that stays. Pure. */
-import { mayShareRaftHistory, isFromNewerCluster, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
-import {
-  describeAlteredValues,
-  listMemberDataCopies,
-  writesMissingFromCluster,
-  findNodeObservation,
-  findUnreplicatedWrites,
-  staleAdvertisedUrls,
-  mayHaveUnmountedData,
-} from '../../core/cluster-view/hazards.ts';
-import { memberGroupOfNode, isClusterAmbiguous } from '../../core/cluster-view/view.ts';
+/** Asks the guards what a remedy loses, and whether `doctor --fix` may run it. Pure. */
+import { isClusterAmbiguous } from '../../core/cluster-view/view.ts';
 import { anyMemberId, type NodeAssumption } from '../../core/operation/plan.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode } from '../inspect/facts.ts';
+import { clusterOfInspection } from '../inspect/cluster.ts';
+import { deriveClusterFacts, reachableNodes, type Inspection, snapshotSourceNodes } from '../inspect/facts.ts';
 import { bestNodeToSalvage, chooseSurvivor } from '../plans/recover/survivors.ts';
-import { findMovedMemberDirectories } from './keep-copy.ts';
-import { isConfigRejectedByEtcd } from './log-hints.ts';
+import { type Effect, expectedEffects } from '../safety/effects.ts';
+import { objectionsTo } from '../safety/review.ts';
 import { describeRecoveryLoss, unfencedNodeStates } from './new-cluster.ts';
 import { findPreviousClusterEvidence } from './older-cluster.ts';
 import type { Remedy } from './remedy.ts';
+import type { Repair } from './repair.ts';
 import { wouldCopyDoubtfulData } from './rules/same-data.ts';
 
 /** Whether the remedy stops every member, and starts a new cluster from one copy of the data. */
-export function recreatesCluster(remedy: Remedy, inspection: Inspection): boolean {
+export function recreatesCluster(remedy: Repair, inspection: Inspection): boolean {
   const { quorum } = deriveClusterFacts(inspection);
   return (
     ['recover', 'salvage', 'restore'].includes(remedy.kind) ||
@@ -31,85 +23,52 @@ export function recreatesCluster(remedy: Remedy, inspection: Inspection): boolea
 
 /** The remedy with all that it loses. Empty if a person must decide or act first. */
 export function assessRemedyDataLoss(remedy: Remedy, inspection: Inspection): Remedy[] {
-  const { view, answering } = deriveClusterFacts(inspection);
-  const givesNewData = ({ name }: ReachableNode) =>
-    recreatesCluster(remedy, inspection) || (remedy.kind === 'rejoin' && remedy.node === name);
-  // The operation would get stuck at the start of etcd, when it is too late to roll back.
-  if (reachableNodes(inspection).some((node) => givesNewData(node) && isConfigRejectedByEtcd(node))) return [];
-  const isBlind = reachableNodes(inspection).some(
-    ({ details, noData }) => noData !== undefined && details.etcd !== undefined,
-  );
-  if (isBlind && remedy.loses === undefined && (recreatesCluster(remedy, inspection) || remedy.kind === 'rejoin'))
-    return assessRemedyDataLoss(
-      { ...remedy, loses: 'any writes that are only in data that could not be checked' },
-      inspection,
-    );
-  if (recreatesCluster(remedy, inspection)) {
-    const isBlocked = reachableNodes(inspection).some(
-      ({ name, data }) => mayHaveUnmountedData(data) || staleAdvertisedUrls(name, view) !== undefined,
-    );
-    return isBlocked || isClusterAmbiguous(view) ? [] : [withLosses(remedy, lostByBuilding(remedy, inspection))];
+  const objections = objectionsTo(effectsOfRepair(remedy, inspection), clusterOfInspection(inspection));
+  if (objections.some(({ level }) => level !== 'warn') || needsChoiceOfData(remedy, inspection)) return [];
+  const found = objections.flatMap((each) => (each.level === 'warn' ? (each.loses ?? []) : []));
+  const isRecovery = remedy.kind === 'readdress' && recreatesCluster(remedy, inspection);
+  const losses = [remedy.loses, isRecovery && describeRecoveryLoss(inspection), ...found].filter(Boolean);
+  const flags = remedy.kind === 'rejoin' && joinFlags(remedy.node, found.length > 0, inspection);
+  return [{ ...remedy, ...flags, ...(losses.length > 0 && { loses: losses.join(', and ') }) }];
+}
+
+/** What the repair's plan will do to the data. The dry run of its command reviews the rest. */
+export function effectsOfRepair(repair: Repair, inspection: Inspection): Effect[] {
+  if (repair.kind === 'rejoin' || repair.kind === 'add') {
+    const own = [repair.node];
+    const others = snapshotSourceNodes(deriveClusterFacts(inspection)).filter((node) => node !== repair.node);
+    const through = others.slice(0, 1);
+    return expectedEffects({
+      'discard-data': own,
+      'replace-data': own,
+      'change-members': through,
+      'copy-from': through,
+    });
   }
-  if (remedy.kind !== 'rejoin') return [remedy];
-  const { flags, lost } = requiredJoinFlags(remedy.node, inspection);
-  // A member that still has the flag would leave the new one behind at its next start.
-  const isForced = answering.some(({ details }) => details.etcd?.initial?.forcesNewCluster);
-  const isUnmounted = mayHaveUnmountedData(findNodeObservation(remedy.node, view)?.data);
-  if (lost?.isAhead === true || isForced || isUnmounted || mayJoinWrongData(remedy.node, inspection)) return [];
-  return [withLosses({ ...remedy, ...flags }, lost === undefined ? [] : [lost.text])];
-}
-
-/** Whether this `member rejoin` or `member add` must wait until the user has chosen the right data. */
-export function mayJoinWrongData(node: string, inspection: Inspection): boolean {
-  return findPreviousClusterEvidence(inspection).length > 0 || wouldCopyDoubtfulData(node, inspection);
-}
-
-/** Adds the flags that `member rejoin` or `member add` needs in this cluster, and finds what it would lose. */
-export function requiredJoinFlags(node: string, inspection: Inspection) {
-  const { view } = deriveClusterFacts(inspection);
-  const lost = writesMissingFromCluster(node, view);
-  const apart =
-    view.verdict === 'found' ? view.others.flatMap(({ nodes }) => nodes).filter((each) => each !== node) : [];
-  return { flags: { ...(apart.length > 0 && { wiped: apart }), ...(lost && { allowDataLoss: true as const }) }, lost };
-}
-
-function withLosses(remedy: Remedy, losses: readonly string[]): Remedy {
-  return losses.length === 0 ? remedy : { ...remedy, loses: [remedy.loses ?? [], losses].flat().join(', and ') };
-}
-
-function lostByBuilding(remedy: Remedy, inspection: Inspection): string[] {
-  const command = remedy.kind;
+  if (!recreatesCluster(repair, inspection)) return [];
+  const nodes = reachableNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
+  const replaced = expectedEffects({ 'replace-data': nodes.map(({ name }) => name) });
   // These already announce the loss of everything that their file lacks.
-  if (command === 'restore' || 'source' in remedy) return [];
+  if (repair.kind === 'restore' || 'source' in repair) return replaced;
   const states = unfencedNodeStates(inspection);
-  const source =
-    'node' in remedy
-      ? remedy.node
-      : command === 'salvage'
-        ? bestNodeToSalvage(states)?.node
-        : chooseSurvivor(states, undefined).survivor?.node;
-  const outlined = inspection.nodes.filter(({ data }) => data !== undefined).map(({ name }) => name);
-  const { view } = deriveClusterFacts(inspection);
-  const copies = listMemberDataCopies(view).filter(({ node }) => outlined.includes(node));
-  const kept = copies.filter(({ node }) => node === source);
-  // A salvage fills its gaps from the other members, and reports what it can't read. It can't merge two histories.
-  const { holders = [] } = command === 'salvage' ? (memberGroupOfNode(source ?? '', view) ?? {}) : {};
-  const others = [
-    ...copies.filter((copy) => !holders.includes(copy.node) || kept.some((each) => wouldOverwrite(each, copy))),
-    ...findMovedMemberDirectories(inspection).filter((copy) =>
-      kept.some((each) => mayShareRaftHistory(copy, each) || isFromNewerCluster(each, copy)),
-    ),
-  ];
-  const unseen = command === 'readdress' ? describeRecoveryLoss(inspection) : undefined;
-  return [
-    ...(unseen === undefined ? [] : [unseen]),
-    ...(command === 'salvage'
-      ? []
-      : kept.flatMap((copy) => describeAlteredValues(copy) ?? []).map((text) => `the original content of ${text}`)),
-    ...others
-      .filter(({ newestRevision }) => newestRevision > 1)
-      .flatMap((copy) => findUnreplicatedWrites(copy, kept)?.text ?? []),
-  ];
+  const best = repair.kind === 'salvage' ? bestNodeToSalvage(states) : chooseSurvivor(states, undefined).survivor;
+  const node = 'node' in repair ? repair.node : best?.node;
+  if (node === undefined) return replaced;
+  return [...replaced, { does: repair.kind === 'salvage' ? 'salvage-from' : 'recover-from', node }];
+}
+
+/** Whether the user must first say which data is right. Typing the command is how they say it. */
+export function needsChoiceOfData(repair: Repair, inspection: Inspection): boolean {
+  if (repair.kind === 'rejoin' || repair.kind === 'add')
+    return findPreviousClusterEvidence(inspection).length > 0 || wouldCopyDoubtfulData(repair.node, inspection);
+  return recreatesCluster(repair, inspection) && isClusterAmbiguous(deriveClusterFacts(inspection).view);
+}
+
+/** The flags that `member rejoin` or `member add` needs in this cluster. */
+export function joinFlags(node: string, losesData: boolean, inspection: Inspection) {
+  const { verdict, others } = deriveClusterFacts(inspection).view;
+  const wiped = verdict === 'found' ? others.flatMap(({ nodes }) => nodes).filter((each) => each !== node) : [];
+  return { ...(wiped.length > 0 && { wiped }), ...(losesData && { allowDataLoss: true as const }) };
 }
 
 /** The members that a remedy stops were down when it was chosen, and must still be down when it begins. */

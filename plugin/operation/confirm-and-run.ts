@@ -1,9 +1,12 @@
 import { omitUndefined } from '../../core/defined.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
+import type { Plan } from '../../core/operation/plan.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { Cluster } from '../inspect/cluster.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
 import { formatValue } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
+import { type Consent, review } from '../safety/review.ts';
 import { withInitialAssumptions } from './assumptions.ts';
 import { fetchCoordinatorCandidates, chooseCoordinator } from './coordination/candidates.ts';
 import { runPreflightAndWarn, buildPreflightRequests } from './needs.ts';
@@ -16,39 +19,52 @@ export interface PlanFlags extends ConfirmationFlags {
   readonly dryRun?: boolean;
 }
 
+/** A plan that has yet to be reviewed. */
+export interface Proposal {
+  readonly plan: Plan;
+  /** The cluster that it was made for. */
+  readonly cluster: Cluster;
+  readonly consent?: Consent;
+  /** The plan as text. */
+  readonly lines: string;
+}
+
 /**
- * Checks that the nodes have what a plan needs, shows the plan, asks for confirmation, and runs it.
- * @param lines the plan as text.
- * @param document the JSON output, if it contains more than the plan.
+ * Reviews a plan, checks that the nodes have what it needs, shows it, asks for confirmation, and runs it.
+ * @param document what the JSON output has besides the plan.
  */
 export async function confirmAndRun({
   flags,
-  lines,
   document,
   mind,
   inspectAgain,
   planAgain,
   ...parts
-}: RunOperationOptions & {
-  readonly flags: PlanFlags;
-  readonly lines: string;
-  readonly document?: object;
-  /** A warning repeated just before the prompt. */
-  readonly mind?: string | undefined;
-  /** Runs after confirmation, which may have taken a long time. @throws if the plan shown is out of date. */
-  readonly inspectAgain?: (() => Promise<unknown>) | undefined;
-  /** Plans again and returns the new plan as text. @throws {Failure} if no plan is possible any more. */
-  readonly planAgain?: (() => Promise<string>) | undefined;
-}): Promise<ExitCode> {
+}: RunOperationOptions &
+  Proposal & {
+    readonly flags: PlanFlags;
+    readonly document?: { readonly warnings: readonly string[]; readonly [field: string]: unknown };
+    /** A warning repeated just before the prompt. */
+    readonly mind?: string | undefined;
+    /** Runs after confirmation, which may have taken a long time. @throws if the plan shown is out of date. */
+    readonly inspectAgain?: (() => Promise<unknown>) | undefined;
+    /** Plans again. @throws {Failure} if no plan is possible any more. */
+    readonly planAgain?: (() => Promise<Proposal>) | undefined;
+  }): Promise<ExitCode> {
   const { reach, plan, format, context } = parts;
   const { terminal, signal } = context;
+  const reviewed = review(withInitialAssumptions(plan, context.grounds?.assumes ?? []), parts.cluster, parts.consent);
+  const warnings = warningLines(reviewed.warnings);
   await runPreflightAndWarn(reach, buildPreflightRequests(plan), context);
   // Refuse now rather than after the prompt.
   if (reach.hasOnlyApiServer === true) chooseCoordinator(await fetchCoordinatorCandidates(reach, plan, signal), parts);
-  const shown = `${lines}${installationLines(reach)}${reach.hasOnlyApiServer === true ? onlyApiServer : ''}`;
+  const shown = `${parts.lines}${warnings}${installationLines(reach)}${reach.hasOnlyApiServer === true ? onlyApiServer : ''}`;
   if (flags.dryRun === true) {
-    const whole = { ...(document ?? plan), ...omitUndefined({ installsAgentsOn: reach.toInstall?.nodes }) };
-    terminal.printAdvice(format === 'json' || format === 'yaml' ? formatValue(whole, format) : shown, format);
+    const isData = format === 'json' || format === 'yaml';
+    if (isData && warnings !== '') terminal.note(warnings);
+    const more = document && { ...document, warnings: [...document.warnings, ...reviewed.warnings] };
+    const whole = { ...plan, ...more, ...omitUndefined({ installsAgentsOn: reach.toInstall?.nodes }) };
+    terminal.printAdvice(isData ? formatValue(whole, format) : shown, format);
     return exitCode.done;
   }
   terminal.note(shown);
@@ -57,12 +73,16 @@ export async function confirmAndRun({
   await reach.toInstall?.install();
   await inspectAgain?.();
   try {
-    return await runOperation({ ...parts, plan: withInitialAssumptions(plan, context.grounds?.assumes ?? []) });
+    return await runOperation({ ...parts, plan: reviewed.plan });
   } catch (thrown) {
     if (thrown instanceof Failure && thrown.reason === 'cluster-changed' && thrown.exit === exitCode.refused)
       await showNewPlan(terminal, planAgain);
     throw thrown;
   }
+}
+
+function warningLines(warnings: readonly string[]): string {
+  return warnings.map((warning) => `  warning: ${warning}\n`).join('');
 }
 
 const onlyApiServer = `
@@ -81,10 +101,12 @@ It runs the steps, and keeps the journal that lets you resume or roll back.
 /**
  * Shows the new plan, or why none is possible. Called when the cluster changed before the operation touched anything.
  */
-async function showNewPlan(terminal: Terminal, planAgain: (() => Promise<string>) | undefined): Promise<void> {
+async function showNewPlan(terminal: Terminal, planAgain: (() => Promise<Proposal>) | undefined): Promise<void> {
   if (planAgain === undefined) return;
   try {
-    terminal.note(`The cluster has changed; nothing was touched. The plan would now be:\n\n${await planAgain()}`);
+    const { plan, cluster, consent, lines } = await planAgain();
+    const warnings = warningLines(review(plan, cluster, consent).warnings);
+    terminal.note(`The cluster has changed; nothing was touched. The plan would now be:\n\n${lines}${warnings}`);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     const { what, why } = thrown;

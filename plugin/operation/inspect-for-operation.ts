@@ -40,14 +40,15 @@ export async function inspectNodesAndEtcdData(
   reach: ClusterConnection,
   signal: AbortSignal,
 ): Promise<OperationInspection> {
+  const unread = new Map<string, Failure>();
   const [{ nodeStates, unreached }, data] = await Promise.all([
     inspectForOperation(reach, signal),
-    fetchNodeData(reach, signal),
+    fetchNodeData(reach, signal, { onUnread: (node, failure) => unread.set(node, failure) }),
   ]);
   const complete = async (state: NodeState): Promise<NodeState> => {
     const isDown = state.etcd !== undefined && state.status === undefined && state.fencedBy === undefined;
     const process = isDown ? await fetchEtcdProcess(reach, state.node, signal) : undefined;
-    return { ...state, data: data.get(state.node), process };
+    return { ...state, data: data.get(state.node), noData: state.etcd && unread.get(state.node), process };
   };
   return { unreached, nodeStates: await Promise.all(nodeStates.map(complete)) };
 }

@@ -20,7 +20,7 @@ import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
-import { combineRefusals } from './refusals.ts';
+import { combineRefusals } from '../safety/refusals.ts';
 
 /** An agent may have to read its whole database to tell how much of it is live. */
 const checkedWithinMs = 120_000;

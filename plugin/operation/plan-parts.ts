@@ -3,7 +3,7 @@ import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { DataDirectories, EtcdFlags, Phase, NodeStep, Step } from '../../core/operation/plan.ts';
-import type { Workload } from '../../core/operation/workload.ts';
+import { type Workload, isEtcd } from '../../core/operation/workload.ts';
 
 /**
  * A short grace period is enough, because all acknowledged writes are in etcd's write-ahead log. With a longer period,
@@ -30,10 +30,6 @@ export function createPhase(
   };
   return { name, what, steps: steps.map(place), ...more };
 }
-
-export const isEtcd = ({ component }: Workload) => component === 'etcd';
-export const isApiServer = ({ component }: Workload) => component === 'kube-apiserver';
-export const isControlPlane = (workload: Workload) => !isEtcd(workload);
 
 /** Whether an operation can change etcd's flags, in its static pod manifest or its unit's environment. */
 export function hasEditableEtcdFlags(workload: Workload): boolean {

@@ -14,10 +14,7 @@ export { newOperationId } from './kinds.ts';
 export { renderPhaseTable } from './phase-table.ts';
 export {
   stopGracePeriodSeconds,
-  isApiServer,
   hasEditableEtcdFlags,
-  isControlPlane,
-  isEtcd,
   createPhase,
   newClusterFlags,
   operationDirectories,
@@ -29,10 +26,9 @@ export {
   combineRefusals,
   obstaclesToRefusals,
   forceNewClusterRefusals,
-  rejectedSettingRefusals,
-  unremovableForceFlagRefusals,
   openOperationRefusals,
   etcdAuthRefusal,
   cannotFenceRefusals,
   unknownVersionRefusal,
-} from './refusals.ts';
+} from '../safety/refusals.ts';
+export { isApiServer, isControlPlane, isEtcd } from '../../core/operation/workload.ts';

@@ -1,5 +1,6 @@
 import { exitCode, type ExitCode } from '../../core/failure.ts';
 import type { OutputFormat } from '../report/output.ts';
+import type { ReviewedPlan } from '../safety/review.ts';
 import { executeOperation, type ExecuteOperationOptions } from './coordination/drive.ts';
 import { operationResultFailure } from './coordination/explain.ts';
 import { printReport } from './report.ts';
@@ -14,7 +15,7 @@ export interface RunOperationOptions extends ExecuteOperationOptions {
 }
 
 /** Opens the operation on all nodes, runs it, closes it, and prints the report. */
-export async function runOperation(parts: RunOperationOptions): Promise<ExitCode> {
+export async function runOperation(parts: RunOperationOptions & { readonly plan: ReviewedPlan }): Promise<ExitCode> {
   const { plan, context, format, takenUpOn = plan.nodes, closedOn = plan.nodes } = parts;
   const { terminal, signal } = context;
   // The nodes that the plan leaves out may be dead, so we must not wait for them.

@@ -1,12 +1,7 @@
 /** Plans a defragmentation from the inspection, or explains why it is refused. Pure. */
 import { omitUndefined } from '../../core/defined.ts';
 import { refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
-import {
-  defragPhases,
-  isWorthDefragmenting,
-  sortLeaderLast,
-  whyTooDamagedToDefrag,
-} from '../../core/operation/defrag.ts';
+import { defragPhases, isWorthDefragmenting, sortLeaderLast } from '../../core/operation/defrag.ts';
 import type { Plan, StepOfKind } from '../../core/operation/plan.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import {
@@ -155,12 +150,6 @@ function membersOf({ inspection, named }: DefragPlanInput, seen: ClusterFacts, a
       ({ sizeBytes, inUseBytes }) =>
         named.length > 0 || alarmed || isWorthDefragmenting(sizeBytes, inUseBytes, minDefragSavingRatio),
     );
-  const damage = whyTooDamagedToDefrag(
-    inspection.nodes
-      .filter(({ name }) => members.some(({ node }) => node === name))
-      .map(({ name, backups }) => ({ node: name, damage: backups?.damage })),
-  );
-  if (damage !== undefined) throw refused('member-damaged', damage, 'kubectl etcd doctor');
   return sortLeaderLast(members);
 }
 

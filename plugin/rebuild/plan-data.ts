@@ -1,7 +1,8 @@
-import type { Plan } from '../../core/operation/plan.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
+import { clusterOf } from '../inspect/cluster.ts';
 import { selectNodes, requireRestorableNodes } from '../plans/restore/refusals.ts';
 import { chooseRestoreRevisionBump } from '../plans/restore/restore.ts';
+import { review } from '../safety/review.ts';
 import { inspectMachines } from './inspect-machines.ts';
 import { planRebuild, type RebuildPlanInput } from './plan-rebuild.ts';
 import type { RebuildTarget } from './target.ts';
@@ -17,7 +18,7 @@ export async function planDataRestore(
     readonly files: RebuildTarget['files'];
     readonly signal: AbortSignal;
   },
-): Promise<Plan> {
+): Promise<ReturnType<typeof review>> {
   const { snapshot } = given;
   const { cluster } = reach;
   const target = { ...given, files, cluster: given.recorded };
@@ -32,7 +33,7 @@ export async function planDataRestore(
     differentCluster: undefined,
   });
   const { bump } = chooseRestoreRevisionBump('auto', snapshot, nodes, Date.now());
-  return planRebuild({
+  const plan = planRebuild({
     ...given,
     cluster,
     nodes,
@@ -45,4 +46,5 @@ export async function planDataRestore(
     first: reach.nodes.map(({ name }) => name).sort()[0] ?? '',
     isBumpChosen: bump !== undefined,
   });
+  return review(plan, clusterOf({ nodeStates, unreached: new Map() }));
 }

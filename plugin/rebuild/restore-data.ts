@@ -28,8 +28,9 @@ export async function restoreData(
     endpoint,
     newKeys: keys?.generated,
   };
-  const plan = await planDataRestore(reach, { ...facts, files, signal });
+  const { plan, warnings } = await planDataRestore(reach, { ...facts, files, signal });
   waiting.end();
+  for (const warning of warnings) terminal.note(`warning: ${warning}`);
   await runPreflightAndWarn(reach, buildPreflightRequests(plan), context);
   await runOperation({
     reach,

@@ -4,6 +4,7 @@ import { defaultAccessFileOwner } from '../connect/agent/access-directory.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandInput } from '../connect/context.ts';
+import { clusterOfInspection } from '../inspect/cluster.ts';
 import { deriveClusterFacts } from '../inspect/facts.ts';
 import { findWritableMemberNode } from '../inspect/inspect-cluster.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../inspect/inspect-nodes.ts';
@@ -55,7 +56,8 @@ export async function runDefrag({
     return exitCode.done;
   }
   const { plan } = planned;
-  return await confirmAndRun({ reach, plan, context, format, flags, lines: planLines(planned) });
+  const cluster = clusterOfInspection(inspection);
+  return await confirmAndRun({ reach, plan, cluster, context, format, flags, lines: planLines(planned) });
 }
 
 async function historyIfKnown(reach: ClusterConnection, signal: AbortSignal): Promise<RevisionHistory | undefined> {

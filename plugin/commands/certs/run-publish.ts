@@ -1,6 +1,7 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/planning.ts';
@@ -21,7 +22,7 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
   validateConfirmationFlags(flags);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
-  const [report, { nodeStates }] = await Promise.all([
+  const [report, { nodeStates, unreached }] = await Promise.all([
     fetchPublicationReport(reach, signal),
     inspectForOperation(reach, signal),
   ]);
@@ -40,7 +41,7 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
       report,
       nodeStates,
     });
-    await confirmAndRun({ reach, plan, context, format, flags, lines });
+    await confirmAndRun({ reach, plan, cluster: clusterOf({ nodeStates, unreached }), context, format, flags, lines });
   }
   return flags.dryRun === true || (await reconnectWorkers(reach, context)) === 'done'
     ? exitCode.done

@@ -9,6 +9,7 @@ import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { fetchNodeData } from '../../inspect/ask-data.ts';
 import type { RenewScope } from '../../inspect/certificates.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
@@ -58,7 +59,7 @@ export async function runRenew(node: string | undefined, input: CommandInput<Ren
   const plan = await prepareRenewal(inspected, { all, extendCa, only: node, by }, flags, context);
   const lines = renewalPlanLines(plan, inspected.inspection, all);
   if (!all && (reach.ssh?.workers.length ?? 0) > 0) context.terminal.note('The workers are renewed only with --all.');
-  const exit = await confirmAndRun({ reach, plan, context, format, flags, lines });
+  const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspected), context, format, flags, lines });
   const hasApiServer = inspected.nodeStates.some(({ apiServer }) => apiServer !== undefined);
   if (all && hasApiServer && !automatic && flags.dryRun !== true) await renewAndCheckWorkerCerts(reach, context);
   return exit;

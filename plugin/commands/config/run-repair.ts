@@ -10,6 +10,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { fetchControlPlaneReport, rootCauseComponents, componentDisplayName } from '../../inspect/control-plane.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId, openOperationRefusals, renderPhaseTable } from '../../operation/planning.ts';
@@ -65,7 +66,7 @@ export async function runRepair(
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
   ]);
-  const exit = await confirmAndRun({ reach, plan, context, format, flags, lines });
+  const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspection), context, format, flags, lines });
   if (flags.dryRun !== true) await untilWorking(component, { reach, node, context });
   return exit;
 }

@@ -2,6 +2,7 @@ import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
 import {
   confirmAndRun,
@@ -67,7 +68,7 @@ export async function runSet({
   }
   const run = { reach, plan, context, format };
   try {
-    return await confirmAndRun({ ...run, flags, lines: planLines(planned, changes) });
+    return await confirmAndRun({ ...run, flags, cluster: clusterOf(inspected), lines: planLines(planned, changes) });
   } catch (thrown) {
     const { cause } = thrown instanceof Failure && thrown.exit === exitCode.resumable ? thrown : { cause: undefined };
     throw cause instanceof Failure && notBack.has(cause.reason) ? await rollBack(run, cause) : thrown;

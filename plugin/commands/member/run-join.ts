@@ -1,5 +1,4 @@
 /** The commands that give a node a new member, with data from its peers: rejoin, add and replace. */
-import type { UnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -7,11 +6,11 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { handOverToInstaller, type HandoverRequest } from '../../distributions/hand-over.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/planning.ts';
 import { fetchOperationRecords } from '../../operation/session.ts';
-import { writeLossRefusal, writesLostByJoining } from '../../plans/data-guards.ts';
-import { checkRejoin, type RejoinCheckResult } from '../../plans/member/check-rejoin.ts';
+import { checkRejoin, type RejoinCheckResult, givenUpClusterIds } from '../../plans/member/check-rejoin.ts';
 import {
   assertFencedDataIsKept,
   inspectJoiningNode,
@@ -97,11 +96,8 @@ async function join(
   joinOf: (inspection: MembersInspection, reach: ClusterConnection) => JoinSpec,
 ): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const asked = { node, flags, context, open };
-  const { reach, plan, lines, mind } = await planned(asked, wanted, joinOf);
-  const advice = await clusterApiPauseAdvice(reach, context.signal);
-  const planAgain = async () => (await planned(asked, wanted, joinOf)).lines + advice;
-  return await confirmAndRun({ reach, plan, context, format, flags, lines: lines + advice, mind, planAgain });
+  const planAgain = () => planned({ node, flags, context, open }, wanted, joinOf);
+  return await confirmAndRun({ ...(await planAgain()), context, format, flags, planAgain });
 }
 
 async function planned(
@@ -111,9 +107,6 @@ async function planned(
 ) {
   const { reach, inspection, joins, host } = await inspectAllNodes({ node, flags, context, open }, wanted, joinOf);
   const may = checkJoin(node, joins, host);
-  const lostByLeaving =
-    joins.leaving && writesLostByJoining(joins.leaving.node, may.facts.through.node, inspection.nodeStates);
-  for (const lost of [may.lost, lostByLeaving]) requireDataLossConsent(lost, { flags, context });
   const nodeState = inspection.nodeStates.find((each) => each.node === node);
   const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, { flags, context });
   const { name, uid } = reach.cluster;
@@ -131,17 +124,10 @@ async function planned(
   const { fetch } = host.furnishing;
   const mind =
     fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
-  return { reach, plan, lines, mind };
-}
-
-/** A plan's confirmation covers the writes of a node that has strayed, but not those that the cluster itself has lost. */
-export function requireDataLossConsent(
-  lost: UnreplicatedWrites | undefined,
-  { flags, context }: Pick<CommandInput<MemberFlags>, 'flags' | 'context'>,
-): void {
-  if (lost === undefined || flags.allowDataLoss === true) return;
-  // doctor has promised that a remedy without the flag loses nothing at all.
-  if (lost.isAhead || context.isNested === true) throw writeLossRefusal(lost);
+  const givenUp = givenUpClusterIds(may.membership, inspection);
+  const consent = { allowDataLoss: flags.allowDataLoss, isStrict: context.isNested, givenUp };
+  const advice = await clusterApiPauseAdvice(reach, context.signal);
+  return { reach, plan, cluster: clusterOf(host.inspection), consent, lines: lines + advice, mind };
 }
 
 async function inspectAllNodes(

@@ -6,12 +6,13 @@ import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { nodeOfMemberId } from '../../distributions/servers.ts';
-import { confirmAndRun } from '../../operation/confirm-and-run.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
+import { confirmAndRun, type Proposal } from '../../operation/confirm-and-run.ts';
 import { newOperationId, renderPhaseTable } from '../../operation/planning.ts';
 import { checkRemove, planRemove, type RemoveCheckResult } from '../../plans/member/plan-remove.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { clusterApiPauseAdvice } from './cluster-api.ts';
-import { inspectAllMembers, type MemberFlags, requireDataLossConsent } from './run-join.ts';
+import { inspectAllMembers, type MemberFlags } from './run-join.ts';
 
 /** `member remove`: removes a member for good, and makes sure that its etcd no longer runs. */
 export async function runRemove({
@@ -21,16 +22,14 @@ export async function runRemove({
   open,
 }: CommandInput<MemberFlags> & { readonly target: string }): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { reach, plan, lines } = await planned(target, { flags, context, open });
-  const advice = await clusterApiPauseAdvice(reach, context.signal);
-  const planAgain = async () => (await planned(target, { flags, context, open })).lines + advice;
-  return await confirmAndRun({ reach, plan, context, format, flags, lines: lines + advice, planAgain });
+  const planAgain = () => planned(target, { flags, context, open });
+  return await confirmAndRun({ ...(await planAgain()), context, format, flags, planAgain });
 }
 
 async function planned(
   target: string,
   { flags, context, open }: Omit<Parameters<typeof runRemove>[0], 'target'>,
-): Promise<{ readonly reach: ClusterConnection; readonly plan: Plan; readonly lines: string }> {
+): Promise<Proposal & { readonly reach: ClusterConnection }> {
   const { reach, inspection } = await inspectAllMembers(open, context, { wiped: flags.wiped ?? [] });
   const node = nodeOfMemberId(target, inspection.nodeStates) ?? target;
   const handedOver = await handOverToInstaller(
@@ -39,7 +38,6 @@ async function planned(
   );
   if (handedOver !== undefined) throw handedOver;
   const may = checkRemove(target, inspection);
-  requireDataLossConsent(may.lost, { flags, context });
   const { name, uid } = reach.cluster;
   const plan = planRemove(target, {
     may,
@@ -49,7 +47,9 @@ async function planned(
     by: defaultAccessFileOwner(),
     cluster: { name, ...omitUndefined({ uid }) },
   });
-  return { reach, plan, lines: planLines(plan, may) };
+  const consent = { allowDataLoss: flags.allowDataLoss, isStrict: context.isNested };
+  const advice = await clusterApiPauseAdvice(reach, context.signal);
+  return { reach, plan, cluster: clusterOf(inspection), consent, lines: planLines(plan, may) + advice };
 }
 
 function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): string {

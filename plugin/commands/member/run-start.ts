@@ -6,6 +6,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { confirmAndRun } from '../../operation/confirm-and-run.ts';
 import { newOperationId, renderPhaseTable } from '../../operation/planning.ts';
 import { planStart } from '../../plans/member/plan-start.ts';
@@ -27,8 +28,8 @@ export async function runStart(input: CommandInput<MemberFlags> & { readonly nod
   const { cluster } = reach;
   const id = newOperationId('member-start');
   // doctor has already weighed the silent nodes, and knows which of them are declared dead.
-  const silent = context.isNested === true ? {} : { unreached };
-  const plan = planStart({ id, now: new Date(), by: defaultAccessFileOwner(), cluster, own, nodeStates, ...silent });
+  const seen = clusterOf({ nodeStates, unreached: context.isNested === true ? new Map() : unreached });
+  const plan = planStart({ id, now: new Date(), by: defaultAccessFileOwner(), cluster, own, ...seen });
   const table = renderPhaseTable(plan).map((line) => `  ${line}`);
   const lines = joinWithNewlines([
     `Start the member on ${node} in ${cluster.name}, with the data that it has`,
@@ -36,7 +37,7 @@ export async function runStart(input: CommandInput<MemberFlags> & { readonly nod
     ...table,
     '',
   ]);
-  const exit = await confirmAndRun({ reach, plan, context, format, flags, lines });
+  const exit = await confirmAndRun({ reach, plan, cluster: seen, context, format, flags, lines });
   if (flags.dryRun !== true) await assertStaysUp(reach, node, context.signal);
   return exit;
 }

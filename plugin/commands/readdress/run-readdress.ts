@@ -97,6 +97,7 @@ export async function runReaddress(
   const exit = await confirmAndRun({
     reach,
     plan,
+    cluster: moving.seen,
     context,
     format,
     flags,

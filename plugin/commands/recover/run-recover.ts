@@ -43,6 +43,8 @@ import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatFileTimestamp } from '../../report/units.ts';
+import { expectedEffects } from '../../safety/effects.ts';
+import { reviewEffects } from '../../safety/review.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
 import { runRestore } from '../../workflows/restore/run-restore.ts';
 import { runSalvage } from '../../workflows/run-salvage.ts';
@@ -79,17 +81,15 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
   const may = await possibleRecovery({ reach, inspection }, flags, context.signal);
   if (method === 'restore' || needsRestoreMethod(may))
     return await recoverByRestore({ flags, context, reach, may: adjustForRestoreMethod(may), format });
-  const { plan, lines } = await planned(reach, may, context.signal);
   return await confirmAndRun({
+    ...(await planned(reach, may, context.signal)),
     reach,
-    plan,
     context,
     format,
     flags,
-    lines,
     planAgain: async () => {
       const again = await inspectAllNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
-      return (await planned(reach, await possibleRecovery(again, flags, context.signal), context.signal)).lines;
+      return await planned(reach, await possibleRecovery(again, flags, context.signal), context.signal);
     },
   });
 }
@@ -103,7 +103,7 @@ async function planned(reach: ClusterConnection, possible: RecoveryInput, signal
   };
   const may = await excludeUnreadyNodes(possible, { reach, plan: planRecover({ ...possible, ...facts }), signal });
   const plan = planRecover({ ...may, ...facts });
-  return { plan, lines: formatRecoveryPlan(plan, may) };
+  return { plan, cluster: may.seen, lines: formatRecoveryPlan(plan, may) };
 }
 
 /**
@@ -163,6 +163,13 @@ export async function recoverByRestore(parts: {
   const { terminal, signal } = context;
   const file = `${reach.cluster.name.replaceAll('/', '-')}-recover-${formatFileTimestamp(new Date())}.db`;
   const onto = [survivor.name, ...others.map(({ name }) => name).filter((name) => !held.has(name))];
+  // The restore is reviewed too, but only after the data is saved, and it doesn't know where its snapshot came from.
+  const effects = expectedEffects({
+    'recover-from': [survivor.name],
+    'replace-data': onto,
+    'declare-dead': flags.dead,
+  });
+  for (const warning of reviewEffects(effects, may.seen)) terminal.note(`warning: ${warning}`);
   await assertPreflightPasses(reach, buildPreflightRequests(estimateRestorePlan(may, reach.cluster)), signal);
   if (flags.dryRun === true) {
     const would = { cluster: reach.cluster.name, file, onto };

@@ -98,14 +98,9 @@ export function buildRestorePreviewDocument(
 }
 
 function warningLines(may: RecoveryInput): string[] {
-  const { here, held } = may;
+  const { held } = may;
   return [
     ...recoveryLossWarnings(may),
-    ...here.flatMap(({ node, damage }) =>
-      damage === undefined
-        ? []
-        : `the database on ${node} is damaged (${damage.why}); if it is the survivor, consider kubectl etcd restore latest instead`,
-    ),
     ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
   ].map((warning) => `  warning: ${warning}`);
 }

@@ -2,9 +2,12 @@
 import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
+import { clusterOfInspection } from '../../inspect/cluster.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import { selectNodes, nodesByRole, nodeRefusals } from '../../plans/restore/refusals.ts';
+import { objectionsTo } from '../../safety/review.ts';
 import type { Rule } from '../finding.ts';
+import { effectsOfRepair } from '../weigh-remedy.ts';
 
 /** Other rules report these. */
 const reportedElsewhere = /^(?:operation-open|node-fenced|certificate-.*)$/;
@@ -16,7 +19,12 @@ export const restoreWouldBeRefusedRule: Rule = (inspection) => {
   if (!isHealthy || nodeStates.length < inspection.nodes.length) return [];
   // For these, `restore` prints the installer's own commands.
   if (detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd)) !== undefined) return [];
-  return refusalsOf(inspection, nodeStates)
+  const effects = effectsOfRepair({ kind: 'restore', snapshot: 'latest' }, inspection);
+  const objections = objectionsTo(effects, clusterOfInspection(inspection));
+  return [
+    ...refusalsOf(inspection, nodeStates),
+    ...objections.flatMap((each) => (each.level === 'refuse' ? each.failure : [])),
+  ]
     .filter(({ reason }) => !reportedElsewhere.test(reason))
     .map(({ node, what, why, next }) => ({
       severity: 'warning',

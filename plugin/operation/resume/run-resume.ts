@@ -1,11 +1,12 @@
 import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { isEtcd } from '../../../core/operation/workload.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { formatAge } from '../../report/units.ts';
+import { reviewedEarlier } from '../../safety/review.ts';
 import type { PlanFlags } from '../confirm-and-run.ts';
-import { isEtcd } from '../plan-parts.ts';
 import { runOperation } from '../run-operation.ts';
 import { updatePlanOnNodes } from '../session.ts';
 import { assertDeadMembersUnreachable } from '../silent.ts';
@@ -37,7 +38,7 @@ export async function runResume(
     terminal.note(`${id} is still running, coordinated by ${coordinator}; following it.`);
     return await runOperation({
       reach,
-      plan: found.plan,
+      plan: reviewedEarlier(found.plan),
       context,
       format,
       coordinator,
@@ -78,7 +79,7 @@ export async function runResume(
   await updatePlanOnNodes(reach, plan, holdersOfOlder(found, plan), signal);
   return await runOperation({
     reach,
-    plan,
+    plan: reviewedEarlier(plan),
     context,
     format,
     states: found.state.steps,

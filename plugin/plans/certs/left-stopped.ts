@@ -2,7 +2,12 @@
 import { refusalFailure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { findStartHazards, isRestartedByKubelet, nodesUnsafeToRollBack, type StartHazard } from '../start-guard.ts';
+import {
+  type StartHazard,
+  findStartHazards,
+  isRestartedByKubelet,
+  nodesUnsafeToRollBack,
+} from '../../safety/start-guard.ts';
 import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
 import type { SecondCluster } from './second-cluster.ts';
 

@@ -8,7 +8,7 @@ import { isFatalCertificateProblem, certificateProblems, type RenewScope } from 
 import { reachableNodes, type ClusterFacts, type Inspection, type ReachableNode } from '../../inspect/facts.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { forceNewClusterRefusals } from '../../operation/planning.ts';
-import { kubeletDownReasons } from '../start-guard.ts';
+import { kubeletDownReasons } from '../../safety/start-guard.ts';
 import type { ExtendedCaCertificate } from './extended-authorities.ts';
 import { apiServerNodes, findIssuingEtcdNode } from './external-etcd.ts';
 import { controlPlaneRenewalFiles, type ControlPlaneRenewalFiles } from './renewed-control-plane.ts';

@@ -4,7 +4,7 @@ import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { canServe, findStartHazards, isEtcdUp } from '../start-guard.ts';
+import { canServe, findStartHazards, isEtcdUp } from '../../safety/start-guard.ts';
 import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
 
 export interface SecondCluster {

@@ -6,7 +6,6 @@ import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts
 import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../../inspect/facts.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
-import { forceNewClusterRefusals } from '../../operation/planning.ts';
 import { formatSize } from '../../report/units.ts';
 import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
 
@@ -134,15 +133,6 @@ function assertEditable(
 ) {
   const [obstacle] = nodeState.obstacles;
   if (obstacle !== undefined) throw failureFromRecord({ ...obstacle, exit: exitCode.refused }, node);
-  if (nodeState.damage !== undefined)
-    throw refusalFailure({
-      reason: 'member-damaged',
-      what: 'its database is damaged, so etcd may not start again',
-      node,
-      next: 'kubectl etcd doctor',
-    });
-  const [forced] = forceNewClusterRefusals(nodeState);
-  if (forced !== undefined) throw forced;
   const why = nodeState.etcdFlagsFixed ?? differing.map((name) => fixed[name]).find((each) => each !== undefined);
   if (why === undefined) return;
   const edits = differing.map((name) =>

@@ -1,19 +1,12 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
-import type { UnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { combineRefusals, isEtcd, openOperationRefusals, rejectedSettingRefusals } from '../../operation/planning.ts';
+import { combineRefusals, isEtcd, openOperationRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import {
-  writesLostByJoining,
-  deadPeerUrlRefusals,
-  droppedWritesRefusals,
-  unreachableClusterRefusals,
-} from '../data-guards.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
 import { memberExists, nameTaken, urlTaken } from './check-identity.ts';
 import { additionReasons, quorumReasons } from './check-others.ts';
@@ -35,8 +28,6 @@ export interface RejoinCheckResult {
   readonly warnings: readonly string[];
   /** What is left to do on other nodes. */
   readonly aftermath: NonNullable<Plan['aftermath']>;
-  /** The writes that only the node's old data has. */
-  readonly lost?: UnreplicatedWrites | undefined;
 }
 
 /** Describes which member the new one replaces. */
@@ -46,8 +37,8 @@ export interface JoinReplacementOptions {
    * object: replaces the member on the named node.
    */
   readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
-  /** What the node lacks, what an earlier operation set aside there, and how its etcd last exited. */
-  readonly host?: Pick<JoiningNode, 'furnishing' | 'parked' | 'process'>;
+  /** What the node lacks, and what an earlier operation set aside there. */
+  readonly host?: Pick<JoiningNode, 'furnishing' | 'parked'>;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
@@ -80,25 +71,13 @@ export function checkRejoin(
     ...inspection.nodeStates.flatMap(openOperationRefusals),
     ...nodeState.obstacles.map((record) => failureFromRecord({ ...record, exit: exitCode.refused }, target)),
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
-    ...rejectedSettingRefusals({ ...nodeState, process: host?.process }),
     ...walMountPointRefusals(nodeState),
-    ...deadPeerUrlRefusals([target], inspection.nodeStates),
-    ...unreachableClusterRefusals(others, inspection.nodeStates),
-    ...droppedWritesRefusals(others, membership.leader, inspection.nodeStates),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
     ...additionReasons({ others, stale, through, nodeStates: inspection.nodeStates }),
   ];
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
   const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
-  // The user has already given up the data of a cluster that was dropped, or replaced by one of our operations.
-  const givenUp = [...ancestorClusterIds(membership.clusterId, inspection.nodeStates)]
-    .slice(1)
-    .concat(inspection.dropped ?? []);
-  // If a copy has replaced another node's member, that member is removed too, so compare its data as well.
-  const lost = [target, ...(copied === undefined ? [] : [copied.original.node])]
-    .flatMap((each) => writesLostByJoining(each, through.node, inspection.nodeStates) ?? [])
-    .find(({ copy }) => !givenUp.includes(copy.clusterId ?? ''));
   const isDamaged = inspection.nodeStates.some((each) => each.node === leavingNode && each.damage !== undefined);
   const aftermath = copied === undefined ? [] : [takeoverNotice(target, copied)];
   return {
@@ -116,11 +95,9 @@ export function checkRejoin(
       removeFirst: stale.some(({ learner }) => !learner) && well < quorumSize(voters.length),
     },
     membership,
-    lost,
     aftermath,
     warnings: [
       ...aftermath.map(({ what }) => what),
-      ...(lost === undefined ? [] : [`this loses ${lost.text}`]),
       ...evenNumber(voters, stale, leavesLater),
       ...ownCluster(target, inspection, membership),
       ...(stale.length === 0 ? [] : learnerRestartBugWarnings(others)),
@@ -154,6 +131,14 @@ function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membersh
       }),
     ];
   });
+}
+
+/** The clusters that the user has dropped, or has replaced with one of our operations. */
+export function givenUpClusterIds(
+  { clusterId }: Membership,
+  { nodeStates, dropped = [] }: MembersInspection,
+): string[] {
+  return [...ancestorClusterIds(clusterId, nodeStates)].slice(1).concat(dropped);
 }
 
 /** The IDs of this cluster and of all clusters that it replaced through earlier operations. */

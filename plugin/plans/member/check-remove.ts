@@ -1,11 +1,10 @@
 /** Checks whether a member can be removed for good, before anything is touched. Pure. */
-import type { UnreplicatedWrites } from '../../../core/cluster-view/hazards.ts';
 import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
 import { openOperationRefusals, combineRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import { wouldSplitCluster, writesLostByJoining } from '../data-guards.ts';
+import { wouldSplitCluster } from '../../safety/start-guard.ts';
 import { learnerRestartBugWarnings } from './by-version.ts';
 import {
   filterMembersByNode,
@@ -25,8 +24,6 @@ export interface RemoveCheckResult {
   /** Whether a rollback must leave that node's etcd stopped. */
   readonly wouldSplit: boolean;
   readonly removeFirst: boolean;
-  /** The writes that only the node's data has. */
-  readonly lost?: UnreplicatedWrites | undefined;
   readonly warnings: readonly string[];
 }
 
@@ -55,7 +52,6 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
   const nodeState = inspection.nodeStates.find(
     (each) => each.node === node && each.etcd !== undefined && each.fencedBy === undefined,
   );
-  const lost = nodeState && writesLostByJoining(nodeState.node, membership.through.node, inspection.nodeStates);
   const well = staying.filter(({ isWell }) => isWell).length;
   return {
     members: leaving,
@@ -63,9 +59,7 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
     nodeState,
     wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, inspection.nodeStates),
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumSize(voters.length),
-    lost,
     warnings: [
-      ...(lost === undefined ? [] : [`this loses ${lost.text}`]),
       ...learnerRestartBugWarnings(staying),
       ...(staying.length % 2 === 0 ? [`the remaining ${evenMemberCountWarning(staying.length)}`] : []),
       ...(node !== undefined && nodeState === undefined

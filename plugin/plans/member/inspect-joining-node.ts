@@ -15,7 +15,6 @@ import {
 } from '../../../core/operation/member-host.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
-import type { EtcdProcess } from '../../../core/protocol/messages.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
@@ -42,8 +41,6 @@ export interface JoiningNode {
   readonly inspection: MembersInspection;
   readonly parked: MemberHostState['parked'];
   readonly furnishing: NodeSetup;
-  /** The node's etcd process. Absent if unknown, or if its last run says nothing about the current configuration. */
-  readonly process?: EtcdProcess | undefined;
 }
 
 /** @throws {Failure} if the node can't be inspected; the errors of `planJoiningNodeSetup`. */
@@ -68,17 +65,13 @@ export async function inspectJoiningNode(
     parked,
   } = draft === undefined ? found : await askHost(reach, node, { draft }, signal);
   if (nodeState.etcd === undefined) throw etcdNotConfiguredFailure(nodeState);
+  // The node's second answer doesn't repeat what is on its disk.
+  const { data, noData } = inspection.nodeStates.find((each) => each.node === node) ?? {};
+  const process = draft === undefined && mayRestart(found) ? await fetchEtcdProcess(reach, node, signal) : undefined;
+  const others = inspection.nodeStates.filter((each) => each.node !== node);
   return {
-    inspection: {
-      ...inspection,
-      nodeStates: [
-        ...inspection.nodeStates.filter((each) => each.node !== node),
-        // The node's second answer doesn't repeat what is on its disk.
-        { ...nodeState, data: inspection.nodeStates.find((each) => each.node === node)?.data },
-      ],
-    },
+    inspection: { ...inspection, nodeStates: [...others, { ...nodeState, data, noData, process }] },
     parked,
-    process: draft === undefined && mayRestart(found) ? await fetchEtcdProcess(reach, node, signal) : undefined,
     furnishing: planJoiningNodeSetup({
       node,
       template,

@@ -2,7 +2,7 @@
 import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
-import { wouldSplitCluster } from '../data-guards.ts';
+import { wouldSplitCluster } from '../../safety/start-guard.ts';
 import { filterMembersByNode, readMembership, type MembersInspection, type MemberOnNode } from './membership.ts';
 import { buildRejoinPhases, type RejoinPlanInput } from './plan-rejoin.ts';
 import { stopAndRetainDataPhases, memberRemovalPhase } from './plan-remove.ts';

@@ -19,7 +19,6 @@ import {
   mutatingPhaseOptions,
   withOperationStashPath,
 } from '../../operation/planning.ts';
-import { findStartHazards, type KnownNodes } from '../start-guard.ts';
 
 export interface StartPlanInput {
   readonly id: string;
@@ -40,7 +39,6 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
     ...nodeStates.flatMap(openOperationRefusals),
     ...obstaclesToRefusals(node, [own.noEtcd, ...own.obstacles]),
     ...unfit(own),
-    ...harmful(own, { nodeStates, unreached }),
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
   const workloads = own.workloads.filter(isEtcd).map((each) => withOperationStashPath(id, each));
@@ -123,13 +121,4 @@ function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etc
   if (etcd?.initial?.forcesNewCluster === true && etcdFlagsFixed !== undefined)
     return refuse('it has --force-new-cluster, which must be removed by hand', etcdFlagsFixed);
   return [];
-}
-
-function harmful(own: NodeState, known: KnownNodes): Failure[] {
-  const { node } = own;
-  const hazard = findStartHazards([own], known).get(node);
-  // `unfit` reports missing data.
-  if (hazard === undefined || hazard.kind === 'no-data') return [];
-  const next = 'nothing was touched; kubectl etcd doctor';
-  return [refusalFailure({ reason: 'member-not-startable', node, what: hazard.why, next })];
 }

@@ -6,7 +6,7 @@ import type { Workload } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 import { isEtcd, withOperationStashPath } from '../../operation/planning.ts';
-import { wouldSplitCluster } from '../data-guards.ts';
+import { wouldSplitCluster } from '../../safety/start-guard.ts';
 
 export interface RejoiningNode {
   readonly name: string;

@@ -105,7 +105,8 @@ export function planInitialClusterUpdate({
   };
 }
 
-function whyNotEdited({ etcd, etcdFlagsFixed }: NodeState): string | undefined {
+function whyNotEdited({ etcd, etcdFlagsFixed, damage }: NodeState): string | undefined {
+  if (damage !== undefined) return 'its database is damaged, which you must repair before etcd restarts';
   return etcd?.initial?.forcesNewCluster === true
     ? 'it still has --force-new-cluster, which you must remove before etcd restarts'
     : etcdFlagsFixed;

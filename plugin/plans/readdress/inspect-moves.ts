@@ -12,6 +12,7 @@ import { nodeDetailsPath, nodeDetails, type NodeDetails } from '../../../core/pr
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { type Cluster, clusterOf } from '../../inspect/cluster.ts';
 import {
   combineRefusals,
   obstaclesToRefusals,
@@ -19,7 +20,8 @@ import {
   unknownVersionRefusal,
   forceNewClusterRefusals,
 } from '../../operation/planning.ts';
-import { deadPeerUrlRefusals, unverifiedPeerUrlRefusals, whyMustStayDown } from '../data-guards.ts';
+import { deadPeerUrlRefusal, unverifiedPeerUrlRefusals } from '../../safety/peer-urls.ts';
+import { findStartHazards } from '../../safety/start-guard.ts';
 import { inspectMembers } from '../member/membership.ts';
 import { listsRemovedMembers } from '../recover/method.ts';
 import { safetySnapshots, type KnownSnapshot } from '../recover/newer-snapshot.ts';
@@ -32,6 +34,7 @@ import { planNodeReaddress } from './node-change.ts';
 import type { ReaddressPlanInput } from './plan-readdress.ts';
 
 export type ReaddressInspection = Omit<ReaddressPlanInput, 'id' | 'now' | 'by' | 'cluster'> & {
+  readonly seen: Cluster;
   readonly nodeMoves: readonly NodeAddressChange[];
 };
 
@@ -57,6 +60,7 @@ export async function inspectAddressChanges(
     signal,
     waiting: () => undefined,
   });
+  const seen = clusterOf({ nodeStates, unreached });
   const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
   const answers = await askEachAgent(answering, { target: nodeDetailsPath, schema: nodeDetails }, signal);
   const reasons: Failure[] = nodeStates.flatMap(openOperationRefusals);
@@ -122,10 +126,12 @@ export async function inspectAddressChanges(
 
   const relisted = changing.filter(({ restartsEtcd }) => !restartsEtcd).map(({ node }) => node.name);
   reasons.push(
-    ...deadPeerUrlRefusals(relisted, nodeStates),
+    ...nodeStates
+      .filter(({ node }) => relisted.includes(node))
+      .flatMap((state) => deadPeerUrlRefusal(state, seen.view) ?? []),
     ...unverifiedPeerUrlRefusals(
       relisted.filter((node) => serving.some(({ name }) => name === node)),
-      nodeStates,
+      seen.view,
     ),
   );
   for (const { node, to } of own) {
@@ -137,7 +143,7 @@ export async function inspectAddressChanges(
   for (const { node, restartsEtcd } of changing)
     if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
   for (const change of needsRecovery ? [] : changing) {
-    const why = whyMustStayDown(change.node.nodeState, nodeStates, unreached);
+    const why = findStartHazards([change.node.nodeState], seen).get(change.node.name)?.why;
     if (why !== undefined || findMemberOfNode(change, members) === undefined)
       reasons.push(noMember(change.node.name, why));
   }
@@ -155,6 +161,7 @@ export async function inspectAddressChanges(
   const recovery = needsRecovery ? checkRecoverable({ from: undefined, dead, ignoreSnapshots }, inspection) : undefined;
   if (recovery !== undefined && listsRemovedMembers(recovery.survivor)) throw cannotBeForced(recovery.survivor.name);
   return {
+    seen,
     changes,
     members,
     nodeMoves,

@@ -4,8 +4,6 @@ import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.
 import { hostOf } from '../../../core/url.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
-import { combineRefusals } from '../../operation/planning.ts';
-import { deadPeerUrlRefusals } from '../data-guards.ts';
 import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
 
 /**
@@ -49,9 +47,4 @@ export async function assertNoPartialReaddress(
         next: 'to issue new certificates and bring the cluster back: kubectl etcd readdress',
       });
   }
-  const dead = deadPeerUrlRefusals(
-    nodeStates.map(({ node }) => node),
-    nodeStates,
-  );
-  if (dead.length > 0) throw combineRefusals('the recovery cannot start', dead);
 }

@@ -5,6 +5,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import { quorumSize } from '../../../core/quorum.ts';
+import { type Cluster, clusterOf } from '../../inspect/cluster.ts';
 import type { NodeAddresses } from '../../inspect/join-nodes.ts';
 import {
   combineRefusals,
@@ -13,8 +14,6 @@ import {
   etcdAuthRefusal,
   cannotFenceRefusals,
   unknownVersionRefusal,
-  rejectedSettingRefusals,
-  unremovableForceFlagRefusals,
   type PresumedDeadNode,
 } from '../../operation/planning.ts';
 import { walMountPointRefusals, hasUneditableFlags, uneditableFlagsRefusal } from '../member/check-rejoin.ts';
@@ -47,6 +46,7 @@ export interface RecoveryRequest {
 
 /** The input to `planRecover`. */
 export interface RecoveryInput {
+  readonly seen: Cluster;
   readonly survivor: RestorableNode & { readonly raft: SurvivorCandidate['raft'] };
   /** The best first. */
   readonly candidates: readonly SurvivorCandidate[];
@@ -94,7 +94,6 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
       ? []
       : newerSnapshotRefusals(survivor, inspection.snapshots, inspection.now, all.dead)),
     ...here.flatMap(openOperationRefusals),
-    ...here.flatMap(rejectedSettingRefusals),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(cannotFenceRefusals)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
   ];
@@ -103,6 +102,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
     throw new Error('no surviving member was chosen, and no reason was given');
   const others = ready.filter(({ name }) => name !== own.name);
   return {
+    seen: clusterOf(inspection),
     candidates,
     others,
     here,
@@ -173,10 +173,7 @@ export function quorumExistsRefusals(
 /** Obstacles on the survivor, the one node where nothing may fail. */
 function survivorRefusals({ nodeState }: SurvivorCandidate, ready: RestorableNode | undefined): Failure[] {
   const { node, noEtcdProgram, obstacles } = nodeState;
-  const found = [
-    ...obstaclesToRefusals(node, [noEtcdProgram, ...obstacles]),
-    ...unremovableForceFlagRefusals(nodeState),
-  ];
+  const found = obstaclesToRefusals(node, [noEtcdProgram, ...obstacles]);
   return ready === undefined ? [...found, unknownVersionRefusal(node)] : found;
 }
 

@@ -4,8 +4,8 @@ import { formatFailureSummary, refusalFailure, type Failure } from '../../../cor
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Component, ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { findStartHazards } from '../../safety/start-guard.ts';
 import type { StartPlanInput } from '../member/plan-start.ts';
-import { findStartHazards } from '../start-guard.ts';
 import { faultText } from './explain.ts';
 
 /** `own` is the node's state with the manifest that etcd would start from. */

@@ -12,10 +12,7 @@ import {
   cannotFenceRefusals,
   obstaclesToRefusals,
   unknownVersionRefusal,
-  rejectedSettingRefusals,
-  unremovableForceFlagRefusals,
 } from '../../operation/planning.ts';
-import { deadPeerUrlRefusals } from '../data-guards.ts';
 import type { NodesByRole } from './api-server-nodes.ts';
 import type { NodeSelection } from './left-out.ts';
 import { toRestorableNode, type RestorableNode } from './ready-node.ts';
@@ -69,22 +66,9 @@ export function nodeRefusals(inspection: InspectedNodes): Failure[] {
     ...(part.leftOut.length === 0 ? [] : nodeStates.flatMap(cannotFenceRefusals)),
     ...versionRefusals(nodes),
     ...addressRefusals(nodes),
-    // A single member never connects to its own peer URL.
-    ...(nodes.length > 1
-      ? deadPeerUrlRefusals(
-          nodeStates.filter(advertisesOwnAddress).map(({ node }) => node),
-          inspection.nodeStates,
-        )
-      : []),
     // Silent nodes are already reported above.
     ...(unreached.length === 0 ? memberRefusals(part) : []),
   ];
-}
-
-/** Any other address may reach the node through NAT, so the agents only warn about it. */
-function advertisesOwnAddress({ etcd, data }: NodeState): boolean {
-  const listening = data?.listenPeerUrls.map((url) => URL.parse(url)?.hostname) ?? [];
-  return etcd?.peerUrls.every((url) => listening.includes(URL.parse(url)?.hostname)) === true;
 }
 
 function notReached(node: string, failure: Failure): Failure {
@@ -126,8 +110,6 @@ function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[
   return [
     ...obstaclesToRefusals(node, [noEtcd, noTool, ...obstacles]),
     ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersionRefusal(node)] : []),
-    ...unremovableForceFlagRefusals(nodeState),
-    ...rejectedSettingRefusals(nodeState),
     ...openOperationRefusals(nodeState),
   ];
 }

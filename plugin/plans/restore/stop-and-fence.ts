@@ -12,7 +12,7 @@ import {
   mutatingPhaseOptions,
   type PhaseSteps,
 } from '../../operation/planning.ts';
-import { nodesUnsafeToRollBack } from '../start-guard.ts';
+import { nodesUnsafeToRollBack } from '../../safety/start-guard.ts';
 import type { ExcludedNode } from './left-out.ts';
 import {
   stepsOnEachNode,

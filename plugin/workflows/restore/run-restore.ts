@@ -6,6 +6,7 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { fetchClusterIdentifiers } from '../../inspect/cluster-marks.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import {
   confirmAndRun,
   type PlanFlags,
@@ -104,7 +105,6 @@ export async function runRestore(
   const planned = await makePlan();
   const { plan, reach, snapshot, warnings, lost, doubt } = planned;
   progress.end();
-  const lines = renderRestorePlan(planned);
   const before = async ({ node, does }: NodeStep, onBytes: (done: number) => void) => {
     if (does.kind !== 'receive' || does.from !== undefined) return;
     if (checked.onNode?.node.name === node && (await stageDownloadedBackup(checked.onNode, plan, context))) return;
@@ -133,11 +133,12 @@ export async function runRestore(
     context,
     format,
     flags,
-    lines,
+    lines: planned.lines,
+    cluster: planned.cluster,
     mind: doubt && `warning: ${doubt}`,
     inspectAgain,
-    planAgain: async () => renderRestorePlan(await makePlan()),
-    document: { ...plan, compared: lost, warnings: [...checked.warnings, ...warnings] },
+    planAgain: makePlan,
+    document: { compared: lost, warnings: [...checked.warnings, ...warnings] },
   });
   if (planned.publication === undefined || flags.dryRun === true) return exit;
   return (await reconnectWorkers(reach, context)) === 'failed' ? exitCode.degraded : exit;
@@ -261,7 +262,8 @@ async function inspectAndPlan({
       }),
     ],
   });
-  return { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
+  const planned = { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
+  return { ...planned, cluster: clusterOf({ nodeStates, unreached }), lines: renderRestorePlan(planned) };
 }
 
 /** The node that gets the snapshot first: the one where it already is, or else the first by name. */

@@ -9,6 +9,7 @@ import { Failure } from '../../../core/failure.ts';
 import { operationResultFailure } from '../../../plugin/operation/coordination/explain.ts';
 import { runOperation } from '../../../plugin/operation/run-operation.ts';
 import { closeOperationOnAgents, openOperationOnAgents } from '../../../plugin/operation/session.ts';
+import { reviewedEarlier } from '../../../plugin/safety/review.ts';
 import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
@@ -33,7 +34,12 @@ async function run(silentAfter: string) {
       throw new Failure({ reason: 'agent-unreachable', what: 'the agent does not answer', node: 'n2' });
     return await reach.open(node, stop);
   };
-  return await runOperation({ reach: { ...reach, open }, plan, context: agents.context(), format: 'table' });
+  return await runOperation({
+    reach: { ...reach, open },
+    plan: reviewedEarlier(plan),
+    context: agents.context(),
+    format: 'table',
+  });
 }
 
 const endings = async () =>
@@ -68,7 +74,7 @@ test('withdraws the operation from the other nodes if a node stops answering dur
   agents.gates.set('n2 a', new Promise(() => undefined));
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);
-  const ended = runOperation({ reach: await agents.reach(), plan, context, format: 'table' });
+  const ended = runOperation({ reach: await agents.reach(), plan: reviewedEarlier(plan), context, format: 'table' });
   ended.catch(() => undefined);
   await agents.until(() => agents.fetched.includes('n2 a'));
   await agents.stopOne('n2');

@@ -14,7 +14,8 @@ import { runResume } from '../../../plugin/operation/resume/run-resume.ts';
 import { runRollback } from '../../../plugin/operation/resume/run-rollback.ts';
 import { runOperation, type RunOperationOptions } from '../../../plugin/operation/run-operation.ts';
 import { agentConnectionsOf } from '../../../plugin/operation/session.ts';
-import { agents, journals, parts, plan, shutGate, signal, spoil, until } from './gated-agents.ts';
+import { reviewedEarlier } from '../../../plugin/safety/review.ts';
+import { journals, parts, plan, shutGate, signal, spoil, until, agents } from './gated-agents.ts';
 import { snapshot } from './harmless-plans.ts';
 
 beforeEach(() => {
@@ -40,7 +41,13 @@ async function startUntil(gate: string, more: Partial<RunOperationOptions> = {},
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);
   const ended = catchFailure(
-    runOperation({ reach: { ...direct, ...way, open }, plan, context, format: 'table', ...more }),
+    runOperation({
+      reach: { ...direct, ...way, open },
+      context,
+      format: 'table',
+      ...more,
+      plan: reviewedEarlier(more.plan ?? plan),
+    }),
   );
   await until(() => agents.fetched.includes(gate));
   return {
@@ -170,7 +177,9 @@ describe('through the API server alone', () => {
   test('does not start unless a node can coordinate the operation', async () => {
     agents.closedToPeers.add('n3');
     const reach = { ...(await agents.reach()), ...way };
-    await expect(runOperation({ reach, plan, context: agents.context(), format: 'table' })).rejects.toMatchObject({
+    await expect(
+      runOperation({ reach, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' }),
+    ).rejects.toMatchObject({
       reason: 'no-way-past-api-server',
       why: 'the nodes cannot finish the operation on their own (n1 cannot reach the agent on n3)',
     });

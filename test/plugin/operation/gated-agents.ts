@@ -4,6 +4,7 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { runOperation } from '../../../plugin/operation/run-operation.ts';
 import { openOperationOnAgents } from '../../../plugin/operation/session.ts';
 import type { ConfirmationFlags } from '../../../plugin/report/ask.ts';
+import { reviewedEarlier } from '../../../plugin/safety/review.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
 
@@ -41,7 +42,12 @@ export const mend = (gate: string) => agents.gates.set(gate, Promise.resolve(sna
 export const until = (condition: () => boolean | Promise<boolean>) => agents.until(condition);
 export const journals = async (of: Plan = plan) => Promise.all(agents.nodes.map((node) => agents.journal(node, of)));
 export const run = async (of: Plan = plan, on = signal) =>
-  runOperation({ reach: await agents.reach(), plan: of, context: agents.context(on), format: 'table' });
+  runOperation({
+    reach: await agents.reach(),
+    plan: reviewedEarlier(of),
+    context: agents.context(on),
+    format: 'table',
+  });
 export const parts = (id: string) => ({
   id,
   context: agents.context(),

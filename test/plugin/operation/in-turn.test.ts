@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { runOperation } from '../../../plugin/operation/run-operation.ts';
+import { reviewedEarlier } from '../../../plugin/safety/review.ts';
 import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
@@ -16,7 +17,7 @@ test('runs an `inTurn` phase on one node at a time', async () => {
   const plan = planWith('r-2222', 'a: n1 n2 n3');
   const inTurn = { ...plan, phases: plan.phases.map((phase) => ({ ...phase, inTurn: true })) };
   const context = agents.context(new AbortController().signal);
-  const ended = runOperation({ reach: await agents.reach(), plan: inTurn, context, format: 'table' });
+  const ended = runOperation({ reach: await agents.reach(), plan: reviewedEarlier(inTurn), context, format: 'table' });
   await agents.until(() => agents.fetched.length > 0);
   await sleep(200);
   expect(agents.fetched).toEqual(['n1 a']);
@@ -32,7 +33,12 @@ async function stopHalfWay(agents: Agents): Promise<Plan> {
   const made = planWith('r-2222', 'a!: n1 n2 n3', 'b!: n1');
   const plan = { ...made, phases: made.phases.map((phase) => ({ ...phase, undoneInTurn: true })) };
   await expect(
-    runOperation({ reach: await agents.reach(), plan, context: agents.context(), format: 'table' }),
+    runOperation({
+      reach: await agents.reach(),
+      plan: reviewedEarlier(plan),
+      context: agents.context(),
+      format: 'table',
+    }),
   ).rejects.toMatchObject({ exit: 6 });
   return plan;
 }

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { etcdAuthRefusal } from '../../../plugin/operation/refusals.ts';
+import { etcdAuthRefusal } from '../../../plugin/safety/refusals.ts';
 
 const refusalOf = (reason: string, why: string) =>
   etcdAuthRefusal([{ node: 'cp1' }, { node: 'cp2', silent: { reason, what: '', why } }]);

@@ -17,6 +17,7 @@ import {
   sendFile,
   openOperationOnAgents,
 } from '../../../plugin/operation/session.ts';
+import { reviewedEarlier } from '../../../plugin/safety/review.ts';
 import { planOf } from '../../core/operation/plans.ts';
 import { Agents } from './agents.ts';
 
@@ -71,7 +72,7 @@ test('stores the sent file, and deletes it when the operation closes', async () 
   let held: string[] = [];
   const code = await runOperation({
     reach: await agents.reach(),
-    plan,
+    plan: reviewedEarlier(plan),
     context: agents.context(),
     format: 'table',
     before: async () => {
@@ -88,7 +89,7 @@ test('the reported total includes the upload, which happens before the first ste
   let uploadMs = 0;
   await runOperation({
     reach: await agents.reach(),
-    plan,
+    plan: reviewedEarlier(plan),
     context: agents.context(),
     format: 'json',
     before: async () => {

@@ -8,6 +8,7 @@ import { planRecover } from '../../../plugin/plans/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../plugin/plans/recover/refusals.ts';
 import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
 import { requireRestorableNodes, selectNodes } from '../../../plugin/plans/restore/refusals.ts';
+import { reviewOn } from '../safety/reviewed.ts';
 import { known, leftOver, wiped } from './recover/facts.ts';
 import { factsOf, podOf, prod, snapshotWith } from './restore/facts.ts';
 
@@ -22,14 +23,14 @@ function restore(nodeStates: readonly NodeState[]): Plan {
     unreached: new Map(),
     differentCluster: undefined,
   });
-  return planRestore(factsOf(nodeStates));
+  return reviewOn(nodeStates, planRestore(factsOf(nodeStates))).plan;
 }
 
 function recover(nodeStates: readonly NodeState[]): Plan {
   const now = new Date();
   const inspection = { known, nodeStates, now, unreached: new Map(), live: [], snapshots: [] };
   const may = checkRecoverable({ from: undefined, dead: [] }, inspection);
-  return planRecover({ ...may, now, id: 'v-7kq2m', by: 'anna', cluster: prod });
+  return reviewOn(nodeStates, planRecover({ ...may, now, id: 'v-7kq2m', by: 'anna', cluster: prod })).plan;
 }
 
 function withFlagOnFirst(workload: Workload, more: Partial<NodeState> = {}): NodeState[] {

@@ -1,4 +1,5 @@
 /** Nodes with the data on their disks, as `doctor` and the planners see them. */
+import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import type { MemberDataCopy, NodeData } from '../../../core/protocol/node-data.ts';
@@ -60,7 +61,12 @@ export function node(at: number, how: 'serves' | 'leaderless' | 'stopped' | 'dam
     peers: [],
     ...(how === 'serves' && { writes: 'applied' }),
   };
-  const answer = member(at, undefined, { revision, ...(how === 'leaderless' && { leader: '0', readMs: undefined }) });
+  const answer = member(at, undefined, {
+    revision,
+    dbSizeBytes: 2048,
+    dbInUseBytes: 1024,
+    ...(how === 'leaderless' && { leader: '0', readMs: undefined }),
+  });
   const state = nodeStateOf(`cp${at + 1}`, {
     etcd: details(at).etcd,
     members: own.members,
@@ -89,7 +95,13 @@ export function node(at: number, how: 'serves' | 'leaderless' | 'stopped' | 'dam
 export function inspectionOf(nodes: readonly Node[]) {
   return inspected(
     nodes.map(({ seen }) => seen),
-    { ofNodes: nodes.map(({ state, data }) => ({ state, data })) },
+    {
+      ofNodes: nodes.map(({ state, data }) => ({
+        state,
+        data,
+        noData: state.noData && new Failure({ reason: 'agent-silent', ...state.noData }),
+      })),
+    },
   );
 }
 

@@ -3,7 +3,9 @@ import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
+import { clusterOfInspection } from '../../../plugin/inspect/cluster.ts';
 import { planDefrag } from '../../../plugin/plans/plan-defrag.ts';
+import { review } from '../../../plugin/safety/review.ts';
 import { agentSilent, exits, member, inspected, type Change } from '../diagnosis/inspections.ts';
 
 const mib = 1024 ** 2;
@@ -160,8 +162,10 @@ test('refuses to defragment a damaged member, but not the others', () => {
     damage,
   };
   const inspection = inspected([], { ofNodes: [{}, { backups }] });
-  const plan = (...named: string[]) =>
-    planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection, named });
+  const plan = (...named: string[]) => {
+    const made = planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection, named });
+    return made && review(made.plan, clusterOfInspection(inspection));
+  };
   expect(() => plan('cp2')).toThrow('the database on cp2 is damaged');
   expect(plan('cp3')?.plan.phases).toHaveLength(1);
 });

@@ -8,6 +8,7 @@ import { planStart } from '../../../plugin/plans/member/plan-start.ts';
 import { toRestorableNode } from '../../../plugin/plans/restore/ready-node.ts';
 import { controlPlaneStopPhases } from '../../../plugin/plans/restore/stop-and-fence.ts';
 import { certificate, certificates, inDays } from '../diagnosis/inspections.ts';
+import { reviewOn } from '../safety/reviewed.ts';
 import {
   copy,
   facts,
@@ -87,7 +88,9 @@ test.each<[string, Node[], string[]]>([
 test('member start is refused while a separate cluster serves', () => {
   const nodeStates = statesOf(refounded);
   for (const state of nodeStates.slice(1))
-    expect(() => planStart({ ...facts, own: state, nodeStates })).toThrow(/a separate cluster serves on cp1/);
+    expect(() => reviewOn(nodeStates, planStart({ ...facts, own: state, nodeStates }))).toThrow(
+      /a separate cluster serves on cp1/,
+    );
 });
 
 test.each<[string, Node[], string]>([

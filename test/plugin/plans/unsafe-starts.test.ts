@@ -2,9 +2,10 @@
 import { describe, expect, test } from '@jest/globals';
 import { nodeOfMemberId } from '../../../plugin/distributions/servers.ts';
 import { planRenew } from '../../../plugin/plans/certs/plan-renew.ts';
-import { wouldSplitCluster } from '../../../plugin/plans/data-guards.ts';
 import { planStart } from '../../../plugin/plans/member/plan-start.ts';
 import { whyLogMayBeIncomplete } from '../../../plugin/plans/recover/survivors.ts';
+import { wouldSplitCluster } from '../../../plugin/safety/start-guard.ts';
+import { reviewOn } from '../safety/reviewed.ts';
 import {
   copy,
   facts,
@@ -119,7 +120,8 @@ describe("after two disks were reset, and went on without the third member's wri
     [0, [node(0, 'stopped', ahead), ...reset('leaderless')], /they would overwrite them/],
   ])('member %i is not started beside a running member of the other history', (at, nodes, why) => {
     const nodeStates = statesOf(nodes);
-    for (const own of nodeStates.slice(at, at + 1)) expect(() => planStart({ ...facts, own, nodeStates })).toThrow(why);
+    for (const own of nodeStates.slice(at, at + 1))
+      expect(() => reviewOn(nodeStates, planStart({ ...facts, own, nodeStates }))).toThrow(why);
   });
 });
 

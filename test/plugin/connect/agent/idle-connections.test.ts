@@ -4,7 +4,8 @@ import { applyStepPath, operationPath } from '../../../../core/operation/paths.t
 import { withConnectionReuse } from '../../../../plugin/connect/agent/idle-connections.ts';
 import { getNodeByName, openSession } from '../../../../plugin/connect/agent/reach.ts';
 import { runOperation } from '../../../../plugin/operation/run-operation.ts';
-import { agents, plan, shutGate, signal, takeUpAll } from '../../operation/gated-agents.ts';
+import { reviewedEarlier } from '../../../../plugin/safety/review.ts';
+import { plan, shutGate, signal, takeUpAll, agents } from '../../operation/gated-agents.ts';
 
 async function counting() {
   const direct = await agents.reach();
@@ -18,7 +19,9 @@ const list = [operationPath.operations, v.unknown(), { timeoutMs: 10_000 }] as c
 test.each(['node', 'plugin'])('an operation that a %s coordinates takes one connection to each node', async (who) => {
   agents.environment = { KUBECTL_ETCD_COORDINATOR: who };
   const { reach, open } = await counting();
-  expect(await runOperation({ reach, plan, context: agents.context(), format: 'table' })).toBe(0);
+  expect(await runOperation({ reach, plan: reviewedEarlier(plan), context: agents.context(), format: 'table' })).toBe(
+    0,
+  );
   expect(open).toHaveBeenCalledTimes(3);
 });
 

@@ -5,6 +5,7 @@ import { allSteps } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
 import type { MembersInspection } from '../../../../plugin/plans/member/membership.ts';
 import { planJoin } from '../../../../plugin/plans/member/plan-join.ts';
+import { reviewJoin } from '../../safety/reviewed.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
 import { inspectionOf, memberOf, raftOf } from './inspections.ts';
 import { common, on, shown } from './join-plans.ts';
@@ -89,8 +90,8 @@ test('reports the writes that only the original has', () => {
   const nodeStates = inspection.nodeStates.map((each) =>
     each.node === 'cp2' ? { ...each, raft: { ...raftOf('cp2'), revision: 99_000_000 } } : each,
   );
-  expect(checkRejoin('cp3', inspection).lost).toBeUndefined();
-  expect(checkRejoin('cp3', { ...inspection, nodeStates }).lost?.copy.node).toBe('cp2');
+  expect(reviewJoin('cp3', inspection).warnings).toEqual([]);
+  expect(() => reviewJoin('cp3', { ...inspection, nodeStates })).toThrow('the writes that only cp2 has');
 });
 
 test("member add doesn't advise stopping a copy that serves", () => {

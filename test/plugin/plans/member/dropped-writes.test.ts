@@ -1,12 +1,17 @@
 /** A node does not join members that drop writes. */
 import { expect, test } from '@jest/globals';
-import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
+import { reviewJoin } from '../../safety/reviewed.ts';
 import { inspectionOf } from './inspections.ts';
 
 function rejoinLast(nodes: number, dropping: readonly string[]) {
   const data = { writes: 'dropped' as const, setAside: [], peers: [], listenPeerUrls: [] };
   const nodeStates = Object.fromEntries(dropping.map((node) => [node, { data }]));
-  return checkRejoin(`cp${nodes}`, inspectionOf({ nodes, nodeStates, leader: 'cp1' }));
+  const inspection = inspectionOf({ nodes, nodeStates, leader: 'cp1' });
+  const members = inspection.views.get('cp1')?.members;
+  return reviewJoin(`cp${nodes}`, {
+    ...inspection,
+    nodeStates: inspection.nodeStates.map((each) => ({ ...each, members })),
+  });
 }
 
 test.each<[string, number, string[]]>([
@@ -21,5 +26,5 @@ test.each<[number, string[]]>([
   [3, ['cp3']],
   [5, ['cp4', 'cp5']],
 ])('rejoins one of %i members if the leader and a quorum apply writes', (nodes, dropping) => {
-  expect(rejoinLast(nodes, dropping).facts.stale.map(({ name }) => name)).toEqual([`cp${nodes}`]);
+  expect(rejoinLast(nodes, dropping).plan.title).toBe(`rejoin cp${nodes}`);
 });

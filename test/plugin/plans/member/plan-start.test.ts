@@ -1,9 +1,10 @@
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
-import { isApiServer } from '../../../../plugin/operation/plan-parts.ts';
-import { forceNewClusterRefusals } from '../../../../plugin/operation/refusals.ts';
+import { isApiServer } from '../../../../core/operation/workload.ts';
 import { planStart } from '../../../../plugin/plans/member/plan-start.ts';
+import { forceNewClusterRefusals } from '../../../../plugin/safety/refusals.ts';
+import { reviewOn } from '../../safety/reviewed.ts';
 import { raftOf } from '../recover/facts.ts';
 import { nodeStateOf } from '../restore/facts.ts';
 
@@ -37,7 +38,8 @@ test.each([
 test("refuses to start a copy of another node's data, even if the member list has no names", () => {
   const [own, other] = [stopped(false), nodeStateOf('cp2')];
   const members = [{ id: own.raft?.memberId ?? '', name: '', peerUrls: other.etcd?.peerUrls ?? [] }];
-  expect(() => planOf({ ...own, members }, other)).toThrow('its data is a copy of that on cp2');
+  const copy = { ...own, members };
+  expect(() => reviewOn([copy, other], planOf(copy, other))).toThrow('its data is a copy of that on cp2');
 });
 
 test('refuses other restarts while --force-new-cluster is set, unless the cluster has only one member', () => {

@@ -1,15 +1,14 @@
 /** Tests that no member is added on a node whose etcd rejects its own settings. */
 import { expect, test } from '@jest/globals';
 import type { EtcdProcess } from '../../../../core/protocol/messages.ts';
-import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
+import { reviewJoin } from '../../safety/reviewed.ts';
 import { inspectionOf } from './inspections.ts';
-import { complete, unlisted } from './join-plans.ts';
+import { unlisted } from './join-plans.ts';
 
 const cipher = 'discovery failed: unexpected TLS cipher suite "TLS_MISSPELT"';
 
 function join(replaces: 'own' | 'none', process: EtcdProcess | undefined) {
-  return () =>
-    checkRejoin('cp3', inspectionOf(unlisted), { replaces, host: { furnishing: complete, parked: [], process } });
+  return () => reviewJoin('cp3', inspectionOf({ ...unlisted, nodeStates: { cp3: { process } } }), replaces);
 }
 
 test.each([

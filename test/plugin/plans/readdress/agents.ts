@@ -2,7 +2,7 @@
 import { duplexPair } from 'node:stream';
 import { createAgentServer } from '../../../../agent/serve/server.ts';
 import { Failure } from '../../../../core/failure.ts';
-import { addressesPath } from '../../../../core/operation/address-moves.ts';
+import { addressesPath, type AddressesReply } from '../../../../core/operation/address-moves.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { operationPath } from '../../../../core/operation/paths.ts';
 import { nodeDetailsPath, type NodeDetails } from '../../../../core/protocol/inspection.ts';
@@ -17,6 +17,7 @@ export interface Agent {
   readonly details: NodeDetails;
   /** The addresses that the machine has. */
   readonly addresses: readonly string[];
+  readonly files?: AddressesReply['files'];
   readonly data?: NodeData;
   readonly isSilent?: boolean;
 }
@@ -55,7 +56,7 @@ export function connectTo(agents: readonly Agent[]): ClusterConnection {
       const routes = {
         [operationPath.nodeState]: answer(agent.state),
         [nodeDetailsPath]: answer(agent.details),
-        [`POST ${addressesPath}`]: answer({ own: agent.addresses, files: [] }),
+        [`POST ${addressesPath}`]: answer({ own: agent.addresses, files: agent.files ?? [] }),
         ...(agent.data && { [nodeDataPath]: answer(agent.data) }),
       };
       const [near, far] = duplexPair();

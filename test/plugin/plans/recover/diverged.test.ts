@@ -6,6 +6,7 @@ import { formatRecoveryPlan } from '../../../../plugin/commands/recover/show-pla
 import { needsRestoreMethod } from '../../../../plugin/plans/recover/method.ts';
 import { planRecover } from '../../../../plugin/plans/recover/plan-recover.ts';
 import { checkRecoverable } from '../../../../plugin/plans/recover/refusals.ts';
+import { review } from '../../../../plugin/safety/review.ts';
 import { prod } from '../restore/facts.ts';
 import { known, leftOver } from './facts.ts';
 
@@ -39,7 +40,8 @@ function planned(...nodeStates: NodeState[]) {
   const dead = known.slice(nodeStates.length).map(({ name }) => name);
   const may = checkRecoverable({ from: undefined, dead }, inspection);
   const plan = planRecover({ ...may, id: 'v-7kq2m', now: new Date(), by: 'root@laptop', cluster: prod });
-  return { may, plan, shown: formatRecoveryPlan(plan, may) };
+  const warnings = review(plan, may.seen).warnings.map((warning) => `warning: ${warning}\n`);
+  return { may, plan, shown: formatRecoveryPlan(plan, may) + warnings.join('') };
 }
 
 test('warns about writes from a later term, and assumes that no more are added', () => {

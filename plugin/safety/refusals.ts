@@ -2,7 +2,6 @@
 import { exitCode, refusalFailure, type Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
-import { correctSettingAdvice, rejectedSettingError } from '../../core/protocol/rejected-settings.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/wants-user.ts';
 
 /** Reports all reasons together, so that the user can fix them in one go. */
@@ -91,36 +90,6 @@ export function forceNewClusterRefusals({ node, etcd, members }: NodeState): Fai
       node,
       what,
       next: `on ${node}, remove that flag from ${etcd.source}`,
-    }),
-  ];
-}
-
-/** Refuses to give a node new data if its etcd rejects a setting. That would show only after the old data is set aside. */
-export function rejectedSettingRefusals({ node, etcd, process }: NodeState): Failure[] {
-  const why = rejectedSettingError(process);
-  // Our plans rewrite --initial-cluster and --initial-cluster-state.
-  if (why === undefined || /initial.cluster(?!.token)/i.test(why)) return [];
-  return [
-    refusalFailure({
-      reason: 'settings-rejected',
-      node,
-      what: 'etcd rejects one of its settings, so a new member would not start',
-      why,
-      next: `nothing was touched; ${correctSettingAdvice(node, etcd)}\nonce etcd on ${node} has tried to start with the corrected setting, try again`,
-    }),
-  ];
-}
-
-/** Refuses to give a node new data if its etcd has --force-new-cluster in a configuration that we can't edit. */
-export function unremovableForceFlagRefusals({ node, etcd, etcdFlagsFixed: why }: NodeState): Failure[] {
-  if (etcd?.initial?.forcesNewCluster !== true || why === undefined) return [];
-  return [
-    refusalFailure({
-      reason: 'setting-not-editable',
-      node,
-      what: 'etcd still has --force-new-cluster, which would expel the other members, and must be removed by hand',
-      why,
-      next: `on ${node}, remove that flag from ${etcd.configFile ?? etcd.source}`,
     }),
   ];
 }

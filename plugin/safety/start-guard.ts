@@ -6,9 +6,9 @@ import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view
 import { clusterViewFromStates, memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
 import type { Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
-import { isHeldPod } from '../../core/operation/workload.ts';
+import { isHeldPod, isEtcd } from '../../core/operation/workload.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { forceNewClusterRefusals, isEtcd } from '../operation/planning.ts';
+import { forceNewClusterRefusals } from './refusals.ts';
 
 export interface KnownNodes {
   /** All nodes that answer. */
@@ -55,6 +55,11 @@ export function nodesUnsafeToRollBack(stopped: readonly NodeState[], known: Know
     return !isRestartedByKubelet(state) || state.data?.own?.log?.forcedAt !== undefined;
   };
   return stopped.filter(staysStopped).map(({ node }) => node);
+}
+
+/** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */
+export function wouldSplitCluster(nodeState: NodeState, nodeStates: readonly NodeState[]): boolean {
+  return nodesUnsafeToRollBack([nodeState], { nodeStates }).length > 0;
 }
 
 /** Whether etcd runs and responds. If it rejects the agent, it may still serve clients that connected earlier. */

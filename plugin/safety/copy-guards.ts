@@ -1,0 +1,76 @@
+/** Guards for the running cluster that a new member copies its data from. Each is given one node of that cluster. */
+import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
+import { votersOf } from '../../core/cluster-view/sides.ts';
+import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
+import { type Guard, type GuardContext, refuse } from './guard.ts';
+
+/** The voters that the new member joins. `state` is absent if a voter's agent doesn't answer. */
+function stayingVoters({ node, status, members = [] }: NodeState, { nodeStates, view, nodesThat }: GuardContext) {
+  const leaving = [...nodesThat('leave'), ...nodesThat('replace-data')];
+  return votersOf(memberGroupOfNode(node, view) ?? { members }).flatMap((member) => {
+    const own = nodeOfMember(member, view.accounts) ?? member.name;
+    const state = nodeStates.find((each) => each.node === own);
+    return leaving.includes(own) ? [] : { ...member, node: own, state, leads: member.id === status?.leader };
+  });
+}
+
+function namesOf(voters: readonly { readonly node: string }[]): string {
+  const names = voters.map(({ node }) => node);
+  return names.sort().join(', ');
+}
+
+export const clusterReachable: Guard = (through, context) => {
+  const voters = stayingVoters(through, context);
+  const isClosed = ({ state, peerUrls }: (typeof voters)[number]) =>
+    peerUrls.length > 0 &&
+    peerUrls.every((url) => state?.data?.peers.some((probe) => probe.url === url && probe.result === 'closed'));
+  if (voters.length === 0 || !voters.every(isClosed)) return [];
+  return refuse({
+    reason: 'peer-url-dead',
+    what: `a new member would look for the cluster at ${voters.flatMap(({ peerUrls }) => peerUrls).join(', ')}, where etcd does not listen`,
+    next: 'correct the member list first: kubectl etcd readdress',
+  });
+};
+
+export const writesApplied: Guard = (through, context) => {
+  const voters = stayingVoters(through, context);
+  const dropping = voters.filter(({ state }) => state?.data?.writes === 'dropped');
+  if (dropping.length * 2 <= voters.length && !dropping.some(({ leads }) => leads)) return [];
+  return refuse({
+    reason: 'writes-dropped',
+    what: `etcd on ${namesOf(dropping)} drops every write, and a new member would too`,
+    next: 'nothing was touched; repair that first: kubectl etcd doctor',
+  });
+};
+
+/** The leader sends its database page by page. If the leader leaves, any other voter may take over. */
+export const leaderUndamaged: Guard = (through, context) => {
+  const voters = stayingVoters(through, context).filter(({ status, leads }) => leads || status !== undefined);
+  const leader = voters.find(({ leads }) => leads);
+  const damaged = (leader === undefined ? voters : [leader]).filter(({ state }) => state?.damage !== undefined);
+  if (damaged.length === 0) return [];
+  const sound = voters.find(({ state }) => state !== undefined && state.damage === undefined);
+  return refuse({
+    reason: 'member-damaged',
+    what: `the database on ${namesOf(damaged)} is damaged, and the new member could get a copy of it`,
+    next: [
+      'nothing was touched',
+      sound === undefined
+        ? { args: ['doctor'] }
+        : { note: 'let an undamaged member lead first', args: ['member', 'move-leader', sound.node] },
+    ],
+  });
+};
+
+export const peersNotForced: Guard = (through, context) =>
+  stayingVoters(through, context).flatMap(({ node, state: { etcd, status } = {} }) => {
+    const isRunning = status !== undefined && !context.nodesThat('discard-data').includes(node);
+    if (etcd?.initial?.forcesNewCluster !== true || !isRunning) return [];
+    return refuse({
+      reason: 'setting-not-editable',
+      node,
+      what: 'etcd still has --force-new-cluster, so it would expel the new member when it restarts',
+      next: `nothing was touched; on ${node}, remove that flag from ${etcd.configFile ?? etcd.source}, restart etcd, and try again`,
+    });
+  });

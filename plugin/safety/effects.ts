@@ -1,0 +1,130 @@
+/** What a plan does to etcd and its data, whichever command made it. Pure. */
+import { type Plan, allSteps } from '../../core/operation/plan.ts';
+import type { Step, StepKind } from '../../core/operation/steps.ts';
+import { isEtcd } from '../../core/operation/workload.ts';
+import type { Cluster } from '../inspect/cluster.ts';
+
+export type EffectKind =
+  | 'stop'
+  | 'start-on-own-data'
+  | 'defragment'
+  | 'declare-dead'
+  /** The node gets new data, and its etcd starts on it. */
+  | 'replace-data'
+  /** The node's data is given up, while the cluster keeps running. */
+  | 'discard-data'
+  /** The members change through this node, so its cluster is the one that keeps running. */
+  | 'change-members'
+  /** The node's member leaves before a new one joins. */
+  | 'leave'
+  /** A new member copies the data of the running cluster that this node is in. */
+  | 'copy-from'
+  /** A new cluster starts from this node's data as it is. */
+  | 'recover-from'
+  /** A new cluster starts from this node's data, corrected from its log and from the other members. */
+  | 'salvage-from'
+  /** The guards don't object to a fault that the plan itself corrects. */
+  | `correct-${'settings' | 'force-flag' | 'addresses' | 'certificates'}`;
+
+export interface Effect {
+  readonly does: EffectKind;
+  readonly node: string;
+}
+
+export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
+  const steps = allSteps(plan);
+  const nodesWith = (...kinds: StepKind[]) =>
+    steps.flatMap(({ node, does }) => (kinds.includes(does.kind) ? node : []));
+  const replaced = nodesWith('exchange', 'catch-up');
+  const isNewCluster = nodesWith('exchange').length > 0;
+  const dead = (plan.leftOut ?? []).filter(({ declaredDead }) => declaredDead);
+  const effects = dead.map(({ node }): Effect => ({ does: 'declare-dead', node }));
+  for (const { node, does: step } of steps) {
+    effects.push(...effectsOfStep(step).map((does) => ({ does, node })));
+    if (step.kind !== 'member-remove') continue;
+    // A member that a copy has taken over is removed without any step on its own node.
+    const { id, name } = step.member;
+    const hasJoined = effects.some(({ does }) => does === 'copy-from');
+    for (const { node: own, etcd, raft } of nodeStates) {
+      if (etcd?.name !== name || (raft?.memberId ?? id) !== id) continue;
+      effects.push({ does: 'discard-data', node: own }, ...(hasJoined ? [] : [{ does: 'leave', node: own } as const]));
+    }
+  }
+  // Once a plan has put new data in place, its later steps no longer act on the data that was inspected.
+  const isOfNewData = ({ does, node }: Effect) =>
+    does === 'start-on-own-data' || does === 'defragment'
+      ? replaced.includes(node)
+      : isNewCluster && (does === 'discard-data' || does === 'copy-from');
+  return effects.filter((effect) => !isOfNewData(effect));
+}
+
+/** The effects of a join or of a new cluster that has no plan yet. A test compares them with those of the real plans. */
+export function expectedEffects(nodes: Partial<Record<EffectKind, readonly string[]>>): Effect[] {
+  return Object.entries(nodes).flatMap(([does, names]) => names.map((node) => ({ does: does as EffectKind, node })));
+}
+
+/** Exhaustive, so that a new kind of step can't slip past the guards. */
+function effectsOfStep(step: Step): EffectKind[] {
+  switch (step.kind) {
+    case 'stop':
+      return step.workloads.some(isEtcd) ? ['stop'] : [];
+    case 'start':
+    case 'list-members':
+      if (!step.workloads.some(isEtcd)) return [];
+      return step.etcdFlags?.['force-new-cluster'] === null
+        ? ['correct-force-flag', 'start-on-own-data']
+        : ['start-on-own-data'];
+    case 'start-component':
+      return step.startsEtcdOn === undefined ? [] : ['start-on-own-data'];
+    case 'put-back-files':
+      return step.component === 'etcd' ? ['correct-settings'] : [];
+    case 'draft-configuration':
+      return ['correct-settings'];
+    case 'replace-addresses':
+      return ['correct-addresses'];
+    case 'exchange-certificates':
+    case 'exchange-files':
+      return ['correct-certificates'];
+    case 'exchange':
+    case 'catch-up':
+      return ['replace-data'];
+    case 'set-aside':
+      return ['discard-data'];
+    case 'force-new-cluster':
+      return ['recover-from'];
+    case 'member-add':
+      return ['change-members', 'copy-from'];
+    case 'member-remove':
+      return ['change-members'];
+    case 'defragment':
+      return ['defragment'];
+    case 'await-settings':
+    case 'build':
+    case 'canary':
+    case 'check':
+    case 'compact':
+    case 'disarm':
+    case 'fence':
+    case 'fetch-authority':
+    case 'issue-certificates':
+    case 'issue-kubeconfigs':
+    case 'lift-fence':
+    case 'member-promote':
+    case 'member-update':
+    case 'move-records':
+    case 'own-data':
+    case 'publish-authority':
+    case 'publish-control-plane':
+    case 'receive':
+    case 'record-cluster':
+    case 'record-settings':
+    case 'rehearse':
+    case 'restart-kubelet':
+    case 'safeguard':
+    case 'settle':
+    case 'stage-authorities':
+    case 'update-records':
+    case 'write':
+      return [];
+  }
+}

@@ -1,0 +1,51 @@
+/** Guards for a node that gets new data. These faults would show only after its old data is set aside. */
+import { mayHaveUnmountedData } from '../../core/cluster-view/hazards.ts';
+import { correctSettingAdvice, rejectedSettingError } from '../../core/protocol/rejected-settings.ts';
+import { type Guard, refuse } from './guard.ts';
+import { deadPeerUrlRefusal } from './peer-urls.ts';
+
+/** Not a refusal, because we can't tell a forgotten disk from a lost one. */
+export const diskMounted: Guard = ({ node, data }) => {
+  if (!mayHaveUnmountedData(data)) return [];
+  const warning = `${node}: nothing is mounted at ${data?.missingMount ?? ''}. That disk may have newer data, and would hide the new data once it is mounted. Mount it first, unless it is lost`;
+  return { level: 'doubt', warning };
+};
+
+export const settingsAccepted: Guard = ({ node, etcd, process }, { nodesThat }) => {
+  const why = rejectedSettingError(process);
+  // Our plans rewrite --initial-cluster and --initial-cluster-state.
+  if (why === undefined || /initial.cluster(?!.token)/i.test(why) || nodesThat('correct-settings').includes(node))
+    return [];
+  return refuse({
+    reason: 'settings-rejected',
+    node,
+    what: 'etcd rejects one of its settings, so a new member would not start',
+    why,
+    next: `nothing was touched; ${correctSettingAdvice(node, etcd)}\nonce etcd on ${node} has tried to start with the corrected setting, try again`,
+  });
+};
+
+export const forceFlagRemovable: Guard = ({ node, etcd, etcdFlagsFixed: why }) => {
+  if (etcd?.initial?.forcesNewCluster !== true || why === undefined) return [];
+  return refuse({
+    reason: 'setting-not-editable',
+    node,
+    what: 'etcd still has --force-new-cluster, which would expel the other members, and must be removed by hand',
+    why,
+    next: `on ${node}, remove that flag from ${etcd.configFile ?? etcd.source}`,
+  });
+};
+
+export const listensAtPeerUrl: Guard = (state, { view, nodesThat }) => {
+  const { node, etcd, data } = state;
+  const failure = deadPeerUrlRefusal(state, view);
+  if (failure === undefined || nodesThat('correct-addresses').includes(node)) return [];
+  // A restore is the last resort, so it is refused only if it is sure to fail. A single member never connects to its own
+  // peer URL, and an address that isn't the node's may reach it through NAT.
+  const isRestore = nodesThat('copy-from').length + nodesThat('recover-from').length === 0;
+  const listening = data?.listenPeerUrls.map((url) => URL.parse(url)?.hostname) ?? [];
+  const isSure =
+    nodesThat('replace-data').length > 1 &&
+    etcd?.peerUrls.every((url) => listening.includes(URL.parse(url)?.hostname)) === true;
+  return isRestore && !isSure ? { level: 'doubt', warning: `${node}: ${failure.what}` } : { level: 'refuse', failure };
+};

@@ -1,0 +1,41 @@
+/** Keeps peer URLs at which no etcd listens out of the member list. Pure. */
+import { type AdviceStep, adviceText } from '../../core/advice.ts';
+import { staleAdvertisedUrls, findNodeObservation, listensAsAdvertised } from '../../core/cluster-view/hazards.ts';
+import type { ClusterView } from '../../core/cluster-view/view.ts';
+import { type Failure, refusalFailure } from '../../core/failure.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
+import type { EtcdSetup } from '../../core/protocol/messages.ts';
+
+/** Refuses to list this node's member at a peer URL where it doesn't listen. */
+export function deadPeerUrlRefusal({ node, etcd }: NodeState, view: ClusterView): Failure | undefined {
+  const urls = staleAdvertisedUrls(node, view);
+  if (urls === undefined || etcd === undefined) return undefined;
+  return refusalFailure({
+    reason: 'peer-url-dead',
+    node,
+    what: `this node's member would advertise ${etcd.peerUrls.join(', ')}, where etcd does not listen`,
+    why: 'if NAT forwards that address to this node, etcd must listen on 0.0.0.0 to pass this check',
+    next: adviceText(fixAdvertisedUrlsAdvice(node, urls, etcd)),
+  });
+}
+
+/** Refuses to give a serving member a peer URL that nothing was seen to listen at. That would show only after a restart. */
+export function unverifiedPeerUrlRefusals(nodes: readonly string[], view: ClusterView): Failure[] {
+  return nodes
+    .filter((node) => !listensAsAdvertised(node, view) && staleAdvertisedUrls(node, view) === undefined)
+    .map((node) =>
+      refusalFailure({
+        reason: 'peer-url-dead',
+        node,
+        what: `cannot confirm that etcd listens at ${findNodeObservation(node, view)?.peerUrls?.join(', ') ?? ''}`,
+        next: 'compare --listen-peer-urls with --initial-advertise-peer-urls\nif they agree, the agent may be too old to check this, so upgrade the agents: kubectl etcd install',
+      }),
+    );
+}
+
+export function fixAdvertisedUrlsAdvice(node: string, urls: readonly string[], etcd: EtcdSetup): AdviceStep {
+  return {
+    on: node,
+    note: `set --initial-advertise-peer-urls to ${urls.join(',')} in ${etcd.configFile ?? etcd.environmentFile ?? etcd.source}`,
+  };
+}

@@ -1,0 +1,91 @@
+/** The one review that every plan passes before it runs. Pure. */
+import { refusalFailure } from '../../core/failure.ts';
+import type { Plan } from '../../core/operation/plan.ts';
+import type { Cluster } from '../inspect/cluster.ts';
+import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
+import { type Effect, type EffectKind, effectsOf } from './effects.ts';
+import type { Guard, Objection } from './guard.ts';
+import { dataWasRead, sourceUndamaged, writesKeptByCluster, writesKeptBySource } from './loss-guards.ts';
+import { diskMounted, forceFlagRemovable, listensAtPeerUrl, settingsAccepted } from './new-data-guards.ts';
+import { dataFitsCluster, notForced, survivesRestart, survivesRewrite } from './own-data-guards.ts';
+import { combineRefusals } from './refusals.ts';
+
+const guards: Readonly<Record<EffectKind, readonly Guard[]>> = {
+  'start-on-own-data': [dataFitsCluster, notForced, survivesRestart],
+  defragment: [survivesRewrite],
+  'replace-data': [diskMounted, settingsAccepted, forceFlagRemovable, listensAtPeerUrl, dataWasRead],
+  'discard-data': [writesKeptByCluster, dataWasRead],
+  'copy-from': [clusterReachable, writesApplied, leaderUndamaged, peersNotForced],
+  'recover-from': [sourceUndamaged, writesKeptBySource],
+  'salvage-from': [writesKeptBySource],
+  // These only inform the guards above.
+  stop: [],
+  leave: [],
+  'declare-dead': [],
+  'change-members': [],
+  'correct-settings': [],
+  'correct-force-flag': [],
+  'correct-addresses': [],
+  'correct-certificates': [],
+};
+
+export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Objection[] {
+  const nodesThat = (kind: EffectKind) => [
+    ...new Set(effects.flatMap(({ does, node }) => (does === kind ? node : []))),
+  ];
+  const objections = effects.flatMap(({ does, node }) => {
+    const state = cluster.nodeStates.find((each) => each.node === node);
+    return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, { ...cluster, nodesThat }));
+  });
+  const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : each.warning);
+  return [...new Map(objections.map((each) => [textOf(each), each])).values()];
+}
+
+/** The losses that the user accepts. By default, confirming a plan accepts those that it only warns of. */
+export interface Consent {
+  readonly allowDataLoss?: boolean | undefined;
+  /** Set if `doctor` has promised that nothing is lost without `allowDataLoss`. */
+  readonly isStrict?: boolean | undefined;
+  /** The IDs of the etcd clusters whose data the user has given up before. */
+  readonly givenUp?: readonly string[];
+}
+
+/** @returns the warnings. @throws {Failure} exit code 5, with every reason. */
+export function reviewEffects(effects: readonly Effect[], cluster: Cluster, consent: Consent = {}): string[] {
+  const objections = objectionsTo(effects, cluster);
+  const refusals = objections.flatMap((each) => {
+    if (each.level === 'refuse') return each.failure;
+    const { level, loses, copy } = each;
+    if (
+      loses === undefined ||
+      consent.allowDataLoss === true ||
+      consent.givenUp?.includes(copy?.clusterId ?? '') === true
+    )
+      return [];
+    if (level !== 'consent' && consent.isStrict !== true) return [];
+    return refusalFailure({
+      reason: 'would-lose-writes',
+      node: copy?.node,
+      what: `continuing without this node's data would lose ${loses}`,
+      why: copy && 'the running members may have started on empty or old disks',
+      next: 'nothing was touched; to see how to keep those writes: kubectl etcd doctor\nto accept losing them, add --allow-data-loss',
+    });
+  });
+  if (refusals.length > 0) throw combineRefusals('the plan is not safe', refusals);
+  return objections.flatMap((each) => (each.level === 'refuse' ? [] : each.warning));
+}
+
+declare const reviewed: unique symbol;
+
+/** The only kind of plan that can run. */
+export type ReviewedPlan = Plan & { readonly [reviewed]: true };
+
+/** @throws {Failure} exit code 5, with every reason. */
+export function review(plan: Plan, cluster: Cluster, consent?: Consent): { plan: ReviewedPlan; warnings: string[] } {
+  return { warnings: reviewEffects(effectsOf(plan, cluster), cluster, consent), plan: reviewedEarlier(plan) };
+}
+
+/** For the plan of an open operation. Its steps have changed the cluster, so the agents check its assumptions instead. */
+export function reviewedEarlier(plan: Plan): ReviewedPlan {
+  return plan as ReviewedPlan;
+}

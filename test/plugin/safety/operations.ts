@@ -1,0 +1,128 @@
+/** Every operation, planned by its real planner for three nodes. cp1 leads, and cp3 is the node to repair. */
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { Repair } from '../../../plugin/diagnosis/repair.ts';
+import { clusterOf } from '../../../plugin/inspect/cluster.ts';
+import { planRenew } from '../../../plugin/plans/certs/plan-renew.ts';
+import { planConfigChange } from '../../../plugin/plans/config/plan-config.ts';
+import { checkRejoin } from '../../../plugin/plans/member/check-rejoin.ts';
+import { checkRemove } from '../../../plugin/plans/member/check-remove.ts';
+import { type JoinSpec, planJoin } from '../../../plugin/plans/member/plan-join.ts';
+import { planRemove } from '../../../plugin/plans/member/plan-remove.ts';
+import { planStart } from '../../../plugin/plans/member/plan-start.ts';
+import { planDefrag } from '../../../plugin/plans/plan-defrag.ts';
+import { inspectAddressChanges } from '../../../plugin/plans/readdress/inspect-moves.ts';
+import { planReaddress } from '../../../plugin/plans/readdress/plan-readdress.ts';
+import { planRecover } from '../../../plugin/plans/recover/plan-recover.ts';
+import { checkRecoverable } from '../../../plugin/plans/recover/refusals.ts';
+import { planRepair } from '../../../plugin/plans/repair/plan-repair.ts';
+import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
+import { inspectionOf as membersOf, type Standing } from '../plans/member/inspections.ts';
+import { facts, inspectionOf, statesOf, type Node } from '../plans/nodes-with-data.ts';
+import { connectTo } from '../plans/readdress/agents.ts';
+import { known } from '../plans/recover/facts.ts';
+import { hostOf } from '../../../core/url.ts';
+import { details } from '../diagnosis/inspections.ts';
+import { chainOf, componentOf, edited } from '../plans/repair/chains.ts';
+import { factsOf, nodeStateOf } from '../plans/restore/facts.ts';
+
+export interface Operation {
+  /** How many of the members are stopped, counted from cp3. */
+  readonly stopped: 0 | 1 | 3;
+  /** Set if `doctor` weighs this repair before there is a plan. */
+  readonly repair?: Repair;
+  readonly plan: (nodes: readonly Node[]) => Plan | undefined | Promise<Plan | undefined>;
+}
+
+function inputOf(nodes: readonly Node[]) {
+  const nodeStates = statesOf(nodes);
+  const own = nodeStates[2] ?? nodeStateOf('cp3');
+  return { ...facts, ...clusterOf({ nodeStates, unreached: new Map() }), own, inspection: inspectionOf(nodes) };
+}
+
+const membersInspection = (nodes: readonly Node[], cp3: Standing) => ({
+  ...membersOf({ standings: { cp3 } }),
+  ...clusterOf({ nodeStates: statesOf(nodes), unreached: new Map() }),
+});
+
+function join(kind: JoinSpec['kind']): Operation {
+  const isNew = kind === 'member-add';
+  return {
+    stopped: 1,
+    repair: { kind: isNew ? 'add' : 'rejoin', node: 'cp3' },
+    plan: (nodes) => {
+      const inspection = membersInspection(nodes, isNew ? 'unlisted' : 'down');
+      const may = checkRejoin('cp3', inspection, { replaces: isNew ? 'none' : 'own' });
+      return planJoin({ kind, leaving: undefined }, { ...facts, may, inspection, apart: [] });
+    },
+  };
+}
+
+/** The type makes a new kind of operation take its place in the table. `certs publish` leaves etcd alone. */
+export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'>, Operation>> = {
+  restore: {
+    stopped: 3,
+    repair: { kind: 'restore', snapshot: 'latest' },
+    plan: (nodes) => planRestore(factsOf(statesOf(nodes))),
+  },
+  recover: {
+    stopped: 3,
+    repair: { kind: 'recover' },
+    plan: (nodes) => {
+      const inspection = { ...inputOf(nodes), known, live: [], snapshots: [] };
+      return planRecover({ ...facts, ...checkRecoverable({ from: undefined, dead: [] }, inspection) });
+    },
+  },
+  rejoin: join('rejoin'),
+  replace: join('replace'),
+  'member-add': join('member-add'),
+  'member-remove': {
+    stopped: 1,
+    plan: (nodes) => {
+      const inspection = membersInspection(nodes, 'down');
+      return planRemove('cp3', { ...facts, inspection, may: checkRemove('cp3', inspection) });
+    },
+  },
+  'member-start': { stopped: 1, plan: (nodes) => planStart(inputOf(nodes)) },
+  'config-repair': {
+    stopped: 1,
+    plan: (nodes) => {
+      const etcd = { state: 'exiting', earlier: edited } as const;
+      return planRepair({ ...inputOf(nodes), report: chainOf({ etcd }), component: componentOf('etcd', etcd) });
+    },
+  },
+  'certs-renew': { stopped: 0, plan: (nodes) => planRenew({ ...inputOf(nodes), only: undefined }) },
+  'config-set': {
+    stopped: 0,
+    plan: (nodes) => planConfigChange({ ...inputOf(nodes), changes: { 'snapshot-count': '5000' } }).plan,
+  },
+  readdress: {
+    stopped: 0,
+    plan: async (nodes) => {
+      const agents = nodes.map(({ state, seen, data }, at) => ({
+        state,
+        data,
+        details: details(at, { ...seen, certificates: [] }),
+        addresses: ['10.1.0.3'],
+        files:
+          at === 2
+            ? [
+                {
+                  path: state.etcd?.source ?? '',
+                  addresses: [hostOf(state.etcd?.peerUrls[0] ?? '')],
+                  kind: 'workload' as const,
+                },
+              ]
+            : [],
+      }));
+      const asked = {
+        given: new Map([['cp3', '10.1.0.3']]),
+        dead: [],
+        ignoreSnapshots: true,
+        backupsOf: () => Promise.resolve([]),
+      };
+      const found = await inspectAddressChanges(connectTo(agents), asked, new AbortController().signal);
+      return found && planReaddress({ ...facts, ...found });
+    },
+  },
+  defrag: { stopped: 0, plan: (nodes) => planDefrag({ ...inputOf(nodes), named: ['cp1', 'cp3'] })?.plan },
+};
