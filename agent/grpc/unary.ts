@@ -1,6 +1,7 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import type { PackageDefinition } from '@grpc/proto-loader';
 import { messageOf } from '../../core/failure.ts';
+import { noAnswerText } from '../../core/protocol/no-answer.ts';
 import { beginCall, GrpcError, grpcStatus, openSession, waitForCallStatus, type GrpcTarget } from './session.ts';
 
 const windowBytes = 256 * 1024;
@@ -23,7 +24,7 @@ export class UnaryGrpcClient implements Disposable {
   async call(service: string, method: string, request: object, timeoutMs: number): Promise<unknown> {
     const definition = this.#method(service, method);
     const stream = beginCall(this.#openSession(), definition.path, definition.requestSerialize(request));
-    const late = setTimeout(() => stream.destroy(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs);
+    const late = setTimeout(() => stream.destroy(new Error(noAnswerText(timeoutMs))), timeoutMs);
     try {
       // Cannot reject unobserved: this promise never rejects.
       const outcome = waitForCallStatus(stream);

@@ -57,18 +57,6 @@ export function buildQuorumView(cluster: MemberGroup, accounts: readonly NodeObs
   return { state: isConfirmed ? 'kept' : stateOf(voters, needed), needed, voters };
 }
 
-/** Without a member list, every node counts as a voter unless it is known to have no member. */
-export function estimateQuorumFromNodes(accounts: readonly NodeObservation[]): {
-  readonly state: 'lost' | 'unknown';
-  readonly needed: number;
-  readonly voters: number;
-} {
-  const counted = accounts.filter(({ etcd: { state } }) => state !== 'left-out' && state !== 'elsewhere');
-  const needed = quorumSize(counted.length);
-  const mayGoOn = counted.filter(({ etcd }) => etcd.state !== 'stopped').length;
-  return { state: counted.length > 0 && mayGoOn < needed ? 'lost' : 'unknown', needed, voters: counted.length };
-}
-
 function stateOf(voters: readonly Voter[], needed: number): QuorumState {
   const count = (standing: VoterState) => voters.filter((voter) => voter.standing === standing).length;
   if (count('voting') >= needed) return 'kept';

@@ -4,6 +4,7 @@ import { Failure, formatFailureSummary } from '../failure.ts';
 import type { NodeState } from '../operation/messages.ts';
 import type { NodeDetails } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, EtcdSetup, MembersReply } from '../protocol/messages.ts';
+import { isNoAnswer } from '../protocol/no-answer.ts';
 import type { NodeData, PeerProbe } from '../protocol/node-data.ts';
 import type { EtcdObservation, NodeObservation } from './account.ts';
 
@@ -119,14 +120,6 @@ function notAnswering(process: EtcdProcess | undefined, silence: Reason, holds: 
     case undefined:
       return unread(silence);
   }
-}
-
-/**
- * Only a timeout counts as no answer. An etcd that rejects the agent, or was queried at the wrong address, may be
- * healthy.
- */
-function isNoAnswer({ reason, why = '' }: Reason): boolean {
-  return reason === 'etcd-silent' && why.startsWith('no answer within');
 }
 
 /**

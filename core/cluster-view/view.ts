@@ -4,10 +4,11 @@
  */
 import type { Failure } from '../failure.ts';
 import type { NodeState } from '../operation/messages.ts';
+import { quorumSize } from '../quorum.ts';
 import type { NodeObservation } from './account.ts';
 import { chooseAuthoritativeGroup } from './choose-side.ts';
 import { findCloneSourceNode } from './node-of-member.ts';
-import { buildQuorumView, type QuorumView } from './quorum.ts';
+import { buildQuorumView, type QuorumView, type QuorumState } from './quorum.ts';
 import { observationFromState } from './read-account.ts';
 import { memberGroupsOf, type MemberGroup } from './sides.ts';
 
@@ -104,6 +105,20 @@ export function memberGroupOfNode(node: string, { cluster, others, stopped }: Cl
 /** Whether there are members, but it is unclear which of them form the cluster. */
 export function isClusterAmbiguous({ verdict, others }: ClusterView): boolean {
   return verdict === 'divided' || (verdict === 'unknown' && others.length > 0);
+}
+
+/** The verdict on the quorum. Without a member list, every node counts as a voter unless it is known to have no member. */
+export function quorumOf({ quorum, accounts, others }: ClusterView): {
+  readonly state: QuorumState;
+  readonly needed: number;
+  readonly voters: number;
+} {
+  if (quorum !== undefined) return { ...quorum, voters: quorum.voters.length };
+  const counted = accounts.filter(({ etcd: { state } }) => state !== 'left-out' && state !== 'elsewhere');
+  const needed = quorumSize(counted.length);
+  const mayGoOn = counted.filter(({ etcd }) => etcd.state !== 'stopped').length;
+  const isLost = counted.length > 0 && mayGoOn < needed && others.length === 0;
+  return { state: isLost ? 'lost' : 'unknown', needed, voters: counted.length };
 }
 
 /** If it is unclear which members form the cluster, any member with a leader counts, because it may belong to it. */

@@ -24,7 +24,7 @@ export function clusterRecreationRemedies(inspection: Inspection, dead: readonly
   if (survivor !== undefined) {
     const { raft } = survivor;
     const loses = describeRecoveryLoss(inspection);
-    if (loses !== undefined) remedies.push(...byNewerLog(survivor, bestNodeToSalvage(states), inspection, dead));
+    if (loses !== undefined) remedies.push(...byNewerFiles(survivor, bestNodeToSalvage(states), inspection, dead));
     remedies.push(...byCorrectingValues(survivor, loses, dead));
     const kept = { keepsRevision: raft.revision, ...omitUndefined({ loses }) };
     remedies.push({ kind: 'recover', dead, ...kept });
@@ -70,14 +70,19 @@ function byCorrectingValues(
   ];
 }
 
-/** Considers the log of a member that cannot start, since it may hold writes that the survivor lacks. */
-function byNewerLog(
+/** Considers the files of a member that cannot start, since they may hold writes that the survivor lacks. */
+function byNewerFiles(
   survivor: SurvivorCandidate,
   best: NodeState | undefined,
   inspection: Inspection,
   dead: readonly string[],
 ): Remedy[] {
   const log = best?.remains?.log;
+  const { revision = 0, appliedIndex = 0 } = best?.data?.own ?? {};
+  if (best?.noRaft !== undefined && log === undefined && appliedIndex > lastRaftLogEntry(survivor.raft).index) {
+    const loses = `${inexactSalvageLoss}, and any writes that only the unreadable logs had`;
+    return [{ kind: 'salvage', node: best.node, dead, keepsRevision: revision, loses }];
+  }
   if (best === undefined || log?.clusterId !== survivor.raft.clusterId) return [];
   if (log.last.index <= lastRaftLogEntry(survivor.raft).index) return [];
   const loses = lostBy(survivor, { node: best.node, last: log.last, end: `log entry ${log.last.index}` }, inspection);

@@ -1,8 +1,9 @@
 /** Asks the guards what a remedy loses, and whether `doctor --fix` may run it. Pure. */
 import { isClusterAmbiguous } from '../../core/cluster-view/view.ts';
-import { anyMemberId, type NodeAssumption } from '../../core/operation/plan.ts';
+import type { NodeAssumption } from '../../core/operation/plan.ts';
 import { clusterOfInspection } from '../inspect/cluster.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection, snapshotSourceNodes } from '../inspect/facts.ts';
+import { stillDownAssumptions } from '../operation/assumptions.ts';
 import { bestNodeToSalvage, chooseSurvivor } from '../plans/recover/survivors.ts';
 import { type Effect, expectedEffects } from '../safety/effects.ts';
 import { objectionsTo } from '../safety/review.ts';
@@ -76,10 +77,5 @@ export function remedyAssumptions(remedy: Remedy, inspection: Inspection): NodeA
   const stops = (node: string) =>
     ((remedy.kind === 'rejoin' || remedy.kind === 'start') && remedy.node === node) ||
     (recreatesCluster(remedy, inspection) && deriveClusterFacts(inspection).quorum !== 'kept');
-  return reachableNodes(inspection)
-    .filter(
-      ({ name, details }) =>
-        stops(name) && details.etcd !== undefined && (details.member?.status.leader ?? '0') === '0',
-    )
-    .map(({ name }) => ({ node: name, assumes: { that: 'no-quorum', memberId: anyMemberId } }));
+  return stillDownAssumptions(clusterOfInspection(inspection).nodeStates.filter(({ node }) => stops(node)));
 }

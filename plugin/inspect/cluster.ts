@@ -23,8 +23,8 @@ export function clusterOf({ nodeStates, unreached }: Omit<Cluster, 'view'>): Clu
 export function clusterOfInspection(inspection: Inspection): Cluster {
   const nodeStates = reachableNodes(inspection).map(({ name: node, details, state, data, noData, backups }) => {
     const { etcd, process, fencedBy, member } = details;
-    const seen = { etcd, process, fencedBy, status: member?.status, damage: backups?.damage, data, noData };
-    return { node, workloads: [], obstacles: [], ...state, ...omitUndefined(seen) };
+    const seen = { etcd, process, fencedBy, damage: backups?.damage, data, noData };
+    return { node, workloads: [], obstacles: [], ...state, ...omitUndefined(seen), status: member?.status };
   });
   const unreached = inspection.nodes.flatMap(({ name, details }) =>
     details instanceof Failure ? [[name, details] as const] : [],

@@ -1,10 +1,10 @@
 /** Combines the inspections of individual nodes into facts about the cluster. Pure. */
 import type { NodeObservation } from '../../core/cluster-view/account.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
-import { estimateQuorumFromNodes, type QuorumState, type VoterState } from '../../core/cluster-view/quorum.ts';
+import type { QuorumState, VoterState } from '../../core/cluster-view/quorum.ts';
 import { observationFromDetails, nodeDataFromState, withDiskData } from '../../core/cluster-view/read-account.ts';
 import type { MemberGroup } from '../../core/cluster-view/sides.ts';
-import { buildClusterView, type ClusterView } from '../../core/cluster-view/view.ts';
+import { buildClusterView, type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure } from '../../core/failure.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { ListedMember, MemberStatus } from '../../core/protocol/messages.ts';
@@ -66,10 +66,10 @@ function computeFacts(inspection: Inspection): ClusterFacts {
   const view = buildClusterView(accounts);
   const { cluster: main, quorum } = view;
   if (main === undefined) {
-    const { state, ...counted } = estimateQuorumFromNodes(accounts);
-    const isLost = state === 'lost' && view.others.length === 0 && view.verdict !== 'divided';
+    const { state, ...counted } = quorumOf(view);
     const common = { view, main, members: [], answering: [], alive: 0, voting: 0 };
-    return { ...common, ...counted, quorum: isLost ? 'lost' : 'unknown' };
+    // The repairs for a lost quorum must wait until the user has chosen one of the clusters.
+    return { ...common, ...counted, quorum: view.verdict === 'divided' ? 'unknown' : state };
   }
   const members = main.members
     .map(({ learner = false, clientUrls = [], ...member }): MemberObservation => {

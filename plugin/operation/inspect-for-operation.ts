@@ -6,12 +6,9 @@ import { agentApiPath } from '../../core/protocol/paths.ts';
 import { askAgent, askEachAgent } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
 import { fetchNodeData } from '../inspect/ask-data.ts';
+import { type Cluster, clusterOf } from '../inspect/cluster.ts';
 
-/** The input to planning: each node's state, or why its agent could not be reached. */
-export interface OperationInspection {
-  readonly nodeStates: readonly NodeState[];
-  readonly unreached: ReadonlyMap<string, Failure>;
-}
+export type OperationInspection = Omit<Cluster, 'view'>;
 
 /**
  * An inspection queries the container runtime, reads files and checks program versions, which takes seconds on a busy
@@ -36,10 +33,7 @@ export async function inspectForOperation(reach: ClusterConnection, signal: Abor
 }
 
 /** Like `inspectForOperation`, for a plan that depends on which node has which writes. */
-export async function inspectNodesAndEtcdData(
-  reach: ClusterConnection,
-  signal: AbortSignal,
-): Promise<OperationInspection> {
+export async function inspectNodesAndEtcdData(reach: ClusterConnection, signal: AbortSignal): Promise<Cluster> {
   const unread = new Map<string, Failure>();
   const [{ nodeStates, unreached }, data] = await Promise.all([
     inspectForOperation(reach, signal),
@@ -50,7 +44,7 @@ export async function inspectNodesAndEtcdData(
     const process = isDown ? await fetchEtcdProcess(reach, state.node, signal) : undefined;
     return { ...state, data: data.get(state.node), noData: state.etcd && unread.get(state.node), process };
   };
-  return { unreached, nodeStates: await Promise.all(nodeStates.map(complete)) };
+  return clusterOf({ unreached, nodeStates: await Promise.all(nodeStates.map(complete)) });
 }
 
 /** Undefined if the agent keeps etcd stopped, because its last error may then be long corrected. */

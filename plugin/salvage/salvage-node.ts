@@ -1,14 +1,15 @@
 /** Salvages a member's data through the agents, filling gaps from the other members and from backups. */
 import { haveParted } from '../../core/cluster-view/compare-data.ts';
 import { writesMissingFromCluster } from '../../core/cluster-view/hazards.ts';
-import { memberGroupOfNode, clusterViewFromStates } from '../../core/cluster-view/view.ts';
+import { memberGroupOfNode, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure, catchFailure, refusalFailure } from '../../core/failure.ts';
 import type { RandomAccessSource } from '../../core/files/source.ts';
-import type { NodeState } from '../../core/operation/messages.ts';
-import { anyMemberId, type NodeAssumption } from '../../core/operation/plan.ts';
+import type { NodeAssumption } from '../../core/operation/plan.ts';
 import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
+import type { Cluster } from '../inspect/cluster.ts';
+import { stillDownAssumptions } from '../operation/assumptions.ts';
 import { inspectNodesAndEtcdData } from '../operation/inspect-for-operation.ts';
 import { fetchNewestBackupPerStore } from '../plans/recover/stored-backups.ts';
 import { bestNodeToSalvage, whyLogMayBeIncomplete, hasNewestLog } from '../plans/recover/survivors.ts';
@@ -17,7 +18,7 @@ import { fetchSalvageFiles } from './fetch-remains.ts';
 import { openFallbackDatabase, salvageWithProgress, type SalvageContext } from './find-remains.ts';
 
 interface Asked {
-  /** The node whose files to salvage. Default: the one with the newest log. */
+  /** The node whose files to salvage. Default: the one with the newest data. */
   readonly node?: string | undefined;
   /** Older copies to fill gaps from. Default: the newest backup, if it is needed. */
   readonly donors?: readonly RandomAccessSource[] | undefined;
@@ -38,14 +39,14 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
   const reach = await parts.open();
   if (asked.node !== undefined) getNodeByName(reach, asked.node);
   progress.wait('checking the nodes');
-  const { nodeStates, unreached } = await inspectNodesAndEtcdData(reach, context.signal);
+  const cluster = await inspectNodesAndEtcdData(reach, context.signal);
+  const { nodeStates, unreached, view } = cluster;
   const node = asked.node ?? bestNodeToSalvage(nodeStates)?.node ?? reach.nodes[0]?.name ?? '';
   const silence = unreached.get(node);
   if (silence !== undefined) throw silence;
-  refuseIfServing(node, nodeStates, asked.restore === true);
+  refuseIfServing(node, cluster, asked.restore === true);
   for (const [other, { message }] of unreached) context.terminal.note(`warning: not using ${other}: ${message}`);
   // Another history has other values under the same revisions, so it can't fill gaps.
-  const view = clusterViewFromStates(nodeStates);
   const side = memberGroupOfNode(node, view);
   const own = nodeStates.find((state) => state.node === node)?.data?.own;
   const others = nodeStates
@@ -58,9 +59,7 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
       ? undefined
       : whyLogMayBeIncomplete(node, { nodeStates, unreached: [...unreached.keys()] });
   const remains = { ...fetched, doubt, hasNewestLog: hasNewestLog(node, nodeStates) };
-  const assumes = (view.quorum?.state === 'kept' ? [] : nodeStates)
-    .filter(({ etcd, status }) => etcd !== undefined && (status?.leader ?? '0') === '0')
-    .map((state): NodeAssumption => ({ node: state.node, assumes: { that: 'no-quorum', memberId: anyMemberId } }));
+  const assumes = quorumOf(view).state === 'kept' ? [] : stillDownAssumptions(nodeStates);
   const withDonors = async (donors: readonly RandomAccessSource[]) => ({
     ...(await salvageWithProgress({ ...remains, donors: [...donors, ...(remains.donors ?? [])] }, parts)),
     assumes,
@@ -76,7 +75,8 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
   return alone;
 }
 
-function refuseIfServing(node: string, nodeStates: readonly NodeState[], isRestored: boolean): void {
+/** @throws {Failure} `data-in-use` or `quorum-exists`, exit code 5. */
+export function refuseIfServing(node: string, { nodeStates, view }: Cluster, isRestored: boolean): void {
   const own = nodeStates.find((state) => state.node === node);
   // A snapshot would keep corrupt values. Without a leader, etcd doesn't change its database.
   const needsLog = own?.status?.leader === '0' && own.data?.own?.alteredCount !== undefined;
@@ -90,13 +90,13 @@ function refuseIfServing(node: string, nodeStates: readonly NodeState[], isResto
           ? `take a snapshot instead: ${quotedCommand`kubectl etcd snapshot save --node ${node}`}; to see what is wrong: kubectl etcd doctor`
           : quotedCommand`kubectl etcd snapshot save --node ${node} --allow-damaged damaged.db; kubectl etcd salvage damaged.db`,
     });
-  const led = nodeStates.filter(({ status }) => status !== undefined && status.leader !== '0');
-  const view = clusterViewFromStates(nodeStates);
-  const hasMore = view.quorum?.state !== 'kept' || writesMissingFromCluster(node, view)?.isAhead === true;
-  if (isRestored && !(hasMore && own?.data !== undefined) && led.length > nodeStates.length / 2)
+  const { state, voters } = quorumOf(view);
+  const hasMore = own?.data !== undefined && writesMissingFromCluster(node, view)?.isAhead === true;
+  // A member that is alone may have been wiped, and its quorum then proves nothing.
+  if (isRestored && state === 'kept' && voters > 1 && !hasMore)
     throw refusalFailure({
       reason: 'quorum-exists',
-      what: `the cluster works without ${node}: ${led.map((state) => state.node).join(', ')} have a leader`,
+      what: `the cluster works without ${node}: ${view.cluster?.nodes.join(', ') ?? ''} have a leader`,
       why: "a restore would replace these members' data with older data",
       next: quotedCommand`kubectl etcd member rejoin ${node}`,
     });

@@ -1,8 +1,7 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
-import { estimateQuorumFromNodes } from '../../core/cluster-view/quorum.ts';
 import { observationFromMembers, observationFromReport, withDiskData } from '../../core/cluster-view/read-account.ts';
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { type ClusterView, buildClusterView } from '../../core/cluster-view/view.ts';
+import { type ClusterView, buildClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
@@ -212,12 +211,7 @@ function quorumOfSilent(
         ? observationFromMembers(name, silence)
         : withDiskData(observationFromReport(name, report, silence), data?.get(name));
     });
-  const { quorum } = buildClusterView(accounts);
-  const {
-    state,
-    voters: members,
-    needed,
-  } = quorum === undefined ? estimateQuorumFromNodes(accounts) : { ...quorum, voters: quorum.voters.length };
+  const { state, voters: members, needed } = quorumOf(buildClusterView(accounts));
   return state === 'unknown' ? null : { members, needed, healthy: 0, voting: 0, canLose: 0 };
 }
 

@@ -248,6 +248,27 @@ test(
 );
 
 testAll(
+  'no member copies from a damaged leader, and doctor --fix moves the leader first',
+  async () => {
+    done(await plugin('member', 'move-leader', 'n1'));
+    for (const node of ['n1', 'n2']) {
+      await spoil(node);
+      expectCode(await plugin('snapshot', 'save', 'refused.db', '--from', node), 1);
+    }
+    for (const node of nodes)
+      expect(expectCode(await plugin('member', 'rejoin', node, ...consent), 5).stderr).toContain('could get a copy');
+    const { ran } = await outputOf<{ ran: { args: string[] }[] }>('doctor', '--fix', ...consent);
+    expect(ran.map(({ args }) => args.join(' '))).toEqual([
+      'member move-leader n3',
+      'member rejoin n1',
+      'member rejoin n2',
+    ]);
+    for (const node of nodes) done(await plugin('snapshot', 'save', `sound-${node}.db`, '--from', node));
+  },
+  2 * caseMs,
+);
+
+testAll(
   'doctor finds the damage without crashing etcd, and the next scheduled backup comes from another member',
   async () => {
     const [damaged = ''] = await followers();

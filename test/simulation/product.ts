@@ -188,6 +188,7 @@ standIn<typeof buildDataDirFromSnapshot>('../../agent/etcd-tools/build-data.ts',
 standIn<typeof findEtcdProgram>('../../agent/etcd-tools/find-etcd.ts', { findEtcdProgram: tools.findEtcdProgram });
 standIn<typeof findRestoreTool>('../../agent/etcd-tools/find-tool.ts', {
   findRestoreTool: tools.findRestoreTool,
+  findBestRestoreTool: tools.findRestoreTool,
   nameOfTool: ({ program }: findRestoreTool.EtcdRestoreTool) => program,
 });
 standIn<typeof loneMember>('../../agent/etcd-tools/lone-member.ts', {

@@ -20,7 +20,7 @@ Without SOURCE, fetches the files from the nodes, and fills gaps from the newest
   flags: {
     '--to <file>': 'Write the snapshot to this file; default: salvaged-TIME.db',
     ...overwriteFlag,
-    '--node <name>': 'Salvage the member on this node; default: the one with the newest log',
+    '--node <name>': 'Salvage the member on this node; default: the one with the newest data',
     '--fill-from <snapshots>': multiValueFlag('Fill gaps from these older snapshots or data directories, or latest'),
     ...ageIdentityFlag,
     '--exact': 'Refuse unless every object is exact',

@@ -1,8 +1,7 @@
 /** Checks that the other members let the old member leave and the new one join. Pure. */
 import { findNodeObservation, listensAsAdvertised, unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
-import { clusterViewFromStates, type ClusterView } from '../../../core/cluster-view/view.ts';
+import type { ClusterView } from '../../../core/cluster-view/view.ts';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
-import type { NodeState } from '../../../core/operation/messages.ts';
 import { keepsQuorum } from '../../../core/quorum.ts';
 import { canAddMember } from './by-version.ts';
 import { nameOf, soleMemberAdvice, type MemberOnNode } from './membership.ts';
@@ -38,7 +37,7 @@ export interface AdditionInput {
   readonly others: readonly MemberOnNode[];
   readonly stale: readonly MemberOnNode[];
   readonly through: MembershipApiNode;
-  readonly nodeStates: readonly NodeState[];
+  readonly view: ClusterView;
 }
 
 /**
@@ -46,8 +45,7 @@ export interface AdditionInput {
  * (`mayAddMember` in etcdserver/server.go). A voter that it can't dial counts as disconnected, even if that voter serves
  * over the connections that it opened itself.
  */
-export function additionReasons({ others, stale, through, nodeStates }: AdditionInput): Failure[] {
-  const view = clusterViewFromStates(nodeStates);
+export function additionReasons({ others, stale, through, view }: AdditionInput): Failure[] {
   const broken = unreachablePeerUrls(view).filter(({ from }) => from === through.node);
   const linkTo = ({ peerUrls }: MemberOnNode) => broken.find(({ probe }) => peerUrls.includes(probe.url));
   const asEtcdSees = others.map((member) => ({ ...member, isWell: member.isWell && linkTo(member) === undefined }));

@@ -5,6 +5,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { quorumSize } from '../../../core/quorum.ts';
+import { clusterOf } from '../../inspect/cluster.ts';
 import { combineRefusals, isEtcd, openOperationRefusals } from '../../operation/planning.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
@@ -73,7 +74,7 @@ export function checkRejoin(
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
     ...walMountPointRefusals(nodeState),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
-    ...additionReasons({ others, stale, through, nodeStates: inspection.nodeStates }),
+    ...additionReasons({ others, stale, through, view: clusterOf(inspection).view }),
   ];
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);

@@ -1,5 +1,5 @@
 /** Finds the member whose files are most worth salvaging. Pure. */
-import { haveParted, isDataSubset } from '../../../core/cluster-view/compare-data.ts';
+import { haveParted, isDataSubset, mayShareRaftHistory } from '../../../core/cluster-view/compare-data.ts';
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
@@ -15,21 +15,31 @@ function lastEntryOf({ raft, remains }: NodeState) {
   return raft === undefined ? (remains?.log?.last ?? { term: 0, index: 0 }) : lastRaftLogEntry(raft);
 }
 
-/** The node with the newest log, in raft's order. If no log can be read, the one with the newest or largest database. */
+/**
+ * The node with the newest log, in raft's order, unless the database of a member without a readable log has applied more.
+ * Among the rest, the one with the newest or largest database.
+ */
 export function bestNodeToSalvage(nodeStates: readonly NodeState[]): NodeState | undefined {
   // Terms and indexes can be compared only within one history.
   const { cluster, others, stopped } = clusterViewFromStates(nodeStates);
   const outside = cluster === undefined ? [] : [...others, ...stopped].flatMap(({ holders }) => holders);
-  return nodeStates
+  const candidates = nodeStates
     .filter(({ places, fencedBy }) => places?.hasMember === true && fencedBy === undefined)
-    .filter(({ node }) => !outside.includes(node))
-    .toSorted(
-      (one, other) =>
-        lastEntryOf(other).term - lastEntryOf(one).term ||
-        lastEntryOf(other).index - lastEntryOf(one).index ||
-        (other.remains?.database?.revision ?? 0) - (one.remains?.database?.revision ?? 0) ||
-        (other.places?.usedBytes ?? 0) - (one.places?.usedBytes ?? 0),
-    )[0];
+    .filter(({ node }) => !outside.includes(node));
+  const withoutLog = candidates.flatMap((state) => (lastEntryOf(state).index === 0 ? (state.data?.own ?? []) : []));
+  const isBehind = (state: NodeState) => {
+    const own = state.data?.own;
+    const reached = Math.max(lastEntryOf(state).index, own?.appliedIndex ?? 0);
+    return withoutLog.some((copy) => (copy.appliedIndex ?? 0) > reached && mayShareRaftHistory(copy, own ?? copy));
+  };
+  return candidates.toSorted(
+    (one, other) =>
+      Number(isBehind(one)) - Number(isBehind(other)) ||
+      lastEntryOf(other).term - lastEntryOf(one).term ||
+      lastEntryOf(other).index - lastEntryOf(one).index ||
+      (other.remains?.database?.revision ?? 0) - (one.remains?.database?.revision ?? 0) ||
+      (other.places?.usedBytes ?? 0) - (one.places?.usedBytes ?? 0),
+  )[0];
 }
 
 /** Whether the node's log is known to be at least as new as every other one. */

@@ -6,7 +6,6 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { fetchClusterIdentifiers } from '../../inspect/cluster-marks.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
 import {
   confirmAndRun,
   type PlanFlags,
@@ -165,7 +164,8 @@ async function inspectAndPlan({
   progress.wait('connecting to the nodes');
   const reach = await open();
   progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  const { nodeStates, unreached } = await inspectNodesAndEtcdData(reach, signal);
+  const seen = await inspectNodesAndEtcdData(reach, signal);
+  const { nodeStates, unreached } = seen;
   const { cluster } = reach;
   const answering = nodeStates.map(({ node }) => node);
   const identities = {
@@ -263,7 +263,7 @@ async function inspectAndPlan({
     ],
   });
   const planned = { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
-  return { ...planned, cluster: clusterOf({ nodeStates, unreached }), lines: renderRestorePlan(planned) };
+  return { ...planned, cluster: seen, lines: renderRestorePlan(planned) };
 }
 
 /** The node that gets the snapshot first: the one where it already is, or else the first by name. */
