@@ -55,10 +55,13 @@ standIn<typeof kept>('../../agent/operation/kept.ts', {
   ),
 });
 
-// Disables the check for a node whose data comes from a larger cluster than the one it would join.
+// Disables the checks for a node whose data comes from a larger or newer cluster than the one it would join.
 const may = await import('../../plugin/plans/member/check-rejoin.ts');
 standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   ...may,
+  givenUpClusterIds: unlessTrusted(may.givenUpClusterIds, (_, { nodeStates }) =>
+    nodeStates.flatMap(({ raft }) => raft?.clusterId ?? []),
+  ),
   checkRejoin: unlessTrusted(may.checkRejoin, (node, inspection, joins) => {
     const dropped = inspection.nodeStates.flatMap(({ raft }) => (raft === undefined ? [] : [raft.clusterId]));
     return may.checkRejoin(node, { ...inspection, dropped }, joins);
