@@ -12,7 +12,14 @@ import { sizeProblems } from '../snapshot/verify.ts';
 import { databasesIn, isArchive, looksLikeBbolt } from '../unpack/read-foreign.ts';
 import { isCompressedOrEncrypted } from '../unpack/unwrap.ts';
 import { identifyDatabase, type IdentifyOptions } from './identify.ts';
-import { describeDeltasAfter, isCompanionFile, isDelta, isNamedLikeSnapshot, isUnfinishedFile } from './names.ts';
+import {
+  baseName,
+  describeDeltasAfter,
+  isCompanionFile,
+  isDelta,
+  isNamedLikeSnapshot,
+  isUnfinishedFile,
+} from './names.ts';
 
 /** A file that may hold backups: on this machine, on a node or in a store. */
 export interface BackupFile {
@@ -37,7 +44,7 @@ type Finding = Pick<SurveyedBackup, 'verdict' | 'identity'>;
 /** Reads a few pages of a plain file. @returns no backup if it is some other file, and undefined if it needs unpacking. */
 export async function examineInPlace(file: BackupFile, options: ExamineOptions): Promise<SurveyedBackup[] | undefined> {
   const { listed } = file;
-  const isExpected = isNamedLikeSnapshot(listed.path);
+  const isExpected = isNamedLikeSnapshot(listed.path) || /back-?up/i.test(baseName(listed.path));
   if (listed.kind === 'file' && isUnfinishedFile(listed.path))
     return isExpected ? [{ ...listed, verdict: unfinished }] : [];
   if (file.open === undefined) return undefined;

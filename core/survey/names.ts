@@ -7,7 +7,7 @@ export function baseName(path: string): string {
 
 /** Manifests, logs, keys, recovery bundles and etcd's other files, which aren't worth opening. */
 export function isCompanionFile(path: string): boolean {
-  return /\.(json|meta|log|txt|md|wal|sh|ya?ml|crt|key|pem|conf|csr|env|service|timer|damaged|lock|sig|(md5|sha\d*)(sum)?)$|^[\da-f]{16}(-[\da-f]{16})?\.snap|^db\.tmp|^\._|\.pki\.|^static_kuberesources/.test(
+  return /\.(json|meta|log|txt|md|wal|sh|ya?ml|crt|key|pem|conf|rkestate|csr|env|service|timer|damaged|lock|sig|(md5|sha\d*)(sum)?)$|^[\da-f]{16}(-[\da-f]{16})?\.snap|^db\.tmp|^\._|\.pki\.|^static_kuberesources/.test(
     baseName(path),
   );
 }

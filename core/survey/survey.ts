@@ -21,7 +21,8 @@ export interface SurveyOptions extends Omit<ExamineOptions, 'namespaceRevisions'
   readonly stopExamining?: AbortSignal;
   /** For this long, slow files are examined whatever their dates say. */
   readonly thoroughForMs?: number;
-  readonly onFile?: (path: string, done: number, total: number) => void;
+  /** Called before each file, with the size of those examined so far. */
+  readonly onProgress?: (doneBytes: number) => void;
 }
 
 export interface Chooser<File> {
@@ -45,7 +46,7 @@ export class BackupSurvey<File extends BackupFile> {
   readonly #examined: SurveyedBackup[] = [];
   /** Files that are slow to examine, newest first. */
   #pending: File[] = [];
-  #doneCount = 0;
+  #doneBytes = 0;
 
   private constructor(files: readonly File[], options: SurveyOptions) {
     const newestFirst = files.toSorted(
@@ -128,13 +129,13 @@ export class BackupSurvey<File extends BackupFile> {
   async #examine(file: File, when: 'if quick' | 'always'): Promise<void> {
     const { path } = file.listed;
     const options = this.#examining;
-    this.#options.onFile?.(path, this.#doneCount, this.#files.size);
+    this.#options.onProgress?.(this.#doneBytes);
     const isPutOff = when === 'if quick' && (file.isRemote === true || options.signal.aborted);
     const found =
       (isPutOff ? undefined : await examineInPlace(file, options)) ??
       (when === 'always' ? await examineByUnpacking(file, options) : undefined);
     if (found === undefined) return void this.#pending.push(file);
-    this.#doneCount += 1;
+    this.#doneBytes += file.listed.sizeBytes;
     const deltas = found.length === 0 ? {} : omitUndefined({ notApplied: describeDeltasAfter(path, this.#deltas) });
     this.#examined.push(...found.map((backup) => ({ ...backup, ...deltas })));
   }

@@ -75,7 +75,10 @@ function inBackups(young: NodeDataCopy, inspection: Inspection): PreviousCluster
     const { revision, clusterUid } = verdict;
     const differentCluster = differentClusterUid(clusterUid, inspection);
     return {
-      text: `${path} on ${node} is a backup of another cluster, at revision ${revision}`,
+      text: [
+        `${path} on ${node} is a backup of another cluster, at revision ${revision}`,
+        ...rivals.map(({ backup, why }) => `${backup.url} ${why}`),
+      ].join('; '),
       wayBack: {
         revision,
         repairs: [{ ...restore, snapshot: url, differentCluster }],

@@ -85,6 +85,8 @@ test(
     const planned = done(await scene.plugin('restore', `node://n1${onNode('var/backups')}`, '--dry-run', '-o', 'json'));
     expect(planned.stderr).toMatch(/Using node:.*night 1\.db\.gz/);
     expect(JSON.parse(planned.stdout)).toHaveProperty('warnings.0', expect.stringMatching(/night 2\.db.* truncated/));
+    const { stdout } = done(await scene.plugin('snapshot', 'list', `node://n1${onNode('var/backups')}`));
+    expect(stdout).toMatch(/night 1\.db\.gz .* 42 .* cluster 91fe22b0/);
     const events = join(work, 'events.db');
     writeFileSync(events, History.empty().objects(5, 'events').snapshot());
     expect(expectCode(await scene.plugin('restore', events, ...consent), 5).stderr).toContain('--allow-non-kubernetes');

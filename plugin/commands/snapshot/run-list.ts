@@ -2,12 +2,14 @@ import { stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { missingFullSnapshotMessage } from '../../../core/snapshot/increment/chain.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { backupName, describeBackup } from '../../../core/survey/describe.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { surveyOnNode } from '../../snapshot-source/choose/from-node.ts';
 import { listForeignBackups } from '../../snapshot-source/choose/list-foreign.ts';
 import {
   tryGetClusterIdentity,
@@ -21,7 +23,7 @@ import {
   type ClusterSelector,
 } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../../stores/catalog/trust.ts';
-import { parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
+import { parseNodeLocation, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';
 
 /** `snapshot list`: lists a store, newest first, including unfinished and broken entries. */
@@ -35,6 +37,20 @@ export async function runSnapshotList(
   const format = parseOutputFormat(flags.output);
   const parts = { flags, context, open: once(options.open) };
   using progress = new Progress(terminal, 'connecting to the store');
+  const shown = { format, nowMs: Date.now(), widthColumns: terminal.widthColumns, paint: terminal.paint };
+  const onNode = parseNodeLocation(options.store ?? '');
+  if (onNode !== undefined) {
+    const warn = (text: string) => terminal.note(`warning: ${text}`);
+    const { backups, notListed = 0 } = await surveyOnNode(onNode, { parts, flags: {}, progress, signal, warn });
+    progress.end();
+    const url = (path: string) => formatNodeFileUrl(onNode.node, path);
+    const named = backups.map((backup) => ({ ...backup, path: url(backup.path) }));
+    if (backups.length === 0)
+      terminal.note(`${url(onNode.path)} is not a folder of backups, or its agent is too old to tell.`);
+    terminal.print(renderSnapshotList(withContents([], named), url(onNode.path), shown));
+    if (notListed > 0) terminal.note(`and ${notListed} older ones`);
+    return exitCode.done;
+  }
   const isFile =
     options.store !== undefined && !storeNamePattern.test(options.store) && (await isRegularFile(options.store));
   const found = await findStore(parseStoreLocation(isFile ? resolve(options.store) : options.store), parts);
@@ -51,7 +67,6 @@ export async function runSnapshotList(
     await listForeignBackups({ catalog, path, all: stores?.all ?? [] }, { progress, terminal, signal }),
   );
   progress.end();
-  const shown = { format, nowMs: Date.now(), widthColumns: terminal.widthColumns, paint: terminal.paint };
   if (listed.length === 0 && (format === 'table' || format === 'wide'))
     terminal.note(`${found.title} has no snapshots${cluster === undefined ? '' : ` of ${cluster.name}`}.`);
   else terminal.print(renderSnapshotList(listed, found.openable.url, shown));
@@ -101,7 +116,7 @@ function withContents(
     const why =
       identity === undefined
         ? describeBackup(backup)
-        : (notApplied ?? row?.problem ?? 'it has no manifest in this store');
+        : (notApplied ?? row?.problem ?? 'it was identified by its contents');
     return {
       ...rowWithoutManifest({ kind: 'foreign', name: backupName(backup), sizeBytes, why }, row?.node ?? null),
       time: identity?.takenAt ?? modifiedAt,

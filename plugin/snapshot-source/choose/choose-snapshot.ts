@@ -16,6 +16,7 @@ import {
 import { backupName } from '../../../core/survey/describe.ts';
 import type { BackupFile } from '../../../core/survey/examine-file.ts';
 import { BackupSurvey } from '../../../core/survey/survey.ts';
+import { formatCount } from '../../report/counted.ts';
 import type { LocalSnapshot, Opening } from '../opening.ts';
 import { acceptChoice, findWantedCluster } from './accept-choice.ts';
 
@@ -31,6 +32,8 @@ export async function surveyFiles<File extends BackupFile>(
   files: readonly File[],
   { identities, progress, signal }: Pick<Opening, 'identities' | 'progress' | 'signal'>,
 ): Promise<BackupSurvey<File>> {
+  progress.wait(`examining ${formatCount(files.length, 'file')}`);
+  const totalBytes = files.reduce((sum, { listed }) => sum + listed.sizeBytes, 0);
   const survey = await BackupSurvey.of(files, {
     identities,
     signal,
@@ -39,7 +42,7 @@ export async function surveyFiles<File extends BackupFile>(
       mostBytes: (await getFreeDiskSpace(tmpdir())).freeBytes / 2,
       handle: await openUnlinkedFile('backup'),
     }),
-    onFile: (path, done, total) => progress.wait(`examining ${path} (${done + 1} of ${total})`),
+    onProgress: (doneBytes) => progress.bytes(doneBytes, totalBytes),
   });
   signal.throwIfAborted();
   return survey;

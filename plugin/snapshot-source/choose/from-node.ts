@@ -7,6 +7,7 @@ import {
   foundBackupsPath,
   foundBackupsReply,
   pathQueryParam,
+  type FoundBackupsReply,
 } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { chooseBackup } from '../../../core/survey/choose.ts';
@@ -48,6 +49,20 @@ export async function openOnNode(place: NodeLocation, opening: ConnectedOpening)
 
 /** @returns the path of the best backup in a folder; any other path as it is. */
 async function chooseOnNode({ node, path }: NodeLocation, opening: ConnectedOpening): Promise<string> {
+  const title = formatNodeFileUrl(node, path);
+  const reply = await surveyOnNode({ node, path }, opening);
+  if (reply.backups.length < 2) return reply.backups[0]?.path ?? path;
+  const backups = reply.backups.map((backup) => ({ ...backup, path: formatNodeFileUrl(node, backup.path) }));
+  const best = acceptChoice(chooseBackup(backups, await findWantedCluster(opening)), { title, backups }, opening);
+  if (best.isOpenToOthers) opening.warn(`a user other than root could have changed ${best.path}`);
+  return backupName(best).slice(formatNodeFileUrl(node, '').length);
+}
+
+/** The backups in a folder on a node. Empty for a file or a data directory. */
+export async function surveyOnNode(
+  { node, path }: Omit<NodeLocation, 'kind'>,
+  opening: Pick<ConnectedOpening, 'parts' | 'flags' | 'progress' | 'signal' | 'warn'>,
+): Promise<FoundBackupsReply> {
   const { parts, flags, progress, signal, warn } = opening;
   const title = formatNodeFileUrl(node, path);
   progress.wait(`examining ${title}`);
@@ -61,12 +76,8 @@ async function chooseOnNode({ node, path }: NodeLocation, opening: ConnectedOpen
   };
   const reply = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
   // An older agent serves only files and data directories.
-  if (reply instanceof Failure && reply.reason === 'unknown-request') return path;
+  if (reply instanceof Failure && reply.reason === 'unknown-request') return { backups: [] };
   if (reply instanceof Failure) throw reply;
   if (reply.stoppedAt !== undefined) warn(`the search on ${node} gave up at ${reply.stoppedAt}, so there may be more`);
-  if (reply.backups.length < 2) return reply.backups[0]?.path ?? path;
-  const backups = reply.backups.map((backup) => ({ ...backup, path: formatNodeFileUrl(node, backup.path) }));
-  const best = acceptChoice(chooseBackup(backups, await findWantedCluster(opening)), { title, backups }, opening);
-  if (best.isOpenToOthers) warn(`a user other than root could have changed ${best.path}`);
-  return backupName(best).slice(formatNodeFileUrl(node, '').length);
+  return reply;
 }

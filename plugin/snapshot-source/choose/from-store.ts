@@ -49,7 +49,8 @@ export async function findLatestForeign(
       {
         title: first.url,
         beforeMs,
-        open: (file, entry) => fetchForeign({ ...file, storedAt: file.listed.modifiedAt }, entry, opening),
+        open: (file, entry) =>
+          fetchForeign({ ...file, title: file.listed.path, storedAt: file.listed.modifiedAt }, entry, opening),
       },
       opening,
     );
@@ -71,16 +72,18 @@ export async function openForeign(
 }
 
 async function fetchForeign(
-  { store, name, storedAt }: Pick<StoredSnapshot, 'store' | 'name' | 'storedAt'>,
+  {
+    store,
+    name,
+    storedAt,
+    title = name,
+  }: Pick<StoredSnapshot, 'store' | 'name' | 'storedAt'> & { readonly title?: string },
   entry: string | undefined,
   opening: Opening,
 ): Promise<LocalSnapshot> {
   opening.progress.state(fetchingText({ store, name }));
   const bytes = store.read(name, opening.signal);
-  return {
-    ...(await unpackSnapshotStream({ ...opening, bytes, name, title: name, entry, manifest: undefined })),
-    storedAt,
-  };
+  return { ...(await unpackSnapshotStream({ ...opening, bytes, name, title, entry, manifest: undefined })), storedAt };
 }
 
 export function fetchingText({ store, name }: Pick<StoredSnapshot, 'store' | 'name'>): string {
