@@ -22,7 +22,7 @@ export const pathQueryParam = 'path';
 export type SearchScope = 'everywhere' | 'set-aside';
 
 /** What a database holds, from the most to the least like a Kubernetes cluster. `contentsText` explains each. */
-export const databaseContents = ['cluster', 'objects', 'events', 'other', 'nothing'] as const;
+export const databaseContents = ['cluster', 'objects', 'other', 'events', 'nothing'] as const;
 export type DatabaseContents = (typeof databaseContents)[number];
 
 /** What a few pages of a backup reveal. */

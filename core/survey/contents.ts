@@ -23,6 +23,6 @@ export const contentsText: Readonly<Record<DatabaseContents, string>> = {
   cluster: 'a Kubernetes cluster',
   objects: 'Kubernetes objects, but no kube-system namespace',
   events: 'no Kubernetes objects except events and leases',
-  other: "another application's keys",
+  other: 'keys, but no kube-system namespace',
   nothing: 'no keys',
 };

@@ -4,7 +4,7 @@ import { maxTreeDepth } from '../bbolt/bucket.ts';
 import type { Database } from '../bbolt/database.ts';
 import { scanLeaves } from '../bbolt/scan.ts';
 import { revisionKey } from '../database/revision.ts';
-import { summarizeDatabase } from '../database/summary.ts';
+import { lastRevisionOf, summarizeDatabase } from '../database/summary.ts';
 import { omitUndefined } from '../defined.ts';
 import { uidOf } from '../keyspace/cluster-uid.ts';
 import { getStringAtPath } from '../kubernetes/fields.ts';
@@ -17,6 +17,8 @@ import { readTakenTime } from './taken-time.ts';
 export interface IdentifyOptions {
   /** The revisions at which other backups have kube-system. Shared between calls, to spare each backup a search. */
   readonly namespaceRevisions: Set<number>;
+  /** For each history without kube-system, by its oldest write: the revision up to which it has been searched. */
+  readonly searchedUpTo: Map<string, number>;
   readonly signal: AbortSignal;
 }
 
@@ -55,7 +57,7 @@ export async function hashOfWrite(database: Database, revision: number): Promise
 /** kube-system is among the first writes of a cluster, unless someone has labelled it since. */
 async function findKubeSystem(
   database: Database,
-  { namespaceRevisions, signal }: IdentifyOptions,
+  { namespaceRevisions, searchedUpTo, signal }: IdentifyOptions,
 ): Promise<{ readonly contents: DatabaseContents; readonly namespace?: StoredWrite }> {
   const keys = await database.bucket('key');
   const found: { contents: DatabaseContents; namespace?: StoredWrite } = { contents: 'nothing' };
@@ -72,10 +74,17 @@ async function findKubeSystem(
     if (found.namespace === undefined) await visitWrites(database, { from, mostLeaves: oldestLeaves }, isMissing);
   // A cluster's oldest records are never just events, so the backups of an etcd for events need no search.
   if (keys === undefined || found.contents === 'cluster' || found.contents === 'events') return found;
-  for await (const leaves of scanLeaves(database.pages, keys, {})) {
+  const oldest = (await keys.leaves().next()).value;
+  const history = oldest ? hash('sha256', oldest.page.value(0)) : '';
+  const searched = searchedUpTo.get(history) ?? 0;
+  const last = await lastRevisionOf(keys);
+  if (last <= searched) return found;
+  for await (const leaves of scanLeaves(database.pages, keys, { from: revisionKey(searched) })) {
     signal.throwIfAborted();
-    if (!leaves.every((leaf) => writesIn(leaf).every(isMissing))) break;
+    if (!leaves.every((leaf) => !leaf.bytes.includes('/namespaces/kube-system') || writesIn(leaf).every(isMissing)))
+      return found;
   }
+  searchedUpTo.set(history, last);
   return found;
 }
 

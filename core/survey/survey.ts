@@ -14,7 +14,7 @@ import type { Identified } from './history.ts';
 import { describeDeltasAfter, isDelta } from './names.ts';
 import { verifyBackup, type OpenedBackup } from './verify-backup.ts';
 
-export interface SurveyOptions extends Omit<ExamineOptions, 'namespaceRevisions'> {
+export interface SurveyOptions extends Omit<ExamineOptions, 'namespaceRevisions' | 'searchedUpTo'> {
   /** Aborting it ends the survey without an error, and leaves the remaining backups unverified. */
   readonly signal: AbortSignal;
   /** Ends only the identifying, to leave time for verifying. */
@@ -56,7 +56,7 @@ export class BackupSurvey<File extends BackupFile> {
     this.#deltas = files.map(({ listed }) => listed.path).filter(isDelta);
     this.#options = options;
     const signal = AbortSignal.any([options.signal, options.stopExamining ?? options.signal]);
-    this.#examining = { ...options, signal, namespaceRevisions: new Set() };
+    this.#examining = { ...options, signal, namespaceRevisions: new Set(), searchedUpTo: new Map() };
   }
 
   /** Identifies every plain local file, and as many of the packed and remote files as a few seconds allow. */

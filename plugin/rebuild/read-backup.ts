@@ -17,6 +17,7 @@ import { parseEncryptionConfiguration } from '../../core/keyspace/encryption-con
 import { quotedCommand } from '../../core/shell.ts';
 import { readManifest } from '../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../core/snapshot/store-names.ts';
+import { splitEntry } from '../../core/unpack/entry-name.ts';
 import { streamRecoveryBundle } from '../backups/find-bundle.ts';
 import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
 import type { Progress } from '../report/progress.ts';
@@ -114,7 +115,7 @@ export async function readBackup(
 
   async function withoutBundle() {
     progress.wait('reading the control plane from the snapshot');
-    const places = [...new Set([snapshot.file, flags.store ?? given])];
+    const places = [...new Set([splitEntry(snapshot.file).file, flags.store ?? given])];
     const derived = await deriveBackup({ file: local.file, places }, sources);
     const lacks = [...derivedLacks(snapshot, derived), ...recordLacks(snapshot, derived.files, derived.cluster)];
     const lost = hasBundle && derived.keys === undefined ? [lostBundle] : [];
