@@ -77,6 +77,7 @@ async function expectWholeCluster(controlPlane = server): Promise<void> {
   await user.shell(server, `kubectl -s https://127.0.0.1:6443 --insecure-skip-tls-verify --token ${token} get pods`);
   const joining = await user.shell(server, 'kubeadm token create --print-join-command');
   await user.shell('cp3', `${joining.trim()} ${unchecked}`);
+  await kubectl('wait node/cp3 --for create');
   await user.lab.happens('wipe', 'cp3');
   await kubectl('delete node cp3');
 }
