@@ -98,5 +98,5 @@ function quotaWarning({ name, afterBytes, quotaBytes }: DefragResult['members'][
 
 function warningIn(result: unknown): string[] {
   if (typeof result !== 'object' || result === null || !('warning' in result)) return [];
-  return [String(result.warning)];
+  return String(result.warning).split('\n');
 }

@@ -14,7 +14,8 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
   const { name, backup, machines, workers, keys, old, endpoint, doubts } = shown;
   const { snapshot, cluster, lacks } = backup;
   const { manifest, revision, liveKeys } = snapshot;
-  const age = manifest === undefined ? '' : `, ${formatAge(Date.now() - Date.parse(manifest.time))} ago`;
+  const time = manifest?.time ?? snapshot.takenAt;
+  const age = time === undefined ? '' : `, ${formatAge(Date.now() - Date.parse(time))} ago`;
   const version = cluster.kubeadm === undefined ? '' : `, Kubernetes ${cluster.kubeadm.kubernetesVersion}`;
   const names = new Set(machines.map((machine) => machine.name));
   const [open] = machines.flatMap(({ operation }) => operation ?? []);

@@ -18,8 +18,8 @@ export const newTokensEffect =
   'stored service-account tokens are reissued, and pods whose service account has a role are recreated, with empty emptyDir volumes';
 
 export const newCaFollowUp: NonNullable<Plan['aftermath']>[number] = {
-  what: "the old cluster's kubeconfigs no longer work",
-  next: 'to save a new one for the administrator: kubectl etcd certs kubeconfig',
+  what: "the old cluster's kubeconfigs no longer work, so save a new one",
+  next: 'kubectl etcd certs kubeconfig',
 };
 
 export function publishPhase({ node, step }: Omit<Publication, 'hasNewCa'>): Phase {
