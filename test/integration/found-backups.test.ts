@@ -66,7 +66,8 @@ test(
   'with no data left, doctor offers the intact backup with the highest revision, and its command restores it',
   async () => {
     await cluster.loseData('n1');
-    const { evidence, commands, remedies = [] } = findingIn(await scene.plugin('doctor', '-o', 'json')) ?? {};
+    const { what, evidence, commands, remedies = [] } = findingIn(await scene.plugin('doctor', '-o', 'json')) ?? {};
+    expect(what).toContain('night 2.db may be the newest, but is damaged');
     expect(evidence).toEqual([
       expect.stringMatching(/night 1\.db\.gz: file written 30h ago, .*, verified, revision 42$/),
       expect.stringMatching(/etcd-copied-tonight\.db: .* not verified, revision 12$/),

@@ -42,7 +42,7 @@ export function hasNoUsableData(inspection: Inspection): boolean {
 
 export const backupsFoundRule: Rule = (inspection) => {
   if (!hasNoUsableData(inspection)) return [];
-  const { backups } = surveyOf(inspection);
+  const { backups, choice } = surveyOf(inspection);
   if (backups.length === 0) return [];
   const silent = silentNodes(inspection);
   const ways = waysBack(inspection, silent);
@@ -53,12 +53,30 @@ export const backupsFoundRule: Rule = (inspection) => {
     what:
       ways.length === 0
         ? 'there are backups on the nodes, but they are damaged, empty or from another cluster'
-        : 'no member that was reached has sound data, but there are backups on the nodes',
+        : [
+            'no member that was reached has sound data, but there are backups on the nodes',
+            ...caveats(backups, choice),
+          ].join('; '),
     where: [...new Set(backups.map(({ node }) => node))],
     evidence: describeAll(inspection),
     commands: ways.map(({ remedy }) => ({ ...off, ...repairStep(remedy) })),
   };
 };
+
+/** What the user must know before a restore. `--fix` prints a finding without its evidence. */
+function caveats(backups: readonly Backup[], choice: BackupChoice<Backup> | undefined): string[] {
+  if (choice === undefined) return [];
+  if (choice.rivals.length > 0) return ['you have to choose between them'];
+  const damaged = backups
+    .slice(0, backups.indexOf(choice.best))
+    .filter(({ whose, verdict }) => whose !== 'another' && verdict.state === 'damaged');
+  return [
+    ...damaged.slice(0, 1).map((backup) => `${backupName(backup)} may be the newest, but is damaged`),
+    ...choice.abandoned
+      .slice(0, 1)
+      .map((backup) => `${backupName(backup)} is from a history that a restore has replaced`),
+  ];
+}
 
 /** Whether `backups-found` has a command to offer. */
 export function canSuggestBackupRestore(inspection: Inspection): boolean {
