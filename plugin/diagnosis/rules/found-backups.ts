@@ -46,7 +46,7 @@ export const backupsFoundRule: Rule = (inspection) => {
   if (backups.length === 0) return [];
   const silent = silentNodes(inspection);
   const ways = waysBack(inspection, silent);
-  const off = silent.length === 0 ? {} : { when: `only if ${silent.join(', ')} cannot be brought back` };
+  const off = silent.length === 0 ? [] : [`only if ${silent.join(', ')} cannot be brought back`];
   return {
     severity: ways.length === 0 ? 'info' : 'critical',
     rule: 'backups-found',
@@ -59,7 +59,10 @@ export const backupsFoundRule: Rule = (inspection) => {
           ].join('; '),
     where: [...new Set(backups.map(({ node }) => node))],
     evidence: describeAll(inspection),
-    commands: ways.map(({ remedy }) => ({ ...off, ...repairStep(remedy) })),
+    commands: ways.map(({ remedy, isContested }) => {
+      const when = [...off, ...(isContested ? ['only if this is the backup that you want'] : [])].join(', and ');
+      return { ...(when === '' ? {} : { when }), ...repairStep(remedy) };
+    }),
   };
 };
 
@@ -138,7 +141,12 @@ function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
   const kept =
     best === undefined || salvageFirst || damaged !== undefined ? {} : { keepsRevision: best.identity.revision };
   return [
-    ...way(canSalvage ? best : undefined, (url) => ({ kind: 'salvage', exact: true, fillFrom: url, dead })),
+    ...way(canSalvage && rivals.length === 0 ? best : undefined, (url) => ({
+      kind: 'salvage',
+      exact: true,
+      fillFrom: url,
+      dead,
+    })),
     ...way(damaged, (url, since) => ({
       kind: 'salvage',
       source: url,

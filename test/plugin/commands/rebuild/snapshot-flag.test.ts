@@ -1,0 +1,16 @@
+import { expect, test } from '@jest/globals';
+import { parseFromFlag } from '../../../../plugin/commands/rebuild/from.ts';
+
+test.each([
+  ['a folder', import.meta.dirname],
+  ['a database in an archive', `${import.meta.filename}::monday/snapshot.db`],
+  ["a cron job's file in a bucket", 's3://bucket/etcd/nightly.db.gz'],
+  ["k3s's file in a bucket", 's3://bucket/etcd-snapshot-cp1-1798518689'],
+  ['a point in time', 's3://bucket/etcd/latest@2h'],
+])('--snapshot passes on %s as it is', (_, given) => {
+  expect(parseFromFlag(given)).toEqual({ given });
+});
+
+test.each(['offsite', 's3://bucket/prod', 's3://example.backup'])('--snapshot %s means the latest there', (store) => {
+  expect(parseFromFlag(store)).toEqual({ given: 'latest', store });
+});
