@@ -172,9 +172,6 @@ export const toNamespaceFlag: FlagDefinitions = {
 /** The old control plane's files, for a rebuild. */
 export const savedFileFlags: FlagDefinitions = {
   '--pki <path>': 'Folder or archive with the old /etc/kubernetes/pki; default: look beside the snapshot',
-  '--file <path=file>': multiValueFlag(
-    'Supply a file that the backup lacks: /etc/kubernetes/audit.yaml=./audit.yaml',
-    (text) => [text],
-  ),
+  '--supply <path=file>': multiValueFlag('Files that the backup lacks: /etc/kubernetes/audit.yaml=./audit.yaml'),
   '--skip-pods <names>': multiValueFlag('Static pods to leave out: haproxy,keepalived'),
 };

@@ -41,7 +41,7 @@ export function deriveFiles(
   cluster: ClusterInSnapshot,
   sources: {
     readonly pods: readonly StaticPod[];
-    /** From --file, by their paths on the machines. */
+    /** From --supply, by their paths on the machines. */
     readonly given: BundleFiles;
     readonly saved: BundleFiles;
     /** The folder among `saved` that has this cluster's CA. */

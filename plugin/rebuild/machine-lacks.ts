@@ -77,7 +77,7 @@ export function describeNeededFile({ path, pod }: NeededFile): Lack {
   const skip = requiredPods.includes(pod) ? '' : quotedCommand`; or rebuild without that pod: --skip-pods ${pod}`;
   return {
     what: `${pod} needs ${path}, which no snapshot holds`,
-    next: `put it on the new machines, or supply it: ${quotedCommand`--file ${`${path}=FILE`}`}${skip}`,
+    next: `put it on the new machines, or supply it: ${quotedCommand`--supply ${`${path}=FILE`}`}${skip}`,
   };
 }
 

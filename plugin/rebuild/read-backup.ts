@@ -1,4 +1,5 @@
 /** Reads a snapshot and the old control plane's files, without a cluster. */
+import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import type { SnapshotFacts } from '../../core/backup/examine.ts';
 import { readBundle } from '../../core/bundle/bundle.ts';
@@ -71,7 +72,7 @@ export async function readBackup(
 ): Promise<RebuildBackup> {
   const { signal } = context;
   const parts = { flags, context, open };
-  const givenFiles = await readGivenFiles(flags.file);
+  const givenFiles = await readGivenFiles(flags.supply);
   await using undo = new AsyncDisposableStack();
   // Ask for the key once, for both snapshot and bundle.
   const identities = await loadDecryptionKeys(flags.identity, context);
@@ -79,10 +80,16 @@ export async function readBackup(
   const snapshot = await readSnapshotFacts(local.file, { ...local, progress, signal });
   progress.wait('reading the recovery bundle');
   const hasBundle = (await readManifest(local.file))?.bundle !== undefined;
+  // In a folder, the bundle is beside the snapshot that was chosen.
+  const isFolder = flags.store === undefined && (await stat(given).catch(() => undefined))?.isDirectory() === true;
+  const chosen = isFolder ? splitEntry(snapshot.file).file : given;
   const files = new Map<string, Buffer>();
   if (flags.pki === undefined)
     try {
-      const bundle = await streamRecoveryBundle(bundleOf(given, flags.store, hasBundle), { store: flags.store, parts });
+      const bundle = await streamRecoveryBundle(bundleOf(chosen, flags.store, hasBundle), {
+        store: flags.store,
+        parts,
+      });
       for await (const { path, bytes } of readBundle(bundle, { identities })) files.set(path, bytes);
     } catch (thrown) {
       const isMissing =
@@ -136,7 +143,7 @@ function derivedLacks({ encryption }: SnapshotFacts, { files, absentPods, cluste
   const encrypted = [...new Set(findMissingEncryptionKeys(encryption, undefined).map(({ resource }) => resource))];
   const hidesPods = absentPods.length > 0 && encrypted.some((resource) => /^(?:pods|nodes|minions)$/.test(resource));
   if (hidesPods || (path !== undefined && !files.has(path) && encrypted.length > 0)) {
-    const flag = quotedCommand`--file ${`${path ?? '/OLD/PATH'}=FILE`}`;
+    const flag = quotedCommand`--supply ${`${path ?? '/OLD/PATH'}=FILE`}`;
     return [
       `its ${encrypted.slice(0, 5).join(', ')} are encrypted, and no snapshot holds the keys; supply the old EncryptionConfiguration: ${flag}`,
     ];

@@ -14,7 +14,7 @@ import { mostFileBytes, readFilesBeside, readSavedFiles, type SavedFiles } from 
 
 export interface SavedFileFlags {
   readonly pki?: string;
-  readonly file?: readonly string[];
+  readonly supply?: readonly string[];
   readonly skipPods?: readonly string[];
 }
 
@@ -98,12 +98,12 @@ export function withoutSkippedPods<Pod extends { readonly name: string }>(
   });
 }
 
-/** Reads the files of `--file PATH=LOCAL`, by their paths on the machines. @throws {Failure} exit code 2. */
+/** Reads the files of `--supply PATH=LOCAL`, by their paths on the machines. @throws {Failure} exit code 2. */
 export async function readGivenFiles(flags: readonly string[] = []): Promise<BundleFiles> {
   const files = new Map<string, Buffer>();
   for (const flag of flags) {
-    const wrong = (why: string, next = 'for example: --file /etc/kubernetes/audit.yaml=./audit.yaml') =>
-      wrongUsageFailure({ reason: 'wrong-usage', what: `cannot use --file ${flag}`, why, next });
+    const wrong = (why: string, next = 'for example: --supply /etc/kubernetes/audit.yaml=./audit.yaml') =>
+      wrongUsageFailure({ reason: 'wrong-usage', what: `cannot use --supply ${flag}`, why, next });
     const [, path, typed] = /^(\/[^=]*[^=/])=(.+)$/.exec(flag) ?? [];
     if (path === undefined || typed === undefined)
       throw wrong('it takes an absolute path on the machines, "=" and a local file');

@@ -178,8 +178,8 @@ testAll(
     const [untouched, operator] = [await containersOf('shop,bare'), await containersOf('operator')];
     await loseControlPlane('cp2');
     const line = 'rebuild --snapshot nightly.db --ssh root@cp2,root@worker1 --endpoint cp2:6443';
-    expect(await run(line, 5, ...confirmed)).toContain('--file /etc/kubernetes/enc/config.yaml=FILE');
-    const supplied = `${line} --file /etc/kubernetes/enc/config.yaml=enc.yaml`;
+    expect(await run(line, 5, ...confirmed)).toContain('--supply /etc/kubernetes/enc/config.yaml=FILE');
+    const supplied = `${line} --supply /etc/kubernetes/enc/config.yaml=enc.yaml`;
     // The tar from the first case has an earlier CA.
     expect(await run(supplied, 5, ...confirmed)).toContain('pki.tar.gz is not used');
     await rm(onLaptop('pki.tar.gz'));

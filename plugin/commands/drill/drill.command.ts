@@ -35,7 +35,7 @@ export const drill = defineCommand({
     snapshot: string,
   ) =>
     // These flags mean nothing to other drills.
-    (given.flags.rebuild ?? given.flags.pki ?? given.flags.file ?? given.flags.skipPods) !== undefined
+    (given.flags.rebuild ?? given.flags.pki ?? given.flags.supply ?? given.flags.skipPods) !== undefined
       ? (await import('./check-rebuild.ts')).runRebuildCheck({ ...given, snapshot })
       : (await import('./run-drill.ts')).runDrill({ ...given, snapshot }),
 });

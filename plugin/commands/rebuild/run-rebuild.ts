@@ -160,7 +160,7 @@ function refuseIncomplete({ snapshot, files, lacks, derived }: RebuildBackup): v
   const next =
     files.size === 0
       ? quotedCommand`set up a control plane of the old version with your installer; then restore onto it: kubectl etcd restore ${snapshot.file} --ssh USER@NODE`
-      : `supply each missing file with --file PATH=FILE, or a copy of /etc/kubernetes with --pki`;
+      : `supply each missing file with --supply PATH=FILE, or a copy of /etc/kubernetes with --pki`;
   throw refusalFailure({
     reason: 'backup-incomplete',
     what: `the cluster cannot be rebuilt from ${snapshot.file}`,

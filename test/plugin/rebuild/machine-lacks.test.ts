@@ -147,5 +147,5 @@ test('asks for a file that the backup lacks, unless every machine has it', () =>
   const needs = { ...wanted, missing: [{ path: '/etc/audit.yaml', pod: 'kube-apiserver' }] };
   const without = machine(`${said('cp2', '10.0.0.12')}nofile /etc/audit.yaml\n`);
   expect(machineBlockers([bare], needs)).toEqual([]);
-  expect(machineBlockers([bare, without], needs)[0]?.next).toContain('--file /etc/audit.yaml=FILE');
+  expect(machineBlockers([bare, without], needs)[0]?.next).toContain('--supply /etc/audit.yaml=FILE');
 });
