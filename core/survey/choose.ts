@@ -30,8 +30,9 @@ export interface BackupChoice<Backup = SurveyedBackup> {
 
 const mostClusters = 4;
 const mostFullerChecked = 3;
-/** A cluster that has stayed small for this long was shrunk on purpose. */
-const shrunkForGoodMs = 7 * 24 * 3_600_000;
+const copiedWithinMs = 30 * 60_000;
+/** A cluster that has stayed small for this long was shrunk on purpose. Weekly backups must fit in. */
+const shrunkForGoodMs = 10 * 24 * 3_600_000;
 
 /** @returns undefined if none of the backups is usable. */
 export function chooseBackup<Backup extends SurveyedBackup>(
@@ -86,9 +87,15 @@ function chooseInCluster<Backup extends SurveyedBackup>(
 ): BackupChoice<Backup> | undefined {
   const [best, ...lower] = own;
   if (best === undefined) return undefined;
-  const at = lower.findIndex((each) => whichIsLater(best, each) === 'lower');
-  const later = at === -1 ? undefined : chooseInCluster<Backup>(lower.slice(at));
-  if (later !== undefined) return { ...later, abandoned: [...own.slice(0, at + 1), ...later.abandoned] };
+  const restored = lower.find((each) => whichIsLater(best, each) === 'lower');
+  if (restored !== undefined) {
+    // The new history may have grown since, up to the revisions of the old one.
+    const replaced = own
+      .slice(0, own.indexOf(restored))
+      .filter((each) => each === best || !(takenMs(each) > takenMs(restored)));
+    const later = chooseInCluster<Backup>(own.filter((each) => !replaced.includes(each)));
+    return later && { ...later, abandoned: [...replaced, ...later.abandoned] };
+  }
   const unclear = lower.filter((each) => whichIsLater(best, each) === 'unclear').slice(0, 1);
   const larger = mayHoldMore<Backup>(best, lower);
   return {
@@ -131,6 +138,9 @@ function moreObjects(one: SurveyedBackup, other: SurveyedBackup): string {
 
 /** An API server on a wiped etcd creates a new kube-system, and the cron job goes on to back up that empty cluster. */
 function mayBePredecessor(other: Identified, best: Identified): boolean {
+  const gapMs = createdMs(best) - takenMs(other);
+  // Leases alone carry an empty cluster past the revision of a young predecessor.
+  if (gapMs >= 0 && takenMs(best) - createdMs(best) <= shrunkForGoodMs) return true;
   return other.identity.revision > best.identity.revision && !(takenMs(other) > createdMs(best));
 }
 
@@ -150,7 +160,9 @@ export function hasAuthority(backup: SurveyedBackup, authorities: readonly strin
 /** Whether a file that couldn't be examined may be a later backup. An encrypted copy of `best` is not. */
 function mayBeBetter(backup: SurveyedBackup, best: Identified): boolean {
   const { identity, verdict, path, entry = path } = backup;
-  if (identity !== undefined || verdict.state !== 'unverified' || path.startsWith(`${best.path}.`)) return false;
+  const isCopy =
+    path.startsWith(`${best.path}.`) && Date.parse(backup.modifiedAt) - Date.parse(best.modifiedAt) < copiedWithinMs;
+  if (identity !== undefined || verdict.state !== 'unverified' || isCopy) return false;
   const pattern = (name: string) => name.replaceAll(/\d+/g, '0');
   return (isNamedLikeSnapshot(entry) || pattern(path) === pattern(best.path)) && mayBeNewer(backup, best);
 }

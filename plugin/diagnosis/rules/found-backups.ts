@@ -131,11 +131,16 @@ function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
   // A cron job's file that is newer, but damaged, is usually just cut short. A data directory also has its log.
   const damaged = newer.find(({ kind, verdict }) => kind === 'data-directory' && verdict.state === 'damaged');
   const unknown = newer.find(({ identity, verdict }) => identity === undefined && verdict.state === 'unverified');
+  // The agents have only so much time for verifying.
+  const isSettled = choice?.dependsOn.every(({ verdict }) => verdict.state === 'intact') ?? true;
+  const intact = isSettled
+    ? undefined
+    : backups.find((each) => each !== best && each.whose !== 'another' && each.verdict.state === 'intact');
   const canSalvage = [salvageableRule(inspection)].flat().length > 0;
   const way = (backup: Backup | undefined, remedy: (url: string, since: string) => Remedy): Way[] =>
     backup === undefined
       ? []
-      : [{ backup, remedy: remedy(backup.url, lossOf(backup)), isContested: rivals.length > 0 }];
+      : [{ backup, remedy: remedy(backup.url, lossOf(backup)), isContested: rivals.length > 0 || !isSettled }];
   // Remedies without a revision keep their order, so a salvage of the member's own, newer files comes first.
   const salvageFirst = canSalvage && best !== undefined && mayHaveLaterWrites(inspection, best.identity.revision);
   const kept =
@@ -154,7 +159,7 @@ function waysBack(inspection: Inspection, dead: readonly string[]): Way[] {
       loses: `the objects that its report lists as uncertain or lost, and ${since}`,
     })),
     ...way(best, (url, loses) => ({ kind: 'restore', snapshot: url, dead, loses, ...kept })),
-    ...[...new Set([...rivals.map(({ backup }) => backup), unknown])].flatMap((other) => {
+    ...[...new Set([...rivals.map(({ backup }) => backup), unknown, intact])].flatMap((other) => {
       const differentCluster = other?.whose === 'another' ? other.identity?.clusterUid : undefined;
       return way(other, (url, loses) => ({ kind: 'restore', snapshot: url, differentCluster, dead, loses }));
     }),

@@ -1,9 +1,9 @@
 /** Opens whatever is at a path on this machine: a file, an archive, a data directory or a folder of backups. */
 import { readdir, stat } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import { refusalFailure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { manifestPath, readManifest } from '../../../core/snapshot/manifest.ts';
+import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { findMemberDatabase } from '../../../core/survey/data-directory.ts';
 import { backupName } from '../../../core/survey/describe.ts';
@@ -50,11 +50,20 @@ export async function openFolder(folder: string, opening: Opening, beforeMs?: nu
   // With nothing to choose, the command itself reports what is wrong with the file or the folder.
   if (only === undefined) return await openOneFile(folder, undefined, opening);
   if (more.length === 0 && beforeMs === undefined) return await openPath(only.path, opening);
-  return await chooseSnapshot(
+  const chosen = await chooseSnapshot(
     survey,
     { title: folder, beforeMs, open: ({ listed }, entry) => openOneFile(listed.path, entry, opening) },
     opening,
   );
+  const needsSignature = opening.refused?.includes('unsigned') === true && chosen.verdict === undefined;
+  if (!needsSignature || (await newestOwnManifest(folder))?.signature === undefined) return chosen;
+  await chosen[Symbol.asyncDispose]();
+  throw refusalFailure({
+    reason: 'import-ambiguous',
+    what: `${folder} has signed backups, but the newest snapshot in it is unsigned`,
+    why: `nothing shows who wrote ${chosen.title}`,
+    next: quotedCommand`if you trust that file, name it instead of the folder; for the newest signed backup, use: latest --store ${resolve(folder)}`,
+  });
 }
 
 async function openOneFile(file: string, entry: string | undefined, opening: Opening): Promise<LocalSnapshot> {
@@ -69,13 +78,20 @@ async function openOneFile(file: string, entry: string | undefined, opening: Ope
 export async function isOwnStore(folder: string): Promise<boolean> {
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => []);
   const names = entries.map(({ name }) => name);
-  const isOwn = (name: string) => parseBackupFileName(name) !== undefined;
   const isForeign = (name: string) =>
     !name.startsWith('.') && !isOwn(name) && !isCompanionFile(name) && isNamedLikeSnapshot(name);
   if (names.some(isForeign) || entries.some((each) => each.isDirectory() && each.name !== 'lost+found')) return false;
+  return (await newestOwnManifest(folder))?.verified !== undefined;
+}
+
+function isOwn(name: string): boolean {
+  return parseBackupFileName(name) !== undefined;
+}
+
+async function newestOwnManifest(folder: string): Promise<SnapshotManifest | undefined> {
+  const names = await namesIn(folder);
   const newest = names.findLast((name) => isOwn(name) && names.includes(manifestPath(name)));
-  const manifest = newest === undefined ? undefined : await readManifest(join(folder, newest)).catch(() => undefined);
-  return manifest?.verified !== undefined;
+  return newest === undefined ? undefined : await readManifest(join(folder, newest)).catch(() => undefined);
 }
 
 /** The only backup in a folder, even if it is damaged; any other path as it is. @throws {Failure} `import-ambiguous`. */

@@ -74,3 +74,27 @@ test.each<[when: string, other: SurveyedBackup, best: string, rivals: string[]]>
   const choice = chooseBackup([compacted('a', 24, {}), other], { uids: [], authorities: ['ca'] });
   expect([choice?.best.path, choice?.rivals.map(({ backup }) => backup.path)]).toEqual([best, rivals]);
 });
+
+test('keeps the newest backup of a history that has nearly caught up with the abandoned one', () => {
+  const afterRestore = compacted('b', 400, { revision: 1000, raftIndex: 100 });
+  const backups = [compacted('a', 424, {}), afterRestore, compacted('c', 2, { revision: 8000, raftIndex: 8100 })];
+  expect(chooseBackup(backups, anyCluster)?.abandoned.map(({ path }) => path)).toEqual(['a']);
+  expect(chooseBackup(backups, anyCluster)?.best.path).toBe('c');
+});
+
+test.each<[string, SurveyedBackup]>([
+  ['last week had far more objects', compacted('b', 24 + 169, { revision: 8000, objects: 900 })],
+  [
+    'the cluster before a wipe had a lower revision',
+    compacted('b', 99, { clusterUid: uids.theirs, revision: 5000, objects: 900 }),
+  ],
+  [
+    'an encrypted file of the same name is much newer',
+    { ...listed('etcd.db.gpg', 1), verdict: { state: 'unverified', why: 'encrypted' } },
+  ],
+])('leaves the choice to the user if %s', (_, other) => {
+  const newest = compacted('etcd.db', 24, { clusterCreatedAt: hoursAgo(90).toISOString() });
+  expect(chooseBackup([newest, other], { uids: [uids.ours], authorities: [] })?.rivals).toMatchObject([
+    { backup: other },
+  ]);
+});
