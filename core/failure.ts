@@ -29,6 +29,8 @@ export interface FailureDetails {
   readonly why?: string | undefined;
   /** What to do next, as steps or in their one-line form: `purpose: command; next step`. */
   readonly next?: readonly Advice[] | string | undefined;
+  /** The flags that `next` offers to overrule a refusal, so that `doctor` can print the whole command. */
+  readonly overrule?: { readonly when: string; readonly flags: readonly string[] } | undefined;
   /** Defaults to 1. */
   readonly exit?: ExitCode | undefined;
   readonly cause?: unknown;
@@ -41,6 +43,7 @@ export class Failure extends Error {
   readonly node: string | undefined;
   readonly why: string | undefined;
   readonly next: string | undefined;
+  readonly overrule: FailureDetails['overrule'];
   readonly exit: ExitCode;
 
   constructor(details: FailureDetails) {
@@ -52,6 +55,7 @@ export class Failure extends Error {
     this.node = details.node;
     this.why = details.why;
     this.next = typeof details.next === 'object' ? formatAdviceSteps(details.next) : details.next;
+    this.overrule = details.overrule;
     this.exit = details.exit ?? exitCode.failed;
   }
 }

@@ -69,6 +69,7 @@ export function reviewEffects(effects: readonly Effect[], cluster: Cluster, cons
       what: `continuing without this node's data would lose ${loses}`,
       why: copy && 'the running members may have started on empty or old disks',
       next: 'nothing was touched; to see how to keep those writes: kubectl etcd doctor\nto accept losing them, add --allow-data-loss',
+      overrule: { when: 'if you accept losing those writes', flags: ['--allow-data-loss'] },
     });
   });
   if (refusals.length > 0) throw combineRefusals('the plan is not safe', refusals);

@@ -70,6 +70,12 @@ testRows<[string, RegExp]>({
     ['1: change-value n1 + expire-certificates n1', /ran: certs renew[^]*values-corrupt[^]*salvage --node n1/],
     ['3: change-value n1 + stop n1', /ran: member rejoin n1 \(loses nothing/],
     ['3 late-agents: power-off n2 n3; wipe n1', /cluster-newer-than-nodes[^]*by hand: switch n2 on/],
+    ['3 backup idle: change-address n2 n3; restore-alone n1', /ran: readdress \(loses nothing\)\n/],
+    ['3 late-agents: power-off n1 + change-address n2 n3', /n1 is no longer a member[^]*by hand: switch n1 on/],
+    ['3 late-agents idle: force-and-undo n1 + start-anew n2 n3', /^(?![^]*would be left out)/],
+    ['3 backup: wipe n1 n2 n3', /restore \S+ --store disk/],
+    ['3: change-value n2; remove-member n1', /only the data of n3/],
+    ['3 etcd-3.4: lose-machine n2 n3 > recover', /Recovered in/],
   ],
 })(
   "'%s' breaks no rule",

@@ -3,6 +3,7 @@ import { PassThrough, Writable } from 'node:stream';
 import { stepRunsAnyCommand, type AdviceStep, type Advice, adviceText } from '../../../core/advice.ts';
 import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { withAdvice, type ReportedFinding, type Finding } from '../../diagnosis/finding.ts';
 import { continuesOperation, needsNoConfirmation, repairStep, toFlags } from '../../diagnosis/repair.ts';
@@ -140,10 +141,13 @@ export async function filterRemediesByDryRun(
     const refused = [...refusals].filter(([line]) => own.has(line));
     const instead = (step: AdviceStep): Advice[] => {
       const refusal = step.when === undefined ? refusals.get(adviceText({ args: step.args ?? [] })) : undefined;
-      return refusal === undefined ? [step] : adviceOf(refusal);
+      return refusal === undefined ? [step] : adviceOf(refusal, step);
     };
     return {
-      ...withAdvice(finding, [...advice.flatMap(instead), ...refused.flatMap(([, refusal]) => adviceOf(refusal))]),
+      ...withAdvice(finding, [
+        ...advice.flatMap(instead),
+        ...refused.flatMap(([line, refusal]) => adviceOf(refusal, distinct.get(line))),
+      ]),
       evidence: [
         ...evidence,
         ...refused.map(([line, { message }]) => `not possible now: ${line}: ${message.replaceAll('\n', '; ')}`),
@@ -153,10 +157,18 @@ export async function filterRemediesByDryRun(
   });
 }
 
-/** A refused command's advice, without "run doctor", which would send the user in a circle. */
-function adviceOf({ next = '' }: Failure): string[] {
+/**
+ * A refused command's advice, without "run doctor", which would send the user in a circle. An offered flag becomes a
+ * whole command, because the user has typed none to add it to.
+ */
+function adviceOf({ next = '', overrule }: Failure, { args = [] }: AdviceStep = {}): Advice[] {
   return next
     .replaceAll('nothing was touched; ', '')
     .split('\n')
-    .filter((line) => line !== '' && !/kubectl etcd doctor(?! --)/.test(line));
+    .filter((line) => line !== '' && !/kubectl etcd doctor(?! --)/.test(line))
+    .map((line) =>
+      overrule !== undefined && line.endsWith(quotedCommand`${overrule.flags}`)
+        ? { when: overrule.when, args: [...args, ...overrule.flags] }
+        : line,
+    );
 }

@@ -93,12 +93,9 @@ function differ(inspection: Inspection, { rule, held, evidence }: Held): Finding
   };
 }
 
-/** A rejoin needs the other members to be healthy. Otherwise only a restore can put one member's data everywhere. */
+/** A rejoin would copy the leader's data, which may be the wrong one. A restore puts the chosen data everywhere. */
 function chooseData(nodes: readonly string[], inspection: Inspection): Advice[] {
-  const { view, voting, voters } = deriveClusterFacts(inspection);
-  if (voting === voters)
-    return [{ note: 'then rejoin the member whose data is wrong', args: ['member', 'rejoin', 'NODE'] }];
-  return listMemberDataCopies(view)
+  return listMemberDataCopies(deriveClusterFacts(inspection).view)
     .filter(({ node }) => nodes.includes(node))
     .flatMap((copy) =>
       recoverFromDataCopyCommands(copy, inspection).map((args) => ({

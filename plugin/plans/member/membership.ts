@@ -4,7 +4,7 @@
  */
 import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { Failure, refusalFailure, type FailureDetails } from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -187,19 +187,28 @@ function twoClusters(one: NodeAndView, other: NodeAndView, without: string | und
     reason: 'two-clusters',
     what: `${one[0]} and ${other[0]} are in two separate clusters, both active`,
     why: `${one[0]} is in ${one[1].etcdClusterId}, ${other[0]} in ${other[1].etcdClusterId}`,
-    next: `nothing was touched; ${startedOverHint(one, other, without) ?? 'find out which one the API servers have used: kubectl etcd status'}`,
+    ...twoClustersAdvice(one, other, without),
   });
 }
 
 /**
- * A hint for when one of the two clusters has a single member. That node was probably wiped, but only the user can
+ * If one of the two clusters has a single member, that node was probably wiped, but only the user can
  * confirm it.
  */
-function startedOverHint(one: NodeAndView, other: NodeAndView, without: string | undefined): string | undefined {
+function twoClustersAdvice(
+  one: NodeAndView,
+  other: NodeAndView,
+  without: string | undefined,
+): Pick<FailureDetails, 'next' | 'overrule'> {
   const [alone, ...more] = [one, other].filter(([, { members }]) => members.length === 1);
-  if (alone === undefined || more.length > 0) return undefined;
+  if (alone === undefined || more.length > 0)
+    return { next: 'nothing was touched; find out which one the API servers have used: kubectl etcd status' };
   const [node] = alone;
-  return `if ${node} lost its data and started over: ${
-    without === undefined ? `kubectl etcd member rejoin ${node}` : `try again with --wiped ${node}`
-  }`;
+  const when = `if ${node} lost its data and started over`;
+  return without === undefined
+    ? { next: `nothing was touched; ${when}: kubectl etcd member rejoin ${node}` }
+    : {
+        next: `nothing was touched; ${when}: try again with --wiped ${node}`,
+        overrule: { when, flags: ['--wiped', node] },
+      };
 }

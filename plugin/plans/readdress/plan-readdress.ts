@@ -43,7 +43,8 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
     cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
     createdAt: now.toISOString(),
     by,
-    nodes: changes.map(({ node }) => node.name).sort(),
+    // A recovery also rejoins nodes that have nothing to move, such as one that serves a separate cluster.
+    nodes: [...new Set([...changes.map(({ node }) => node.name), ...(recovered?.nodes ?? [])])].sort(),
     ...omitUndefined({ leftOut: recovered?.leftOut }),
     ...(recovery === undefined && facts.serving.length === 0 ? { beganWithoutQuorum: true } : {}),
     phases: phases.filter(({ steps }) => steps.length > 0),

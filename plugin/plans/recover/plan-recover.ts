@@ -242,11 +242,15 @@ function bringBack(facts: RecoverPlanInput): Phase[] {
   return rejoins(facts).flatMap((each) => buildRejoinPhases(each).map((phase) => ({ ...phase, servesNewData: true })));
 }
 
-function aftermathOf({ leftOut, held }: RecoverPlanInput): NonNullable<Plan['aftermath']> {
+function aftermathOf({ leftOut, held, elsewhere = [] }: RecoverPlanInput): NonNullable<Plan['aftermath']> {
   return [
     ...leftOut.map(({ node }) => ({
       what: `${node} was left out, and is fenced. When it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
       next: `once it is back: kubectl etcd member rejoin ${node}`,
+    })),
+    ...elsewhere.map((name) => ({
+      what: `${name} is no longer a member, because no agent was found on its machine`,
+      next: `if you still need it, switch ${name} on and install its agent: kubectl etcd install; then: kubectl etcd doctor`,
     })),
     ...[...held].map(([node, failures]) => ({
       what: `${node} was not brought back, and its etcd and API server are stopped: ${failures.map(({ what }) => what).join('; ')}`,

@@ -61,6 +61,8 @@ export interface RecoveryInput {
   /** Nodes that can't be rejoined yet, with the reasons. */
   readonly held: ReadonlyMap<string, readonly Failure[]>;
   readonly leftOut: readonly ExcludedNode[];
+  /** The names of members on machines without an agent. They are dropped, and can't be fenced. */
+  readonly elsewhere?: readonly string[];
   /** Machines that are off, and must stay off. */
   readonly silent: readonly PresumedDeadNode[];
   readonly raise: RevisionBump;
@@ -112,6 +114,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
     held: heldBack(others),
     survivor: { ...own, raft: survivor.raft },
     silent: part.silent,
+    elsewhere: part.elsewhere.flatMap(({ name }) => name || []),
     raise: chooseRecoveryRevisionBump(survivor, here, inspection.now.getTime()),
   };
 }

@@ -46,8 +46,11 @@ export function oldMemberLists({ known, nodeStates, hints = [] }: OldMembersInpu
     .filter(({ fencedBy }) => fencedBy === undefined)
     .flatMap((nodeState): OldMemberList[] => {
       const { node, members = [] } = nodeState;
-      const here = wasRestoredWithoutFlags(nodeState) ? { on: node, isOnNode: true } : {};
-      return members.length === 0 ? [] : [{ members: members.map((member) => ({ ...placed(member), ...here })) }];
+      const onNodes = members.map(placed).map((member) => {
+        const on = wasRestoredWithoutFlags(nodeState) ? node : nodeOfSuccessor(member, members, nodeStates);
+        return on === undefined ? member : { ...member, on, isOnNode: true };
+      });
+      return members.length === 0 ? [] : [{ members: onNodes }];
     });
   const larger = (among: readonly UnverifiedMemberList[]) =>
     among
@@ -61,6 +64,26 @@ export function oldMemberLists({ known, nodeStates, hints = [] }: OldMembersInpu
     { members: known.map(({ name }) => ({ id: name, name, on: name, isOnNode: true, votes: true, peerUrls: [] })) },
     ...larger(hints),
   ];
+}
+
+/**
+ * Places a nameless member whose node was wiped and has started over: a member that the old list doesn't know now runs
+ * at the same peer URL.
+ */
+function nodeOfSuccessor(
+  old: OldMember,
+  list: readonly UnverifiedMember[],
+  nodeStates: readonly NodeState[],
+): string | undefined {
+  if (old.isOnNode || old.name !== '') return undefined;
+  const hasUrl = (urls: readonly string[] = []) => urls.some((url) => old.peerUrls.includes(url));
+  const [only, ...others] = nodeStates.filter(({ status, raft, etcd, members }) => {
+    const own = members?.find(({ id }) => id === raft?.memberId);
+    return (
+      status !== undefined && hasUrl(own?.peerUrls) && hasUrl(etcd?.peerUrls) && list.every(({ id }) => id !== own?.id)
+    );
+  });
+  return others.length === 0 ? only?.node : undefined;
 }
 
 /** `etcdutl snapshot restore` without flags makes up a lone member on loopback, which can't be on another machine. */

@@ -163,7 +163,8 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
   }
   if (isNamed || isAnonymous(identities)) return [];
   if (whose === 'unknown' && canAsk && differentCluster === undefined) return [];
-  const flag = quotedCommand`--different-cluster ${of ?? uid ?? 'NAME'}`;
+  const overrule = { when: 'if that is the data you want', flags: ['--different-cluster', of ?? uid ?? 'NAME'] };
+  const flag = quotedCommand`${overrule.flags}`;
   if (verdict.whose === 'unknown')
     return [
       refusalFailure({
@@ -174,6 +175,7 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
           `nothing was touched; to see what it holds: ${quotedCommand`kubectl etcd snapshot objects ${snapshot.file}`}`,
           `to restore it, whichever cluster it is from: ${flag}`,
         ].join('\n'),
+        overrule,
       }),
     ];
   const hasOurCa = sharesAuthority(identities);
@@ -186,6 +188,7 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
       what: 'this snapshot is from another cluster',
       why: [...comparison(identities), ...(hasOurCa === undefined ? [] : [ofCa])].join('\n'),
       next: `nothing was touched; to restore it anyway: ${flag}`,
+      overrule,
     }),
   ];
 }

@@ -19,7 +19,7 @@ const repairs =
   'member (?:start|rejoin|remove|add|promote)|operation (?:resume|rollback)|config set|certs renew|alarm disarm|' +
   'snapshot save|recover|restore|salvage|readdress|defrag';
 /** A flag, a node, a setting, an ID, a path or a placeholder. Any other word continues the sentence. */
-const argument = String.raw`--[\w-]+|n\d(?:,n\d)*|[\w.-]+=\S+|[\da-f]{12,16}|[a-z]-\w{5}|[\w:.-]*/\S+|\S+\.db[\w.]*|[\da-f-]{36}|latest|disk|(?<=--method )restore|[A-Z]{3,}`;
+const argument = String.raw`--[\w-]+|n\d(?:,n\d)*|[\w.-]+=\S+|[\da-f]{12,16}|[a-z]-\w{5}|[\w:.-]*/\S+|\S+\.db[\w.]*|[\da-f-]{36}|latest|disk|(?<=--method )restore|(?<=--different-cluster )local|[A-Z]{3,}`;
 const command = new RegExp(String.raw`kubectl etcd ((?:${repairs})(?: (?:${argument})(?![\w-]))*)`);
 
 /**

@@ -27,6 +27,8 @@ export class User {
   #seen: Observation;
   /** A refused command may name a chore too. */
   #lastRefusal = '';
+  /** So may the "Still to do" of a repair that doctor has run. */
+  #stillToDo = '';
 
   constructor(world: World, seen: Observation, say: (text: string) => void) {
     this.#world = world;
@@ -67,6 +69,7 @@ export class User {
     const [document = '{"findings":[]}'] = /^\{\n\s*"cluster"[^]*?\n\}/m.exec(run.stdout) ?? [];
     const report = JSON.parse(document) as Report;
     const { ran = [] } = report;
+    this.#stillToDo = /^Still to do[^]*/m.exec(run.stderr)?.[0] ?? '';
     for (const { args, loses = 'nothing', failure } of ran)
       this.#say(`ran: ${args.join(' ')} (loses ${loses})${failure === undefined ? '' : `; FAILED: ${failure}`}`);
     this.#say(textOf(report));
@@ -84,7 +87,9 @@ export class User {
   /** What follows from a chore is not doctor's doing, so it isn't a visit. */
   async #doChores(report: Report): Promise<boolean> {
     const { chores, supervisor } = this.#world;
-    const due = [...chores].filter(({ named }) => named.test(`${textOf(report)}\n${this.#lastRefusal}`));
+    const due = [...chores].filter(({ named }) =>
+      named.test(`${textOf(report)}\n${this.#lastRefusal}\n${this.#stillToDo}`),
+    );
     if (due.length === 0) return false;
     // A command that was refused may work after the chore.
     this.#tried.clear();

@@ -363,3 +363,23 @@ test('finds the node of a member that was restored without flags, even if its da
   const nodeStates = [{ ...nodeStateOf('cp1', { members, data }), raft: undefined }];
   expect(selectNodes({ nodes: undefined, dead: [] }, { known: knownNodes(names(1)), nodeStates }).refusals).toEqual([]);
 });
+
+test.each([
+  ['accepts nameless members whose nodes now run a new cluster at the same peer URLs', 'b', true, []],
+  ['refuses nameless members if the new cluster at their peer URLs is stopped', 'b', false, ['left-out-quorum']],
+  ['refuses nameless members if another old member has taken their peer URLs', 'a001', true, ['left-out-quorum']],
+])('%s', (_, memberId, isRunning, reasons) => {
+  const all = names(3);
+  const old = listOf(all).map((member, at) => (at === 0 ? member : { ...member, name: '' }));
+  const known = all.map((name) => ({ name, addresses: [`${name}.example.com`] }));
+  const raft = { clusterId: 'c2', memberId, revision: 1, source: 'disk', commitIndex: 1, appliedIndex: 1 } as const;
+  const startedOver = listOf(all)
+    .slice(1)
+    .map((member) => ({
+      ...nodeStateOf(member.name, { members: [{ ...member, id: memberId }], raft }),
+      ...(isRunning ? {} : { status: undefined }),
+    }));
+  const nodeStates = [nodeStateOf('cp1', { members: old }), ...startedOver];
+  const { refusals } = selectNodes({ nodes: undefined, dead: [] }, { known, nodeStates });
+  expect(refusals.map(({ reason }) => reason)).toEqual(reasons);
+});
