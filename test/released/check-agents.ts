@@ -2,6 +2,8 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { readStateFile } from '../../agent/operation/coordinator/claims.ts';
+import { savedJobSchema } from '../../agent/operation/coordinator/running-job.ts';
 import { lastTwoMoments } from './check-chains.ts';
 import { nodes, folderOf, consent, copyPrivately, readJson } from './cluster.ts';
 import type { Contents } from './cluster.ts';
@@ -135,6 +137,21 @@ async function lastChainCheck(trial: Trial): Promise<void> {
   };
   const check = schedules.find(({ schedule }) => schedule.name === 'away')?.check;
   trial.same('chains.json', JSON.parse(saved.away), check ?? null);
+}
+
+/**
+ * Checks that an agent still knows who last coordinated each operation, and can read a coordinator's job. An agent
+ * continues a job only within a minute, so that file is read directly.
+ */
+export async function coordination(trial: Trial): Promise<void> {
+  const folder = join(samples, trial.version, 'n1/state/operations');
+  const claimed = readdirSync(folder).filter((id) => existsSync(join(folder, id, 'claim.json')));
+  if (claimed.length === 0) trial.broke('no operation has a claim.json');
+  for (const id of claimed) {
+    const { term } = readJson(join(folder, id, 'claim.json')) as { term: number };
+    trial.same(`claim.json of ${id}`, { term }, await trial.cluster.ask('n1', `/v1/coordinator?operation=${id}`));
+  }
+  trial.same('job.json', readJson('job.json'), (await readStateFile(join(root, 'job.json'), savedJobSchema)) ?? null);
 }
 
 /** Resumes the interrupted restore in the samples, and checks that the cluster then serves the restored snapshot. */

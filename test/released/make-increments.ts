@@ -81,7 +81,7 @@ async function savedMoment(): Promise<Moment> {
   return { time: new Date().toISOString().replace(/\.\d+/, ''), contents: await cluster.contents('n1') };
 }
 
-async function revisionNow(): Promise<number> {
+export async function revisionNow(): Promise<number> {
   const { header } = JSON.parse(await cluster.etcdctl('n1', 'get', '/plain/text', '-w', 'json')) as {
     header: { revision: number };
   };

@@ -36,9 +36,11 @@ export async function dataGone(): Promise<void> {
 
 async function untilRemembered(): Promise<void> {
   for (const node of nodes)
-    await until(`what ${node} remembers of its member`, () =>
-      readFileSync(join(folderOf(node), 'state/member.json'), 'utf8').includes('"mark"'),
-    );
+    await until(`what ${node} remembers of its member`, async () => {
+      // An idle follower doesn't flush its commit index, which the agent waits for. This adds a log entry, but no revision.
+      await cluster.etcdctl(node, 'del', '/nothing');
+      return readFileSync(join(folderOf(node), 'state/member.json'), 'utf8').includes('"mark"');
+    });
 }
 
 /**
@@ -79,7 +81,7 @@ export async function reconfigured(): Promise<void> {
 /** Runs the other kinds of operation to their end, which leaves plans and journals on the nodes. */
 export async function operations(): Promise<void> {
   await plugin(['defrag', ...consent]);
-  await plugin(['restore', 'files/plain.db', ...consent]);
+  await Promise.all([plugin(['restore', 'files/plain.db', ...consent]), captureJob()]);
   await cluster.untilServing(...nodes);
 
   // A node dies half-way: the other nodes resume with a second plan, and fence the dead node.
@@ -115,6 +117,17 @@ export async function operations(): Promise<void> {
   await killedAt('prepare', ['restore', 'files/plain.db', ...consent]);
   const [id = ''] = openOperations();
   await plugin(['operation', 'rollback', id, ...consent]);
+}
+
+/** Captures the file that a node keeps while it coordinates an operation. */
+async function captureJob(): Promise<void> {
+  await until('the handover to a node', () => {
+    const file = nodes
+      .flatMap((node) => openOperations().map((id) => join(folderOf(node), 'state/operations', id, 'job.json')))
+      .find((path) => existsSync(path));
+    if (file !== undefined) cpSync(file, join(root, 'job.json'));
+    return file !== undefined;
+  });
 }
 
 /** Leaves a restore interrupted, for `check` to resume. */

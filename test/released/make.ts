@@ -7,8 +7,10 @@ import { nodes, folderOf } from './cluster.ts';
 import { notified, snapshots, stores, unreachable } from './make-backups.ts';
 import { cluster, plugin, makePki, enrolAgents, fill } from './make-cluster.ts';
 import { increments } from './make-increments.ts';
+import { indexed } from './make-index.ts';
 import { damaged, dataGone, operations, reconfigured, interrupted } from './make-operations.ts';
 import { root } from './processes.ts';
+import { rememberFiles } from './remembered-files.ts';
 
 const target = resolve(process.argv[2] ?? '');
 const built = 'data-kubectl-etcd';
@@ -43,6 +45,8 @@ async function make(): Promise<void> {
   await dataGone();
   await reconfigured();
   await operations();
+  await indexed(recipient);
+  await rememberFiles();
   await interrupted();
   await say();
   keep();
@@ -72,7 +76,7 @@ function keep(): void {
   rmSync(target, { recursive: true, force: true });
   mkdirSync(target, { recursive: true });
   const access = ['access.json', 'access-read-only.json', 'access-backup.json', 'sockets.json', 'key.txt'];
-  const backups = ['files', 'store', 'plain-store', 'chain-store', 'sealed-chain-store', 'old-values'];
+  const backups = ['files', 'store', 'plain-store', 'chain-store', 'sealed-chain-store', 'indexed-store', 'old-values'];
   for (const name of [
     ...access,
     ...backups,
@@ -80,6 +84,9 @@ function keep(): void {
     'moments.json',
     'changes.json',
     'damage.json',
+    'indexed.json',
+    'job.json',
+    'node-disk',
     'away',
     'kept-from-starting.txt',
     'etcd-pki',

@@ -8,6 +8,7 @@ export interface Manifest {
   readonly file: string;
   readonly time: string;
   readonly revision: number;
+  readonly stored?: { readonly appendix?: object };
   readonly increment?: { readonly from: number; readonly merged?: boolean };
 }
 

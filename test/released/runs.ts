@@ -7,6 +7,7 @@ import {
   dataGone,
   damageKnown,
   agentState,
+  coordination,
   resumeOpenOperation,
   restoreSealed,
   oldValues,
@@ -14,9 +15,11 @@ import {
 } from './check-agents.ts';
 import { openChains, restoreChains, searchChains } from './check-chains.ts';
 import { checkFiles } from './check-files.ts';
+import { decryptOnNode, searchIndex } from './check-index.ts';
 import { otherCommands, withoutQuorum } from './check-output.ts';
 import { nodes, folderOf, Cluster, copyPrivately, readJson } from './cluster.ts';
 import { root } from './processes.ts';
+import { checkRememberedFiles } from './remembered-files.ts';
 import { samples, Trial, has } from './trial.ts';
 
 export interface Found {
@@ -69,6 +72,8 @@ async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
   const files = async () => {
     await checkFiles(trial);
     if (has('moments.json')) await openChains(trial);
+    if (has('indexed.json')) await searchIndex(trial);
+    if (has('node-disk')) await checkRememberedFiles(trial);
   };
   const both = await Promise.allSettled([files(), checkCluster(trial, isNewest)]);
   for (const result of both) if (result.status === 'rejected') throw result.reason;
@@ -77,12 +82,14 @@ async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
 async function checkCluster(trial: Trial, isNewest: boolean): Promise<void> {
   await trial.cluster.untilServing(...nodes);
   await agentState(trial);
+  if (has('job.json')) await coordination(trial);
   await resumeOpenOperation(trial);
   await restoreSealed(trial);
   if (has('moments.json')) await restoreChains(trial);
   if (has('changes.json')) await searchChains(trial);
   if (has('old-values')) await oldValues(trial);
   if (has('access-backup.json')) await roles(trial);
+  if (has('indexed.json')) await decryptOnNode(trial);
   if (!isNewest) return;
   await otherCommands(trial);
   await withoutQuorum(trial);
