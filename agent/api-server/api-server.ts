@@ -21,7 +21,10 @@ export interface DetectedApiServerConfig {
   readonly certificates: readonly string[];
   /** The host paths of the API server's key pairs and CAs, if configured. */
   readonly pki: Readonly<
-    Record<'serving' | 'kubeletClient' | 'frontProxyClient', { file: string; keyFile: string } | undefined> &
+    Record<
+      'serving' | 'kubeletClient' | 'frontProxyClient' | 'serviceAccount',
+      { file: string; keyFile: string } | undefined
+    > &
       Record<'clientCa' | 'frontProxyCa', string | undefined>
   >;
   /** The exact value of `--etcd-servers`; empty if the flag is missing. */
@@ -128,6 +131,7 @@ function readApiServer(
       serving: pair('tls-cert-file', 'tls-private-key-file'),
       kubeletClient: pair('kubelet-client-certificate', 'kubelet-client-key'),
       frontProxyClient: pair('proxy-client-cert-file', 'proxy-client-key-file'),
+      serviceAccount: pair('service-account-key-file', 'service-account-signing-key-file'),
       clientCa: file('client-ca-file'),
       frontProxyCa: file('requestheader-client-ca-file'),
     },

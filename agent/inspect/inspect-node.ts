@@ -35,6 +35,7 @@ import { inspectApiServer } from './api-server.ts';
 import { findSecurityExposure } from './exposure.ts';
 import { findConflictingLockHolder } from './other-lock-holder.ts';
 import { extractMemberSettings } from './settings.ts';
+import { inspectSharedKeys } from './shared-keys.ts';
 
 /** Timeout for each part. The parts run in parallel, so the reply takes under two seconds even if some hang. */
 const partWithinMs = 1_500;
@@ -168,6 +169,7 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
       process,
       ...member,
       certificates,
+      sharedKeys: await inspectSharedKeys(found, server, root),
       ...omitUndefined({ settings: extractMemberSettings(found), lockedBy, disk, storedPeerUrls }),
       ...omitUndefined({ lostAddresses: await findStaleAdvertisedAddresses(found.etcd, root) }),
       ...measured,
@@ -179,7 +181,8 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
     const state = omitUndefined({ process });
     const places = thrown.reason === 'etcd-external' ? clientCertificateLocations(server?.etcdTls) : [];
     const certificates = await Promise.all(places.map((place) => inspectCertificateFile(place, { root, node })));
-    return { noEtcd: failureToRecord(thrown, node), warnings: [], certificates, ...state };
+    const sharedKeys = thrown.reason === 'etcd-external' ? await inspectSharedKeys({}, server, root) : [];
+    return { noEtcd: failureToRecord(thrown, node), warnings: [], certificates, sharedKeys, ...state };
   }
 }
 

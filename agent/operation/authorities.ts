@@ -1,15 +1,17 @@
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { catchFailure, Failure, refusalFailure } from '../../core/failure.ts';
 import { keyPairRequest, type CaKeyPairsReply, type KeyPairReply } from '../../core/operation/member-host.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
+import { findApiServer } from '../api-server/api-server.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { inspectMemberCertificates } from '../inspect/inspect-member-host.ts';
+import { inspectSharedKeys } from '../inspect/shared-keys.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
 import type { IncomingRequest } from '../serve/asked.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import { issueKeyPairLocally } from './steps/issue-certificates.ts';
 
 /**
  * Returns the CAs, with their private keys, that the plan copies to the calling node. Only that node's agent gets them,
- * and only CAs that this node's etcd uses.
+ * and only keys that all control-plane nodes share.
  * @throws {Failure} `authority-withheld`.
  */
 export async function readCaKeyPairsForPeer(
@@ -24,14 +26,14 @@ export async function readCaKeyPairsForPeer(
       : [],
   );
   if (wanted.length === 0) throw authorityWithheld(node, `${plan.id} does not copy one from here to ${caller.name}`);
-  const own = (await inspectMemberCertificates(await find(), undefined, { root, node })).filter(({ role }) =>
-    ['etcd-ca', 'etcd-peer-ca'].includes(role),
-  );
+  const found = await catchFailure(find());
+  const server = await findApiServer(await readManifests(root), { root, node });
+  const own = await inspectSharedKeys(found instanceof Failure ? {} : found, server, root);
   return {
     authorities: await Promise.all(
       wanted.map(async ({ source }) => {
-        if (!own.some(({ file, keyFile }) => file === source.certFile && keyFile === source.keyFile))
-          throw authorityWithheld(node, `this node's etcd does not use ${source.certFile}`);
+        if (!own.some(({ certFile, keyFile }) => certFile === source.certFile && keyFile === source.keyFile))
+          throw authorityWithheld(node, `this node does not use ${source.certFile}`);
         const [certificate, key] = await Promise.all([root.readText(source.certFile), root.readText(source.keyFile)]);
         return { certificate, key };
       }),
@@ -60,5 +62,10 @@ export async function issueKeyPairForPeer(
 }
 
 function authorityWithheld(node: string, why: string): Failure {
-  return refusalFailure({ reason: 'authority-withheld', what: "the agent refuses to hand out etcd's CA", node, why });
+  return refusalFailure({
+    reason: 'authority-withheld',
+    what: 'the agent refuses to hand out a private key',
+    node,
+    why,
+  });
 }

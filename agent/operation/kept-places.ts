@@ -78,7 +78,10 @@ async function placesOfStep(
       // After a completed operation the key isn't a leftover: this node is meant to have it, like every other node.
       if (closed && outcomeOf(operation) !== 'abandoned') return [];
       const keys = await copiedCaKeyFiles(does, { root, folder });
-      return keys.map((path) => ({ path, what: "private key of etcd's CA, copied here" }));
+      return keys.map((path) => ({
+        path,
+        what: `private key${plan.kind === 'certs-renew' ? '' : " of etcd's CA"}, copied here`,
+      }));
     }
     case 'replace-addresses':
       return (await resolveFilesToEdit(does, plan.id, root)).map(({ file, aside }) => ({

@@ -208,7 +208,7 @@ const memberPromote = v.object({
 export const configurationText = v.pipe(v.string(), v.minLength(1), v.maxLength(256 * 1024));
 /** Writes etcd's configuration on a node that has none, in the place where `start` will find it. */
 const draftConfiguration = v.object({ kind: v.literal('draft-configuration'), workload, text: configurationText });
-/** Copies etcd's CA and its private key from another node's agent, so that new certificates can be issued. */
+/** Copies CAs or the service account key pair, with their private keys, from another node's agent. */
 const fetchAuthority = v.object({
   kind: v.literal('fetch-authority'),
   from: v.string(),

@@ -83,6 +83,22 @@ export const certificateReport = v.object({
 });
 export type CertificateReport = v.InferOutput<typeof certificateReport>;
 
+/** A key pair that is the same on all control-plane nodes. Contains no secrets. */
+const sharedKey = v.object({
+  /** The role of a CA, or `service-account`. */
+  role: v.string(),
+  /** The certificate or, for service accounts, the public key. */
+  certFile: v.string(),
+  keyFile: v.string(),
+  /** Those of the two files that don't exist. */
+  missing: v.array(v.string()),
+  /** The sha256 of the certificate or public key. Absent if that is unreadable. */
+  fingerprint: v.optional(v.string()),
+  /** The sha256 of the public key, taken from each of the two files that is readable. */
+  publicKeys: v.array(v.string()),
+});
+export type SharedKey = v.InferOutput<typeof sharedKey>;
+
 /** A Prometheus histogram with cumulative buckets. `total` is the +Inf bucket. */
 export const histogram = v.object({
   total: nonNegativeInt,
@@ -159,6 +175,8 @@ export const nodeDetails = v.object({
   certificates: v.array(certificateReport),
   /** The certificates of the API server, the kubeconfigs and their CAs. Absent from older agents. */
   controlPlane: v.optional(v.array(certificateReport)),
+  /** Absent from older agents. */
+  sharedKeys: v.optional(v.array(sharedKey)),
   /** Absent if no kubelet reads static manifests. */
   manifests: v.optional(
     v.object({

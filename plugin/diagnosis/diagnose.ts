@@ -5,7 +5,12 @@ import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFindi
 import { findDataOfNewCluster } from './older-cluster.ts';
 import { addressLostRule, memberListOutdatedRule, withAddressAdvice } from './rules/addresses.ts';
 import { backupProblemsRule, noRecentSnapshotRule } from './rules/backups.ts';
-import { apiServerEtcdCaRule, memberCaMismatchRule, certificateTroublesRule } from './rules/certificates.ts';
+import {
+  apiServerEtcdCaRule,
+  memberCaMismatchRule,
+  certificateTroublesRule,
+  sharedKeysLostRule,
+} from './rules/certificates.ts';
 import { apiEndpointDownRule, kubeconfigMisdirectedRule } from './rules/chain/address.ts';
 import {
   apiServerNotReadyRule,
@@ -101,6 +106,7 @@ const rules: readonly Rule[] = [
   podDiskFullRule,
   clusterStartedEmptyRule,
   componentBrokenRule,
+  sharedKeysLostRule,
   nodeRenamedRule,
   nodeResetRule,
   clusterNewerThanNodesRule,

@@ -67,6 +67,13 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
       ailment: 'certificates',
       text: `${expired.file} expired${runs ? '' : `; ${said ?? 'etcd is not running'}`}`,
     };
+  const peer = certificates.find(({ role }) => role === 'etcd-peer');
+  const [uncovered] = peer?.facts?.notCovered ?? [];
+  if (runs && lockedBy === undefined && peer !== undefined && uncovered !== undefined)
+    return {
+      ailment: 'certificates',
+      text: `${peer.file} does not cover ${uncovered}, so the other members reject it`,
+    };
   if (disk !== undefined && !runs && disk.freeBytes < fullBytes)
     return { ailment: 'disk-full', text: `${said ?? 'etcd is not running'}; the disk of ${disk.dataDir} is full` };
   if (silent?.reason.startsWith('certificate-') === true)

@@ -21,12 +21,20 @@ export interface RenewScope {
 
 /** Whether a renewal fixes this problem. A CA can only be extended. */
 export function isFixedByRenewal(role: Parameters<typeof isCaRole>[0], trouble: CertificateProblemKind): boolean {
-  const cured: readonly CertificateProblemKind[] = isCaRole(role) ? [] : ['missing', 'unreadable', 'key', 'authority'];
+  const cured: readonly CertificateProblemKind[] = isCaRole(role)
+    ? []
+    : ['missing', 'unreadable', 'key', 'authority', 'names'];
   return trouble === 'expired' || trouble === 'soon' || cured.includes(trouble);
 }
 
-/** The smallest renewal that fixes every problem that a renewal can fix; undefined if there are none. */
-export function minimalRenewalScope(inspection: Inspection): RenewScope | undefined {
+/**
+ * The smallest renewal that fixes every problem that a renewal can fix; undefined if there are none.
+ * @param lostKeys the nodes to which the renewal must also copy lost keys.
+ */
+export function minimalRenewalScope(
+  inspection: Inspection,
+  lostKeys: readonly { readonly node: string; readonly isOfEtcd: boolean }[] = [],
+): RenewScope | undefined {
   const found = reachableNodes(inspection).flatMap(({ name: node, details }) =>
     // A fenced node gets new certificates when it rejoins.
     (details.fencedBy === undefined ? allCertificates(details) : []).flatMap((report) =>
@@ -35,11 +43,12 @@ export function minimalRenewalScope(inspection: Inspection): RenewScope | undefi
         .map(({ trouble }) => ({ node, role: report.role, trouble })),
     ),
   );
-  const [first] = found;
+  const needs = [...found.map(({ node, role }) => ({ node, isOfEtcd: isEtcdCertificate(role) })), ...lostKeys];
+  const [first] = needs;
   if (first === undefined) return undefined;
-  const all = found.some(({ role }) => !isEtcdCertificate(role));
+  const all = needs.some(({ isOfEtcd }) => !isOfEtcd);
   const authorities = found.filter(({ role }) => isCaRole(role));
-  const isLocal = authorities.length === 0 && found.every(({ node }) => node === first.node);
+  const isLocal = authorities.length === 0 && needs.every(({ node }) => node === first.node);
   return {
     all,
     extendCa: authorities.some(({ trouble }) => trouble === 'soon'),

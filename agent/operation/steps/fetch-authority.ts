@@ -1,4 +1,4 @@
-import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
+import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import * as v from 'valibot';
@@ -6,6 +6,7 @@ import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts'
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { pathExists, makeFolders, fsyncPath, writeDurably } from '../../host/fs/durable.ts';
+import { fingerprintOf, publicKeyHashOf } from '../../inspect/shared-keys.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 type Authority = StepOfKind<'fetch-authority'>['authorities'][number];
@@ -18,13 +19,13 @@ const broughtFiles = v.array(v.object({ file: v.string(), sha256: v.string() }))
 type Brought = v.InferOutput<typeof broughtFiles>;
 const listFile = 'brought-authorities.json';
 
-/** Copies etcd's CA with its private key onto the node. Undo deletes what was copied: a private key must not stay behind unnoticed. */
+/** Copies shared key pairs onto the node, and never overwrites a file. Undo deletes what was copied: a private key must not stay behind unnoticed. */
 export const copyCaFromPeerStep: StepDriver<'fetch-authority'> = {
   apply: async ({ from, authorities }, context) => {
     const missing = [];
     for (const each of authorities) if (!(await hasAuthority(each, context))) missing.push(each);
     if (missing.length === 0) return;
-    context.progress(`etcd's CA, from ${from}`);
+    context.progress(`copying keys from ${from}`);
     const brought = await context.fetchAuthorities(from);
     const pairs = missing.map((each) => {
       const pair = brought[authorities.indexOf(each)];
@@ -84,24 +85,7 @@ function isAuthority(
   { certificate, key }: { readonly certificate: string; readonly key: string },
   { fingerprint }: Authority,
 ): boolean {
-  try {
-    return (
-      fingerprintOf(certificate) === fingerprint &&
-      new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
-    );
-  } catch {
-    // Drop the parser's error: its message could quote the key.
-    return false;
-  }
-}
-
-/** The fingerprint of the first certificate in `pem`. */
-function fingerprintOf(pem: string): string | undefined {
-  try {
-    return createHash('sha256').update(new X509Certificate(pem).raw).digest('hex');
-  } catch {
-    return undefined;
-  }
+  return fingerprintOf(certificate) === fingerprint && publicKeyHashOf(key) === publicKeyHashOf(certificate);
 }
 
 /** Records the files before they are written. Only listed files count as copied by us. */

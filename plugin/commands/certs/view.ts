@@ -1,5 +1,5 @@
 import { omitUndefined } from '../../../core/defined.ts';
-import type { Plan } from '../../../core/operation/plan.ts';
+import { type Plan, allSteps } from '../../../core/operation/plan.ts';
 import { deriveClusterFacts, type Inspection } from '../../inspect/facts.ts';
 import { renderPhaseTable } from '../../operation/planning.ts';
 import { formatCount } from '../../report/counted.ts';
@@ -82,6 +82,14 @@ export function renewalPlanLines(plan: Plan, inspection: Inspection, all: boolea
   const rolling = plan.phases.some(({ name }) => name === 'renew-1');
   return joinWithNewlines([
     `Renew ${issued.length} ${all ? '' : 'etcd '}certificates on ${nodes.join(', ')} of ${plan.cluster.name}, each with a new key, valid until ${until}`,
+    ...allSteps(plan).flatMap(({ node, does }) =>
+      does.kind === 'fetch-authority'
+        ? does.authorities.map(
+            ({ certFile }) =>
+              `  first copy ${certFile} and its private key from ${does.from} to ${node}, where missing`,
+          )
+        : [],
+    ),
     ...[...Map.groupBy(renewedCaFilesInPlan(plan), ({ file, expiryMs }) => `${file} until ${dayOf(expiryMs)}`)].map(
       ([what, copies]) =>
         `  first extend the CA ${what}, with the same key and subject, on ${copies.map(({ node }) => node).join(', ')}`,

@@ -12,8 +12,10 @@ import {
   type CertificateProblemKind,
 } from '../../inspect/certificates.ts';
 import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { findLostKeys, planKeyCopy, withCopiedKeys } from '../../plans/certs/lost-keys.ts';
 import { chooseRenewalScopes, wouldChooseSide } from '../../plans/certs/renew-advice.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
+import { repairStep } from '../repair.ts';
 
 interface Judged extends CertificateProblem {
   readonly node: string;
@@ -47,8 +49,11 @@ export const certificateTroublesRule: Rule = (inspection) => {
       const ofEtcd = found.every(({ report }) => isEtcdCertificate(report.role));
       const kind = ofAuthorities ? (ofEtcd ? "etcd's CA" : 'a CA') : 'certificate';
       const plural = ofAuthorities ? `${ofEtcd ? 'etcd ' : ''}CA files` : 'certificates';
+      // Members may never check these names, for example behind a proxy. Then a renewal only prevents trouble.
+      const isHarmless =
+        trouble === 'soon' || (trouble === 'names' && found.every(({ node }) => serves(node, inspection)));
       return {
-        severity,
+        severity: trouble === 'names' && !isHarmless ? 'critical' : severity,
         rule: `${ofAuthorities ? 'authority' : 'certificate'}-${trouble}`,
         what: `on ${where.join(', ')}: ${what(found.length === 1 ? `${ofAuthorities ? '' : 'a '}${kind} is` : `${found.length} ${plural} are`)}`,
         where,
@@ -57,15 +62,56 @@ export const certificateTroublesRule: Rule = (inspection) => {
         remedies: (isCured ? chooseRenewalScopes(inspection, where) : []).map((scope) => ({
           kind: 'renew',
           ...scope,
-          ...(trouble === 'soon' ? { prevents: true as const } : {}),
+          ...(isHarmless ? { prevents: true as const } : {}),
         })),
       };
     }),
   );
 };
 
+/** A node has lost keys that all control-plane nodes share. */
+export const sharedKeysLostRule: Rule = (inspection) =>
+  reachableNodes(inspection).flatMap((node): Findings => {
+    const { name, details } = node;
+    const lost = details.fencedBy === undefined ? findLostKeys(node, inspection) : [];
+    if (lost.length === 0) return [];
+    const copy = planKeyCopy(node, lost, inspection);
+    const scopes = typeof copy === 'string' ? [] : chooseRenewalScopes(inspection, [name]);
+    const remedies = scopes.map((scope) => ({ kind: 'renew', ...scope }) as const);
+    const isNeededToStart = lost.some(
+      ({ role, certFile, missing }) =>
+        missing.includes(certFile) || ['service-account', 'kubernetes-ca'].includes(role),
+    );
+    return {
+      severity: isNeededToStart ? 'critical' : 'warning',
+      rule: 'shared-keys-lost',
+      what: `${name} has lost keys that the whole control plane shares`,
+      where: [name],
+      evidence: [
+        `missing: ${lost.flatMap(({ missing }) => missing).join(', ')}`,
+        typeof copy === 'string' ? `they cannot be copied, because ${copy}` : `${copy.from} still has them`,
+      ],
+      commands:
+        remedies.length > 0
+          ? remedies.map(repairStep)
+          : [
+              { on: name, note: 'put these files back, from a backup or another node of this cluster' },
+              { args: ['doctor', '--fix'] },
+            ],
+      remedies,
+    };
+  });
+
+function serves(node: string, inspection: Inspection): boolean {
+  return reachableNodes(inspection).some(
+    ({ name, details }) => name === node && (details.member?.status.leader ?? '0') !== '0',
+  );
+}
+
+/** Leaves out the CAs that `sharedKeysLostRule` can copy. */
 function judgeAll(inspection: Inspection): Judged[] {
-  return reachableNodes(inspection).flatMap(({ name, details }) =>
+  const nodes = reachableNodes(inspection).map((node) => withCopiedKeys(node, inspection, true));
+  return nodes.flatMap(({ name, details }) =>
     allCertificates(details).flatMap((report) =>
       certificateProblems(report, inspection.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
     ),
@@ -84,16 +130,18 @@ function repairCertificate(
   const where = all.filter((node) => !fenced.some(({ name }) => name === node));
   if (where.length === 0) return all.map((node) => ({ args: ['member', 'rejoin', node] }));
   if (trouble === 'not-yet-valid') return where.map((node) => ({ on: node, run: 'timedatectl' }));
-  // Renewal keeps names and usages, so these certificates must be recreated.
-  if (trouble === 'names' || trouble === 'usage')
-    return found.flatMap(({ node, report }): Advice[] =>
-      isEtcdCertificate(report.role)
-        ? [
-            { on: node, run: quotedCommand`mv ${report.file} ${report.file}.old` },
-            { when: 'once it is moved', args: ['certs', 'renew', node] },
-          ]
-        : [{ on: node, note: `replace ${report.file} with a certificate that has the right names and key usages` }],
-    );
+  // Renewal keeps the usages, so these certificates must be recreated. One renewal per node follows all the moves.
+  if (trouble === 'usage')
+    return [
+      ...found.map(({ node, report: { role, file } }) =>
+        isEtcdCertificate(role)
+          ? { on: node, run: quotedCommand`mv ${file} ${file}.old` }
+          : { on: node, note: `replace ${file} with a certificate that has the right key usages` },
+      ),
+      ...found
+        .filter(({ report }) => isEtcdCertificate(report.role))
+        .map(({ node }) => ({ when: 'once the files are moved', args: ['certs', 'renew', node] })),
+    ];
   const isChoice = fenced.length === 0 && where.some((node) => wouldChooseSide(node, inspection));
   return isChoice || (where.length > 1 && where.length === nodes.length)
     ? [{ args: ['certs', 'renew'] }]

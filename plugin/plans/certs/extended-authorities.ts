@@ -4,6 +4,7 @@ import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { allCertificates, isCaRole, isEtcdCertificate, type RenewScope } from '../../inspect/certificates.ts';
 import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { withCopiedKeys } from './lost-keys.ts';
 
 /**
  * The extension of one CA. Its new certificate is signed on a single node and copied from there, so that all nodes get
@@ -36,7 +37,10 @@ export function planCaValidityExtensions(
   inspection: Inspection,
   { all, extendCa, only }: RenewScope,
 ): CaValidityExtension[] {
-  const copies = reachableNodes(inspection).flatMap(({ name: node, details }) =>
+  const nodes = reachableNodes(inspection);
+  // The nodes that have their own keys come first, because only they can sign before the plan runs.
+  const restored = nodes.map((node) => withCopiedKeys(node, inspection, all === true));
+  const copies = [...new Set([...nodes, ...restored])].flatMap(({ name: node, details }) =>
     allCertificates(details).flatMap(({ facts, ...report }): Copy[] =>
       facts !== undefined && isCaRole(report.role) && (all === true || isEtcdCertificate(report.role))
         ? [{ ...report, facts, node }]

@@ -107,6 +107,11 @@ function preparePhases(nodes: readonly NodeRenewal[]): Phase[] {
   const early = issuers.length === 0 ? [] : steps.filter(({ does }) => does.kind === 'stage-authorities');
   const where = issuers.length === 0 ? 'the node' : `the node or on ${issuers.join(', ')}`;
   return [
+    createPhase(
+      'copy-keys',
+      'the lost keys, from another node',
+      onEach(nodes, ({ keyCopy }) => (keyCopy ? [keyCopy] : [])),
+    ),
     createPhase('extend', 'the extended CAs, beside the old ones', early),
     createPhase(
       'prepare',

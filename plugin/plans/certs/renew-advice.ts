@@ -4,6 +4,7 @@ import { Failure } from '../../../core/failure.ts';
 import { minimalRenewalScope, type RenewScope, renewArguments } from '../../inspect/certificates.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import { planCaValidityExtensions } from './extended-authorities.ts';
+import { findLostKeys, isKeyOfEtcd, keyCopyFor } from './lost-keys.ts';
 import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
 
 /**
@@ -11,14 +12,14 @@ import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
  * has to be done by hand first. Undefined if a plain `certs renew` is enough.
  */
 export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefined {
-  const scope = minimalRenewalScope(inspection);
+  const scope = neededRenewalScope(inspection);
   if (scope === undefined) return undefined;
   const nodes = reachableNodes(inspection).filter(
     ({ name, details }) => details.fencedBy === undefined && name === (scope.only ?? name),
   );
   try {
     if (planCaValidityExtensions(inspection, scope).length === 0 && scope.all !== true) return undefined;
-    if (scope.all === true) for (const node of nodes) controlPlaneRenewalFiles(node, inspection.nowMs);
+    if (scope.all === true) for (const node of nodes) controlPlaneRenewalFiles(node, inspection);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     return [`${thrown.message}; ${thrown.next ?? ''}`];
@@ -34,7 +35,7 @@ export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefin
  * nodes.
  */
 export function chooseRenewalScopes(inspection: Inspection, nodes: readonly string[]): RenewScope[] {
-  const scope = minimalRenewalScope(inspection);
+  const scope = neededRenewalScope(inspection);
   if (scope === undefined) return [];
   const isChoice = scope.only !== undefined && wouldChooseSide(scope.only, inspection);
   if (takesAllNodes(inspection)) return [isChoice ? { ...scope, only: undefined } : scope];
@@ -53,4 +54,11 @@ function takesAllNodes(inspection: Inspection): boolean {
   const reached = reachableNodes(inspection);
   if (reached.some(({ details }) => details.fencedBy !== undefined)) return false;
   return reached.length === inspection.nodes.length || deriveClusterFacts(inspection).quorum !== 'kept';
+}
+
+function neededRenewalScope(inspection: Inspection): RenewScope | undefined {
+  const copied = reachableNodes(inspection)
+    .filter((node) => node.details.fencedBy === undefined && keyCopyFor(node, inspection, true) !== undefined)
+    .map((node) => ({ node: node.name, isOfEtcd: findLostKeys(node, inspection).every(isKeyOfEtcd) }));
+  return minimalRenewalScope(inspection, copied);
 }

@@ -1,13 +1,14 @@
 /** Chooses which of a node's API server certificates and kubeconfigs to renew, and the CA that signs each. */
 import { refusalFailure } from '../../../core/failure.ts';
-import { clientProfile, kubeletProfile } from '../../../core/operation/certificate-profile.ts';
+import { clientProfile, kubeletProfile, type CertificateProfile } from '../../../core/operation/certificate-profile.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { isCaRole, isFatalCertificateProblem, certificateProblems } from '../../inspect/certificates.ts';
-import type { ReachableNode } from '../../inspect/facts.ts';
+import type { ReachableNode, Inspection } from '../../inspect/facts.ts';
 import { keyPairReplacement, type KeyPairToIssue } from '../new-pair.ts';
 import { agentTooOldRefusal } from './extended-authorities.ts';
+import { profileFromOtherNode, withCopiedKeys } from './lost-keys.ts';
 
 export type FileReplacement = StepOfKind<'exchange-files'>['files'][number];
 
@@ -22,7 +23,8 @@ export interface ControlPlaneRenewalFiles {
 }
 
 /** @throws {Failure} `certificate-not-renewable` if one is broken and can't be renewed; `protocol-mismatch`. */
-export function controlPlaneRenewalFiles({ name, details }: ReachableNode, nowMs: number): ControlPlaneRenewalFiles {
+export function controlPlaneRenewalFiles(node: ReachableNode, inspection: Inspection): ControlPlaneRenewalFiles {
+  const { name, details } = withCopiedKeys(node, inspection, true);
   const reports = details.controlPlane;
   if (reports === undefined) throw agentTooOldRefusal(name);
   const renewed: ControlPlaneRenewalFiles = { pairs: [], kubeconfigs: [], kubeletFiles: [], otherFiles: [], left: [] };
@@ -30,20 +32,21 @@ export function controlPlaneRenewalFiles({ name, details }: ReachableNode, nowMs
     const { role, file, keyFile, kubeconfig } = report;
     // A pair that serves several roles is renewed only once.
     if (renewed.pairs.some(({ certFile }) => certFile === file)) continue;
-    const authority = findRenewalCa(report, reports);
+    // A certificate that can't be read is issued from a profile.
+    const profile = role === 'kubelet-client' ? kubeletProfile(name) : profileFromOtherNode(report, node, inspection);
+    const authority = findRenewalCa(report, reports, profile);
     if (typeof authority === 'string') {
-      const broken = certificateProblems(report, nowMs).find(({ trouble }) => isFatalCertificateProblem(trouble));
+      const broken = certificateProblems(report, inspection.nowMs).find(({ trouble }) =>
+        isFatalCertificateProblem(trouble),
+      );
       if (broken !== undefined) throw notRenewable(name, report, `it ${broken.text}, and ${authority}`);
       renewed.left.push({ file, why: authority });
       continue;
     }
     const files = role === 'kubelet-client' ? renewed.kubeletFiles : renewed.otherFiles;
     if (keyFile !== undefined) {
-      // The profile is a fallback for an unreadable certificate. Only the kubelet's is ever used, because `signerOf`
-      // requires the other certificates to be readable.
-      const profile = role === 'kubelet-client' ? kubeletProfile(name) : clientProfile(role);
       const { hadCert, hadKey } = keyPairReplacement(report);
-      renewed.pairs.push({ certFile: file, keyFile, authority, profile });
+      renewed.pairs.push({ certFile: file, keyFile, authority, profile: profile ?? clientProfile(role) });
       files.push(...(keyFile === file ? [] : [{ file: keyFile, had: hadKey }]), { file, had: hadCert });
     }
     if (kubeconfig !== undefined) {
@@ -59,14 +62,19 @@ export function controlPlaneRenewalFiles({ name, details }: ReachableNode, nowMs
 export function findRenewalCa(
   report: CertificateReport,
   all: readonly CertificateReport[],
+  profile?: CertificateProfile,
 ): KeyPairToIssue['authority'] | string {
   const { role, file, keyFile, facts } = report;
   const ca = all.find((each) => each.role === (role === 'front-proxy-client' ? 'front-proxy-ca' : 'kubernetes-ca'));
   if (ca?.facts === undefined) return `its CA ${ca === undefined ? 'is not configured' : `${ca.file} cannot be read`}`;
   if (ca.keyFile === undefined || ca.facts.key !== 'matches') return `the key of ${ca.file} is not on the node`;
-  if (facts === undefined && (role !== 'kubelet-client' || keyFile === undefined)) return 'there is nothing to copy';
-  if (role.startsWith('apiserver') && (facts?.signed === false || facts?.issuer !== ca.facts.subject))
-    return `it comes from another CA, ${facts?.issuer ?? ''}`;
+  if (facts === undefined && (profile === undefined || keyFile === undefined)) return 'there is nothing to copy';
+  if (
+    role.startsWith('apiserver') &&
+    facts !== undefined &&
+    (facts.signed === false || facts.issuer !== ca.facts.subject)
+  )
+    return `it comes from another CA, ${facts.issuer}`;
   const sharing = all.find((each) => keyFile !== undefined && each.keyFile === keyFile && each.file !== file);
   if (sharing !== undefined) return `it shares its key with ${sharing.file}`;
   return { certFile: ca.file, keyFile: ca.keyFile };

@@ -11,6 +11,7 @@ import { forceNewClusterRefusals } from '../../operation/planning.ts';
 import { kubeletDownReasons } from '../../safety/start-guard.ts';
 import type { ExtendedCaCertificate } from './extended-authorities.ts';
 import { apiServerNodes, findIssuingEtcdNode } from './external-etcd.ts';
+import { keyCopyFor, withCopiedKeys } from './lost-keys.ts';
 import { controlPlaneRenewalFiles, type ControlPlaneRenewalFiles } from './renewed-control-plane.ts';
 import { keyPairsToRenew, type KeyPairsToRenew } from './renewed-pairs.ts';
 
@@ -29,6 +30,8 @@ export interface NodeRenewal extends KeyPairsToRenew {
   readonly node: ReachableNode;
   readonly nodeState: NodeState;
   readonly authorities: StepOfKind<'stage-authorities'>['authorities'];
+  /** Set if the node has lost shared keys, and gets them from another node. */
+  readonly keyCopy: StepOfKind<'fetch-authority'> | undefined;
   /** Set for `--all`. */
   readonly controlPlane: ControlPlaneRenewalFiles | undefined;
 }
@@ -91,7 +94,7 @@ function renewedNode(
     });
   const [forced] = forceNewClusterRefusals(nodeState);
   if (forced !== undefined) throw forced;
-  const controlPlane = all === true ? controlPlaneRenewalFiles(node, inspection.nowMs) : undefined;
+  const controlPlane = all === true ? controlPlaneRenewalFiles(node, inspection) : undefined;
   assertRestartable(node, nodeState, {
     startsKubelet: (controlPlane?.kubeletFiles.length ?? 0) > 0,
     nowMs: inspection.nowMs,
@@ -104,8 +107,11 @@ function renewedNode(
   const hasIssuer =
     etcd !== undefined || findIssuingEtcdNode('apiserver-etcd-client', undefined, inspection) !== undefined;
   const hasOnlyOthers = (details.certificates.length === 0 || !hasIssuer) && (controlPlane?.pairs.length ?? 0) > 0;
-  const pairs = hasOnlyOthers ? { pairs: [], exchanged: [] } : keyPairsToRenew(node, inspection);
-  return { node, nodeState, authorities, controlPlane, ...pairs };
+  const pairs = hasOnlyOthers
+    ? { pairs: [], exchanged: [] }
+    : keyPairsToRenew(withCopiedKeys(node, inspection, all === true), inspection);
+  const keyCopy = keyCopyFor(node, inspection, all === true);
+  return { node, nodeState, keyCopy, authorities, controlPlane, ...pairs };
 }
 
 /**

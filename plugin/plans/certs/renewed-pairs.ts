@@ -74,7 +74,11 @@ function pairOf(
       next: `copy etcd's ca.crt and ca.key to /etc/kubernetes/pki/etcd on the node; or renew the certificates on the machine that has the CA's key`,
     });
   const profile = defaultCertificateProfile(role, name, details.etcd ?? { advertisedClientUrls: [], peerUrls: [] });
-  return { certFile: file, keyFile, ...issuer, profile };
+  // One file may serve both clients and peers, at different addresses.
+  const add = [
+    ...new Set(details.certificates.flatMap((each) => (each.file === file ? (each.facts?.notCovered ?? []) : []))),
+  ];
+  return { certFile: file, keyFile, ...issuer, profile, ...(add.length === 0 ? {} : { names: { add, remove: [] } }) };
 }
 
 function authorityProblem(authority: CertificateReport | undefined): string {

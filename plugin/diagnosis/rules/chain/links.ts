@@ -9,6 +9,7 @@ import {
   componentDisplayName,
 } from '../../../inspect/control-plane.ts';
 import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode } from '../../../inspect/facts.ts';
+import { keyCopyFor } from '../../../plans/certs/lost-keys.ts';
 import { revertBlockerTexts, describeFailureCauses, describeConfigChanges } from '../../../plans/repair/explain.ts';
 import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
 import type { Finding, Findings, Rule } from '../../finding.ts';
@@ -26,7 +27,9 @@ export function findBrokenComponents(node: ReachableNode, inspection: Inspection
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
   // Skip held pods: repairing the member puts their manifests back.
   const held = (node.state?.workloads ?? []).filter(isHeldPod).map(({ component }) => component);
+  const getsKeys = keyCopyFor(node, inspection, true) !== undefined;
   return rootCauseComponents(chain, hasEtcd)
+    .filter(({ role, faults }) => !getsKeys || role === 'runtime' || faults.some(({ kind }) => kind !== 'file-missing'))
     .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))
     .filter(({ state, faults }) => !hasExpired || faults.length > 0 || state === 'stopped');
 }

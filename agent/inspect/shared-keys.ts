@@ -1,0 +1,63 @@
+/** Finds the key pairs that all control-plane nodes share: the CAs, and the key that signs service account tokens. */
+import { createHash, createPublicKey, X509Certificate } from 'node:crypto';
+import { omitUndefined } from '../../core/defined.ts';
+import type { SharedKey } from '../../core/protocol/inspection.ts';
+import type { DetectedApiServerConfig } from '../api-server/api-server.ts';
+import { findCaKey } from '../config-files/read-certificates.ts';
+import { pathExists } from '../host/fs/durable.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import type { DetectedEtcdConfig } from '../setups/host.ts';
+
+/** Empty for distributions, which manage their keys themselves. Leaves out a pair that can't be inspected. */
+export async function inspectSharedKeys(
+  { etcd, tls }: Partial<Pick<DetectedEtcdConfig, 'etcd' | 'tls'>>,
+  server: DetectedApiServerConfig | undefined,
+  root: HostFilesystem,
+): Promise<SharedKey[]> {
+  if (etcd?.managedBy !== undefined) return [];
+  const { clientCa, frontProxyCa, serviceAccount } = server?.pki ?? {};
+  const places = [
+    { role: 'etcd-ca', file: tls?.trustedCaFile },
+    { role: 'etcd-peer-ca', file: tls?.peer?.trustedCaFile },
+    { role: 'kubernetes-ca', file: clientCa },
+    { role: 'front-proxy-ca', file: frontProxyCa },
+    { role: 'service-account', ...serviceAccount },
+  ].filter(({ file }, at, all) => all.findIndex((other) => other.file === file) === at);
+  return (await Promise.all(places.map((place) => inspectPair(place, root).catch(() => [])))).flat();
+}
+
+async function inspectPair(
+  { role, file: certFile, ...place }: { role: string; file?: string | undefined; keyFile?: string },
+  root: HostFilesystem,
+): Promise<SharedKey[]> {
+  const keyFile = place.keyFile ?? (certFile && (await findCaKey(certFile, root, true)));
+  if (certFile === undefined || keyFile === undefined) return [];
+  const missing: string[] = [];
+  for (const file of new Set([certFile, keyFile])) if (!(await pathExists(await root.here(file)))) missing.push(file);
+  const texts = await Promise.all([certFile, keyFile].map(async (file) => (await root.readTextIfThere(file)) ?? ''));
+  const publicKeys = texts.flatMap((text) => publicKeyHashOf(text) ?? []);
+  return [
+    { role, certFile, keyFile, missing, publicKeys, ...omitUndefined({ fingerprint: fingerprintOf(texts[0] ?? '') }) },
+  ];
+}
+
+/** The sha256 of the first certificate in `pem` or, if there is none, of its public key. */
+export function fingerprintOf(pem: string): string | undefined {
+  try {
+    return createHash('sha256').update(new X509Certificate(pem).raw).digest('hex');
+  } catch {
+    return publicKeyHashOf(pem);
+  }
+}
+
+/** The same for a certificate, its public key and its private key. */
+export function publicKeyHashOf(pem: string): string | undefined {
+  try {
+    return createHash('sha256')
+      .update(createPublicKey(pem).export({ type: 'spki', format: 'der' }))
+      .digest('hex');
+  } catch {
+    // Drop the parser's error: its message could quote the key.
+    return undefined;
+  }
+}
