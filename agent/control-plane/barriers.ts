@@ -15,6 +15,10 @@ export function secretKindOf(path: string, text: string): 'encryption' | 'creden
   return isCredential ? 'credentials' : undefined;
 }
 
+/** The flags that make the API server accept someone's credentials. */
+const grantsAccess =
+  /^--(?:\w+-auth-file|service-account-key-file|oidc-issuer-url|authentication-(?:config|token-webhook-config-file))[= ]/;
+
 export interface ConfigVersionPair {
   readonly role: ComponentRole;
   readonly before: string;
@@ -32,6 +36,14 @@ export function findRevertBlockers({ role, before, now, missingFiles }: ConfigVe
     /(?:cert|certificate|key|ca)[-_]?(?:file)?$/i.test(nameOf(line) ?? '') &&
     removed.some((old) => nameOf(old) === nameOf(line)) &&
     !missingFiles.some((file) => line.endsWith(file));
+  const valueOf = (line: string) => line.slice(line.search(/[= ]/) + 1);
+  // It is only a typing error if the same value has another flag now, or the same flag names a missing file.
+  const isWithdrawn = (old: string) =>
+    grantsAccess.test(old) &&
+    !added.some(
+      (line) =>
+        valueOf(line) === valueOf(old) || (nameOf(line) === nameOf(old) && missingFiles.includes(valueOf(line))),
+    );
   const servers = [...removed, ...added].flatMap((line) => /etcd-servers[= ](.*)/.exec(line)?.[1]?.split(',') ?? []);
   const movesMount = removed.some((line) => /\b(?:name|path|mountPath|subPath)"?:/.test(line));
   const newMounts = added.flatMap((line) => /mountPath"?:\s*["']?([^\s"',}]+)/.exec(line)?.[1] ?? []);
@@ -40,7 +52,10 @@ export function findRevertBlockers({ role, before, now, missingFiles }: ConfigVe
   const found: Readonly<Record<Exclude<RevertBlocker, 'unproven'>, boolean>> = {
     version: imageVersions(now).some((version) => !imageVersions(before).includes(version)),
     encryption: touches(/encryption-provider-config(?!-)/) || remounts('encryption-provider-config'),
-    credentials: added.some(isNewKey) || (touches(/service-account-key-file/) && added.length > removed.length),
+    credentials:
+      added.some(isNewKey) ||
+      removed.some(isWithdrawn) ||
+      (touches(/service-account-key-file/) && added.length > removed.length),
     members:
       role === 'etcd'
         ? touches(/initial-cluster|peer-urls|^(?:--|ETCD-)name\b/i) ||

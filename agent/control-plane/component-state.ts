@@ -27,7 +27,7 @@ const replacedWithinMs = 45_000;
 
 /** `working` means only that the process stays up. */
 export async function processStateOf(
-  { runsAs, role, definition }: ConfiguredComponent,
+  { runsAs, role, definition }: Pick<ConfiguredComponent, 'runsAs' | 'role' | 'definition'>,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
   const errorIn = role === 'etcd' ? lastErrorInLog : exitReasonFromLog;

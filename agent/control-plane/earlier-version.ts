@@ -2,7 +2,12 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
-import type { RevertBlocker, LastWorkingConfig, FileChange } from '../../core/protocol/control-plane.ts';
+import {
+  type RevertBlocker,
+  type LastWorkingConfig,
+  type FileChange,
+  isMisconfigured,
+} from '../../core/protocol/control-plane.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findRevertBlockers, imageVersions, secretKindOf } from './barriers.ts';
 import { changedLines, redactedDiffLines } from './changed-lines.ts';
@@ -10,7 +15,7 @@ import { findManifestCopies, type ManifestCopy } from './manifest-copies.ts';
 import type { ControlPlaneContext, ComponentObservation } from './observe.ts';
 import { executableFingerprint, readHostFile, KnownGoodConfigStore, type HostFile } from './working-versions.ts';
 
-type Host = Pick<ControlPlaneContext, 'root' | 'node' | 'stateDirectory'>;
+type Host = Pick<ControlPlaneContext, 'root' | 'node' | 'stateDirectory' | 'editsSince'>;
 
 /** Undefined if nothing has changed, or if there is nothing to compare with. */
 export async function findLastWorkingConfig(
@@ -28,7 +33,7 @@ export async function findLastWorkingConfig(
 async function fromMemory(
   component: ComponentObservation,
   copies: readonly ManifestCopy[],
-  { root, stateDirectory }: Host,
+  { root, stateDirectory, editsSince }: Host,
 ): Promise<LastWorkingConfig | undefined> {
   const versions = new KnownGoodConfigStore(stateDirectory, component.name);
   const version = await versions.newest();
@@ -40,17 +45,24 @@ async function fromMemory(
   const changes: FileChange[] = [];
   const programNow = await executableFingerprint(component.program, root);
   const barriers: RevertBlocker[] = programNow === undefined || programNow === program ? [] : ['version'];
+  const withOwnEdits = await editsSince?.(workedAt);
   for (const path of new Set([...files.map((file) => file.path), ...component.definition])) {
     const known = files.find((file) => file.path === path);
-    const { content, isDefinition = true } = known ?? {};
+    const { content: saved, isDefinition = true } = known ?? {};
     const now = await readHostFile(path, root);
-    if (now?.content.sha256 === content?.sha256 || (known !== undefined && content === undefined)) continue;
-    const before = content === undefined ? '' : (await versions.read(content.sha256))?.toString();
-    if (before === undefined) return undefined;
+    if (now?.content.sha256 === saved?.sha256 || (known !== undefined && saved === undefined)) continue;
+    const worked = saved === undefined ? '' : (await versions.read(saved.sha256))?.toString();
+    if (worked === undefined) return undefined;
+    const before = saved === undefined ? '' : (withOwnEdits?.(path, worked) ?? worked);
+    if (before !== worked && before === now?.bytes.toString()) continue;
+    const content = saved && before !== worked ? { ...saved, sha256: await versions.keep(Buffer.from(before)) } : saved;
     // A moved manifest may have been edited, for example to name a restored data directory.
     const text = (now ?? (isDefinition ? moved : undefined))?.bytes.toString() ?? '';
     const secret = secretKindOf(path, before) ?? secretKindOf(path, text);
-    if (secret === 'encryption' || (secret !== undefined && text !== '')) barriers.push(secret);
+    // Replaced credentials stay as they are if the fault is elsewhere. They may have been renewed during the outage.
+    if (secret === 'credentials' && !isDefinition && text !== '' && isMisconfigured(component)) continue;
+    if (secret === 'encryption' || (secret !== undefined && (text !== '' || mayBeWithdrawn(path, component))))
+      barriers.push(secret);
     // What the lost file said last is unknown. It may have named other data, or another version.
     if (isDefinition && text === '' && ['etcd', 'kube-apiserver'].includes(component.role)) barriers.push('unproven');
     if (isDefinition) barriers.push(...barriersOf(component, before, text === '' ? before : text));
@@ -64,6 +76,16 @@ async function fromMemory(
     });
   }
   return { workedAt, ...omitUndefined({ movedTo: moved?.path }), changes, barriers };
+}
+
+/** Whether a deleted or emptied credential may have been removed on purpose: it lets others in, or is no longer in use. */
+function mayBeWithdrawn(path: string, { flags, manifest }: ComponentObservation): boolean {
+  const naming = [...flags].filter(([, value]) => (manifest?.container.hostPath(value) ?? value) === path);
+  const isRepeated = (flag: string) =>
+    (manifest?.container.argv ?? []).filter((word) => word.startsWith(`--${flag}=`)).length > 1;
+  return (
+    naming.length === 0 || naming.some(([flag]) => /-auth-file$|^auth\w+-(?:.+-)?config/.test(flag) || isRepeated(flag))
+  );
 }
 
 async function fromCopies(

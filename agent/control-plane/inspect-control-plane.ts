@@ -15,6 +15,7 @@ import {
   type ControlPlaneContext,
   type ComponentObservation,
 } from './observe.ts';
+import { mayHaveFailedFromBelow } from './untried-files.ts';
 
 const adminConf = '/etc/kubernetes/admin.conf';
 
@@ -28,15 +29,23 @@ export async function inspectControlPlane(host: ControlPlaneContext): Promise<Co
     askEndpoint(host.root),
   ]);
   const pods = observed.flatMap(({ runsAs }) => (runsAs.by === 'static-pod' ? runsAs : []));
-  const components = await Promise.all(observed.map((each) => describe(each, host)));
+  const components = await Promise.all(observed.map((each) => describe(each, observed, host)));
   return {
     components,
     fullDisks,
-    ...omitUndefined({ endpoint, renamedTo: await mismatchedKubeletNodeName(pods, host) }),
+    ...omitUndefined({
+      endpoint,
+      stalledOperation: (await host.stalled?.())?.id,
+      renamedTo: await mismatchedKubeletNodeName(pods, host),
+    }),
   };
 }
 
-async function describe(observed: ComponentObservation, host: ControlPlaneContext): Promise<Component> {
+async function describe(
+  observed: ComponentObservation,
+  all: readonly ComponentObservation[],
+  host: ControlPlaneContext,
+): Promise<Component> {
   const { name, role, runsAs, source, state, startedAt, error, isDisabled, hasPendingEdit, flags, faults } = observed;
   // A unit that was merely stopped hasn't failed with its current files.
   const isUntried = runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0;
@@ -59,7 +68,8 @@ async function describe(observed: ComponentObservation, host: ControlPlaneContex
       error,
       isDisabled,
       hasPendingEdit,
-      earlier: earlier instanceof Failure ? undefined : earlier,
+      earlier:
+        earlier instanceof Failure || (earlier && mayHaveFailedFromBelow(observed, all, earlier)) ? undefined : earlier,
     }),
   };
 }

@@ -27,6 +27,10 @@ export interface ControlPlaneContext extends HostWithCommandRunner {
   readonly processDirectory: string | undefined;
   /** Whether an operation or a fence may be keeping components stopped on purpose. */
   readonly isHeld: () => Promise<boolean>;
+  /** The open operation, if it has stalled here, and the components that it keeps stopped. */
+  readonly stalled?: () => Promise<{ readonly id: string; readonly stopped: readonly string[] } | undefined>;
+  /** Applies to a file's text the edits that our own operations have made to that file since a time. */
+  readonly editsSince?: (time: string) => Promise<(path: string, text: string) => string>;
   /** The manifests that finished operations have moved aside for good. */
   readonly retired: () => Promise<readonly string[]>;
 }
@@ -39,9 +43,10 @@ const answerWithinMs = 2_000;
 /** A restarted kubelet needs a while for its pods, and an API server for its caches. */
 const readyWithinMs = 45_000;
 
-/** False if an operation, a fence or another installer decides what runs here. */
+/** False if a running operation, a fence or another installer decides what runs here. */
 export async function shouldDiagnoseComponent(host: ControlPlaneContext): Promise<boolean> {
-  if (host.processDirectory !== undefined || (await host.isHeld())) return false;
+  if (host.processDirectory !== undefined) return false;
+  if ((await host.isHeld()) && (await host.stalled?.()) === undefined) return false;
   const { installers = [], etcds = [] } = (await host.etcd.survey?.()) ?? {};
   return (
     installers.length === 0 &&
@@ -51,7 +56,8 @@ export async function shouldDiagnoseComponent(host: ControlPlaneContext): Promis
 
 export async function observeComponents(host: ControlPlaneContext): Promise<ComponentObservation[]> {
   if (!(await shouldDiagnoseComponent(host))) return [];
-  const found = await findComponents(host);
+  const { stopped = [] } = (await host.stalled?.()) ?? {};
+  const found = (await findComponents(host)).filter(({ role }) => !stopped.includes(role));
   const expected = (
     await Promise.all(found.map(async (each) => ((await isExpected(each, host)) ? [each] : [])))
   ).flat();

@@ -43,7 +43,7 @@ export async function runKnownGoodConfigLoop(host: Watcher, signal: AbortSignal)
 
 /** @returns false if a component has only just started. */
 async function rememberWorking(host: ControlPlaneContext, isAfterOperation: boolean): Promise<boolean> {
-  const observed = await observeComponents(host);
+  const observed = (await host.isHeld()) ? [] : await observeComponents(host);
   // An operation has already checked etcd and the API server.
   const isYoung = (each: ComponentObservation) =>
     ageMs(each.startedAt) < provenAfterMs && !(isAfterOperation && servesKubectl(each));

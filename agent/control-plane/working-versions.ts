@@ -5,12 +5,15 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { Failure, systemErrorCode } from '../../core/failure.ts';
 import { previousFileVersion, type PreviousFileVersion } from '../../core/protocol/control-plane.ts';
+import { SerialQueue } from '../../core/serial-queue.ts';
 import { writeDurably } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 /** Relative to the state directory. */
 export const knownGoodConfigFolder = 'working';
 const keptVersions = 3;
+/** Two inspections may store the same content at once. */
+const writes = new SerialQueue();
 
 const workingVersion = v.object({
   /** Identifies a unit's executable, so that an upgrade is noticed. */
@@ -45,10 +48,18 @@ export class KnownGoodConfigStore {
     return bytes !== undefined && hashOf(bytes) === sha256 ? bytes : undefined;
   }
 
+  /** Stores a file's content, at least until the next version is saved. @returns its sha256. */
+  async keep(bytes: Buffer): Promise<string> {
+    const sha256 = hashOf(bytes);
+    await writes.run(async () => {
+      if ((await this.read(sha256)) === undefined) await writeDurably(this.pathOf(sha256), bytes);
+    });
+    return sha256;
+  }
+
   /** Records that this version works now. An unchanged version costs no flush, because etcd may share this disk. */
   async save(version: KnownGoodConfig, contents: readonly Buffer[]): Promise<void> {
-    for (const bytes of contents)
-      if ((await this.read(hashOf(bytes))) === undefined) await writeDurably(this.pathOf(hashOf(bytes)), bytes);
+    for (const bytes of contents) await this.keep(bytes);
     const before = await this.#all();
     if (JSON.stringify(before[0]) === JSON.stringify(v.parse(workingVersion, version))) {
       await utimes(this.#index, new Date(), new Date());

@@ -73,6 +73,7 @@ export class StaticPodControl implements WorkloadControl {
     const { configuration, aside: kept } = this.#pod;
     const { root } = this.#parts;
     const ofManifest = configuration === undefined ? options.edit : undefined;
+    const earlier = await this.#removeExited();
     if (!(await pathExists(file))) {
       if (!(await pathExists(aside))) throw this.#nothingToPlace();
       if (configuration !== undefined && options.edit !== undefined)
@@ -80,7 +81,21 @@ export class StaticPodControl implements WorkloadControl {
       if (ofManifest === undefined) await renameDurably(aside, file);
       else await writeDurably(file, ofManifest(await root.readYaml(kept, yamlLimitBytes)), { like: aside });
     } else if (await pathExists(aside)) await this.#assertOurs(ofManifest);
-    await this.#untilRunning(file, options);
+    await this.#untilStarted(file, earlier, options);
+  }
+
+  /** Ends the kubelet's back-off after an earlier attempt. @returns the IDs of the containers that had exited. */
+  async #removeExited(): Promise<string[]> {
+    try {
+      using runtime = await this.#runtime();
+      const exited = (await this.#containers(runtime)).flatMap(({ id, state }) => (state === 'exited' ? id : []));
+      await Promise.allSettled(exited.map((id) => runtime.removeContainer(id)));
+      return exited;
+    } catch (thrown) {
+      // The runtime may be restarting. The manifest must be put in place all the same.
+      if (!(thrown instanceof Failure)) throw thrown;
+      return [];
+    }
   }
 
   /**
@@ -93,7 +108,11 @@ export class StaticPodControl implements WorkloadControl {
       root.readYaml(this.#pod.file, yamlLimitBytes),
       root.readYaml(this.#pod.aside, yamlLimitBytes),
     ]);
-    if (placed !== (edit === undefined ? kept : edit(kept))) throw this.#cameBack();
+    const written = edit?.(kept) ?? kept;
+    if (placed === written) return;
+    // A manifest that still has our edits is ours, corrected after a start that failed.
+    const hasOurLines = written.split('\n').every((line) => kept.includes(line) || placed.includes(line));
+    if (this.#pod.component !== 'etcd' || !hasOurLines || edit?.(placed) !== placed) throw this.#cameBack();
   }
 
   async writeDraft(text: string): Promise<void> {
@@ -154,7 +173,7 @@ export class StaticPodControl implements WorkloadControl {
     }
   }
 
-  async #untilRunning(file: string, { signal, progress }: ControlOptions): Promise<void> {
+  async #untilStarted(file: string, earlier: readonly string[], { signal, progress }: ControlOptions): Promise<void> {
     progress(`starting ${this.#pod.component}`);
     using runtime = await this.#runtime();
     const begunMs = performance.now();
@@ -163,6 +182,8 @@ export class StaticPodControl implements WorkloadControl {
     for (;;) {
       const containers = await this.#containers(runtime).catch(() => undefined);
       if (containers?.some(isAlive) === true) return;
+      // A program may exit between two checks. The kubelet has done its part then, and the next wait reports the error.
+      if (containers?.some(({ id, state }) => state === 'exited' && !earlier.includes(id)) === true) return;
       const waitedMs = performance.now() - begunMs;
       if (waitedMs > runsWithinMs) throw await this.#notStarted();
       if (waitedMs > placedAgainAfterMs && !placedAgain && containers?.length === 0) {

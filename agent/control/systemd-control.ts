@@ -9,6 +9,9 @@ import type { ControlOptions, ControlDependencies, WorkloadControl } from './wor
 
 type SystemdUnit = Extract<Workload, { by: 'systemd' }>;
 
+/** Time for the unit's own ExecStop. `docker stop` takes 10 s, and killing it would leave the container running. */
+const stopCommandMs = 12_000;
+
 /** Controls a systemd service through systemctl. */
 export class SystemdControl implements WorkloadControl {
   readonly #unit: string;
@@ -29,10 +32,23 @@ export class SystemdControl implements WorkloadControl {
     return !['inactive', 'failed'].includes(state.trim());
   }
 
-  async stop(_graceSeconds: number, { progress }: ControlOptions): Promise<void> {
+  async stop(graceSeconds: number, { progress }: ControlOptions): Promise<void> {
     progress(`stopping ${this.#unit}`);
     await this.#hold();
-    await this.#systemctl('stop');
+    // systemd itself waits 90 s, or for ever, for a process that ignores SIGTERM.
+    const escalation = setTimeout(
+      () => {
+        progress(`killing ${this.#unit}, which does not stop`);
+        // If this fails, so does the stop.
+        this.#systemctl('kill', '--signal=SIGKILL').catch(() => undefined);
+      },
+      graceSeconds * 1000 + stopCommandMs,
+    );
+    try {
+      await this.#systemctl('stop');
+    } finally {
+      clearTimeout(escalation);
+    }
     if (await this.isRunning())
       throw new Failure({
         reason: 'not-stopped',

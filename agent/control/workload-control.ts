@@ -16,7 +16,7 @@ export interface WorkloadControl {
    */
   readonly stop: (graceSeconds: number, options: ControlOptions) => Promise<void>;
   /**
-   * Starts the workload and waits until it runs. `edit` changes its configuration; the original is kept aside.
+   * Starts the workload and waits until it has run, however briefly. `edit` changes its configuration; the original is kept aside.
    * @throws {Failure} `not-started`, with its last error.
    */
   readonly start: (

@@ -2,8 +2,8 @@ import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import { getFreeDiskSpace } from '../../core/files/room.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
-import { allSteps } from '../../core/operation/plan.ts';
-import { operationStateOf } from '../../core/operation/state.ts';
+import { allSteps, type Plan, unrecordedMoves } from '../../core/operation/plan.ts';
+import { operationStateOf, stallOf } from '../../core/operation/state.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { NodeDetails, LocalMemberInfo } from '../../core/protocol/inspection.ts';
@@ -45,6 +45,7 @@ interface OperationsOnNode extends HostNode {
   readonly store: {
     readonly open: () => Promise<StoredOperation | undefined>;
     readonly dataReplacedAt: () => Promise<string | undefined>;
+    readonly completedMoves: () => Promise<Plan[]>;
     readonly snapshots: () => Promise<NodeDetails['snapshots']>;
   };
   readonly heldPods: () => Promise<readonly Workload[]>;
@@ -93,6 +94,8 @@ export async function inspectNode({
       openOperation: open && operationOf(coordinator?.describe(open) ?? open, node),
       fencedBy: fenceKeeper.fence?.operation,
       keptStopped: keptStopped && failureToRecord(keptStopped, node),
+      hasUnrecordedMoves:
+        (apiServer?.state === 'ready' && unrecordedMoves(await store.completedMoves()).length > 0) || undefined,
       setBack: memory.setBack,
     }),
     snapshots: snapshots.map(({ path, takenAt, sizeBytes }) => ({ path, takenAt, sizeBytes })),
@@ -270,5 +273,13 @@ function manifestsOf({ folder, pods, unreadable }: StaticPodManifests, node: str
 function operationOf({ plan, journal, coordinates }: StoredOperation, node: string): NodeDetails['openOperation'] {
   const { undoing, served } = operationStateOf(plan, new Map([[node, journal]]));
   const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
-  return { id: plan.id, title: plan.title, by: plan.by, undoing, served, stopsEtcd, ...omitUndefined({ coordinates }) };
+  return {
+    id: plan.id,
+    title: plan.title,
+    by: plan.by,
+    undoing,
+    served,
+    stopsEtcd,
+    ...omitUndefined({ coordinates, stalledBy: stallOf({ plan, journal }) }),
+  };
 }

@@ -1,8 +1,14 @@
-import { allSteps } from '../../core/operation/plan.ts';
+import { posix } from 'node:path';
+import { applyAddressMappings } from '../../core/operation/address-moves.ts';
+import type { StoredOperation } from '../../core/operation/messages.ts';
+import { allSteps, type Step } from '../../core/operation/plan.ts';
+import { operationStateOf, stallOf } from '../../core/operation/state.ts';
+import type { Workload } from '../../core/operation/workload.ts';
 import type { ControlPlaneContext } from '../control-plane/observe.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
 import { outcomeOf } from './kept-places.ts';
 import type { NodeOperationService } from './operations.ts';
+import { configurationEditOf } from './steps/start.ts';
 
 /** Tells the inspection of the control plane which components our own operations have stopped. */
 export function createControlPlaneContext(operations: NodeOperationService): ControlPlaneContext {
@@ -16,6 +22,8 @@ export function createControlPlaneContext(operations: NodeOperationService): Con
     etcd: parts.etcd,
     run: createHostCommandRunner(hostRoot),
     isHeld: async () => fenceKeeper.fence !== undefined || (await store.open()) !== undefined,
+    stalled: () => findStalledOperation(operations),
+    editsSince: (time) => editsSince(time, operations),
     retired: () => manifestsLeftStopped(operations),
   };
 }
@@ -36,4 +44,42 @@ async function manifestsLeftStopped({ store, node }: NodeOperationService): Prom
     }
   }
   return [...stopped];
+}
+
+async function findStalledOperation({ store, node, fenceKeeper }: NodeOperationService) {
+  const open = await store.open();
+  if (open === undefined || stallOf(open) === undefined || fenceKeeper.fence !== undefined) return undefined;
+  const stopped = new Set<string>();
+  for (const does of stepsInEffect(open, node))
+    if (does.kind === 'stop') for (const { component } of does.workloads) stopped.add(component);
+    else if (does.kind === 'start') for (const { component } of does.workloads) stopped.delete(component);
+  return { id: open.plan.id, stopped: [...stopped] };
+}
+
+/** Without these edits, going back to a remembered file would also undo a new address or member list. */
+async function editsSince(time: string, { store, node }: NodeOperationService) {
+  const steps = (await store.all(({ at }) => at > time)).toReversed().flatMap((each) => stepsInEffect(each, node));
+  return (path: string, before: string) => {
+    let text = before;
+    for (const does of steps) {
+      // A manifest is edited while it is set aside.
+      if (does.kind === 'replace-addresses' && does.files.some((file) => posix.basename(file) === posix.basename(path)))
+        text = applyAddressMappings(text, does.moves);
+      if (does.kind !== 'start' && does.kind !== 'list-members') continue;
+      for (const workload of does.workloads)
+        if (configuredIn(workload) === path) text = configurationEditOf(workload, does)?.(text) ?? text;
+    }
+    return text;
+  };
+}
+
+function configuredIn(workload: Workload): string | undefined {
+  if (workload.by === 'process') return undefined;
+  return workload.configuration?.file ?? (workload.by === 'static-pod' ? workload.file : undefined);
+}
+
+/** The steps that have run on this node, even in part, and were not undone. */
+function stepsInEffect({ plan, journal }: StoredOperation, node: string): Step[] {
+  const { steps } = operationStateOf(plan, new Map([[node, journal]]));
+  return allSteps(plan).flatMap(({ id, does }) => (['done', 'failed'].includes(steps.get(id) ?? '') ? does : []));
 }

@@ -70,6 +70,7 @@ export class StepRunner {
     if (way === 'do' && before?.event === 'done')
       return { event: 'done', tookMs: before.tookMs, ...omitUndefined({ result: before.result }) };
     if (way === 'undo' && (before === undefined || before.event === 'undone')) return { event: 'done', tookMs: 0 };
+    if (journal.some(({ event }) => event === 'failed')) await this.#store.assertMayContinue(operation);
     if (way === 'do') await this.#before(kept, step);
 
     const write = (record: JournalRecord) => this.#store.append(operation, record);

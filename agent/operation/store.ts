@@ -3,8 +3,10 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { Failure, messageOf, refusalFailure, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
 import { parseJournal, type JournalRecord } from '../../core/operation/journal.ts';
+import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import type { StoredOperation } from '../../core/operation/messages.ts';
 import { allSteps, isNewerPlan, plan, type Plan } from '../../core/operation/plan.ts';
+import { stallOf } from '../../core/operation/state.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { operationId } from '../../core/protocol/names.ts';
 import { quotedCommand } from '../../core/shell.ts';
@@ -31,7 +33,8 @@ const repeatable: ReadonlySet<string> = new Set(['check', 'defragment', 'disarm'
 export type RetainedSnapshotFile = SavedSnapshot & { readonly path: string; readonly sizeBytes: number };
 
 /**
- * The operations on this node's disk: one directory each, with plan, journal and files. Only one can be open at a time.
+ * The operations on this node's disk: one directory each, with plan, journal and files. Only one can be open at a time,
+ * except that a component can be repaired while the operation that waits for it has stalled.
  */
 export class OperationStore {
   readonly #folder: string;
@@ -88,7 +91,14 @@ export class OperationStore {
   async open(): Promise<StoredOperation | undefined> {
     const { others } = await this.#ids();
     // An operation may have been closed since the listing.
-    return (await Promise.all(others.map((id) => this.read(id)))).find(({ closed }) => !closed);
+    const open = (await Promise.all(others.map((id) => this.read(id)))).filter(({ closed }) => !closed);
+    return open.find((each) => each.plan.kind === 'config-repair') ?? open[0];
+  }
+
+  /** @throws {Failure} `operation-open` if this operation must wait for a repair that began while it was stalled. */
+  async assertMayContinue(id: string): Promise<void> {
+    const open = await this.open();
+    if (open !== undefined && open.plan.id !== id) throw this.#other(open);
   }
 
   /** The safety snapshots of all operations that still exist on disk. */
@@ -121,6 +131,12 @@ export class OperationStore {
     for await (const each of this.#history(unread)) found.set(each.plan.id, of(each));
     await this.#closed.amend(found);
     return [...open.flatMap(of), ...closed.flatMap(({ id, succeeded }) => succeeded ?? found.get(id) ?? [])];
+  }
+
+  /** The plans of the `readdress` operations that are done. */
+  async completedMoves(): Promise<Plan[]> {
+    const moves = await this.all(({ id, outcome }) => outcome === 'done' && isOperationIdOfKind('readdress', id));
+    return moves.flatMap((each) => (each.closed ? each.plan : []));
   }
 
   /** When the last operation that built a new cluster ended. The user has accepted what that one lost. */
@@ -185,7 +201,8 @@ export class OperationStore {
    */
   async takeUp(wanted: Plan): Promise<boolean> {
     const open = await this.open();
-    if (open !== undefined && open.plan.id !== wanted.id) throw this.#other(open);
+    const repairsStall = open !== undefined && wanted.kind === 'config-repair' && stallOf(open) !== undefined;
+    if (open !== undefined && open.plan.id !== wanted.id && !repairsStall) throw this.#other(open);
     const known = await this.read(wanted.id).catch((thrown: unknown) => {
       if (thrown instanceof Failure && thrown.reason === 'unknown-operation') return undefined;
       throw thrown;

@@ -30,12 +30,14 @@ export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts
 }
 
 /**
- * The pods that a rollback or a renewal has left stopped. Unlike a removed node, their node still belongs to the cluster,
+ * The pods that a rollback has left stopped, or a repair that doesn't fix the data. Unlike a removed node, their node still belongs to the cluster,
  * so the next repair must include it.
  */
 export async function listHeldPods({ store, root, node }: Parts): Promise<Workload[]> {
   const holds = (id: string, outcome: string | undefined) =>
-    outcome === 'rolled-back' || (outcome === 'done' && isOperationIdOfKind('certs-renew', id));
+    outcome === 'rolled-back' ||
+    (outcome === 'done' &&
+      (['certs-renew', 'readdress', 'config-repair'] as const).some((kind) => isOperationIdOfKind(kind, id)));
   // Check these operations first, because reading the whole history is slow.
   const holding = await store.all(({ id, outcome }) => holds(id, outcome));
   if ((await findParkedPods(holding, { root, node })).length === 0) return [];
@@ -43,7 +45,7 @@ export async function listHeldPods({ store, root, node }: Parts): Promise<Worklo
   // A start that edits the manifest leaves the original behind.
   const wasStartedSince = ({ pod, by }: ParkedPod) =>
     all
-      .slice(0, all.indexOf(by))
+      .slice(0, all.indexOf(by) + 1)
       .flatMap((later) => (outcomeOf(later) === 'done' ? allSteps(later.plan) : []))
       .flatMap((step) => (step.node === node && step.does.kind === 'start' ? step.does.workloads : []))
       .some((each) => each.by === 'static-pod' && each.file === pod.file);

@@ -5,6 +5,7 @@
 import * as v from 'valibot';
 import { operationId } from '../protocol/names.ts';
 import { shortText, isoTimeString } from '../protocol/values.ts';
+import { addressMappings, type AddressMappings } from './address-moves.ts';
 import { nodeAssumption } from './assumptions.ts';
 import { operationKinds } from './kinds.ts';
 import { step } from './steps.ts';
@@ -78,6 +79,8 @@ export const plan = v.object({
    * outage, so it is refused once there is a quorum again.
    */
   beganWithoutQuorum: v.optional(v.boolean()),
+  /** The moves that this `readdress` can't write to kubeadm's ConfigMaps, because it leaves no API server running. */
+  unrecordedMoves: v.optional(addressMappings),
   phases: v.array(phase),
   /** Manual follow-up work after the operation: a sentence for each item, with the command that fixes it. */
   aftermath: v.optional(
@@ -98,6 +101,11 @@ export function stepsOnNode({ steps }: Phase, node: string): NodeStep[] {
 
 export function allSteps({ phases }: Plan): NodeStep[] {
   return phases.flatMap(({ steps }) => steps);
+}
+
+/** The moves that kubeadm's ConfigMaps still lack after these `readdress` plans. Each plan takes over those of the last. */
+export function unrecordedMoves(completed: readonly Plan[]): AddressMappings {
+  return completed.toSorted((one, other) => one.createdAt.localeCompare(other.createdAt)).at(-1)?.unrecordedMoves ?? [];
 }
 
 export { anyMemberId } from './assumptions.ts';

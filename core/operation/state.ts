@@ -1,6 +1,7 @@
 /** Computes an operation's state from its plan and its nodes' journals. Pure. */
+import type { FailureRecord } from '../protocol/messages.ts';
 import type { JournalRecord, OperationOutcome } from './journal.ts';
-import type { Phase, Plan } from './plan.ts';
+import { type Phase, type Plan, allSteps, type StepKind } from './plan.ts';
 
 export type StepState = 'open' | 'begun' | 'done' | 'failed' | 'undoing' | 'undone';
 
@@ -45,4 +46,32 @@ export function operationStateOf(plan: Plan, journals: ReadonlyMap<string, reado
 function stateAfter(event: Exclude<JournalRecord['event'], 'closed' | 'turned'>): StepState {
   // After a failed undo, the step's effects are still in place.
   return event === 'undo-failed' ? 'undoing' : event;
+}
+
+/** The steps that fail when a component doesn't come up. */
+const waitsForComponent = new Set<StepKind>([
+  'start',
+  'settle',
+  'check',
+  'catch-up',
+  'member-update',
+  'restart-kubelet',
+]);
+
+/**
+ * The failure at which an operation has stalled on a node: it was waiting for a component, and nothing has happened
+ * since. That component may then be diagnosed and repaired, although the operation is open.
+ */
+export function stallOf({
+  plan,
+  journal,
+}: {
+  readonly plan: Plan;
+  readonly journal: readonly JournalRecord[];
+}): FailureRecord | undefined {
+  const last = journal.at(-1);
+  if (last?.event !== 'failed') return undefined;
+  return allSteps(plan).some(({ id, does }) => id === last.step && waitsForComponent.has(does.kind))
+    ? last.failure
+    : undefined;
 }

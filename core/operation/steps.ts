@@ -114,7 +114,7 @@ const start = v.object({
   servesAt: v.optional(v.string()),
   /** Wait until this API server is ready. */
   apiServer: v.optional(apiServerEndpoint),
-  /** Don't wait for the API server if this node's member doesn't serve: it may have no other etcd. */
+  /** This node's member may fail to serve. Don't wait for the API server then: it may have no other etcd. */
   unlessMemberIsOut: v.optional(v.boolean()),
 });
 /** Restarts this node's etcd with an --initial-cluster that also lists the members that joined later. */

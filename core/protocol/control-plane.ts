@@ -1,6 +1,7 @@
 /** An agent's report on the programs that `kubectl` needs on its node. Contains no keys or credentials. */
 import * as v from 'valibot';
 import { wrongUsageFailure } from '../failure.ts';
+import { settingRejected } from './rejected-settings.ts';
 import { nonNegativeInt, absolutePath, sha256, isoTimeString } from './values.ts';
 
 export const controlPlanePath = {
@@ -129,6 +130,8 @@ export const controlPlaneReport = v.object({
   renamedTo: v.optional(v.string()),
   /** Set if the manifests, the certificates and etcd's data are all gone, as after `kubeadm reset`. */
   wasReset: v.optional(v.boolean()),
+  /** The open operation, if it has stalled here. The components that it keeps stopped are left out. */
+  stalledOperation: v.optional(v.string()),
   /** The server in the node's admin.conf. `why` is set if it doesn't answer. */
   endpoint: v.optional(v.object({ url: v.string(), why: v.optional(v.string()) })),
 });
@@ -142,6 +145,22 @@ export function isComponentHealthy({
   faults,
 }: Pick<Component, 'state'> & { readonly faults: readonly ComponentFault[] }): boolean {
   return state === 'working' && faults.length === 0;
+}
+
+const settingRejectedByKubernetes =
+  /unknown flag|invalid (?:argument|value)|is unknown|is not a valid|unrecognized|couldn't parse|failed to load TOML|config file/i;
+
+/** Whether the component exits while it reads its settings. Trying again can't help then. */
+export function rejectsSettings({ role, error = '' }: Pick<Component, 'role' | 'error'>): boolean {
+  return (role === 'etcd' ? settingRejected : settingRejectedByKubernetes).test(error);
+}
+
+/** Whether the component's own manifest or flags keep it from starting, whatever else is broken. */
+export function isMisconfigured(
+  component: Pick<Component, 'role' | 'error'> & { readonly faults: readonly ComponentFault[] },
+): boolean {
+  const inDefinition = ['manifest-missing', 'file-invalid', 'not-mounted'];
+  return rejectsSettings(component) || component.faults.some(({ kind }) => inDefinition.includes(kind));
 }
 
 /** Accepts a name, a role, or a name without `kube-`. @throws {Failure} `unknown-component`. */

@@ -205,10 +205,14 @@ export const nodeDetails = v.object({
       served: v.optional(v.boolean()),
       /** False if the operation has no step that stops etcd on this node. */
       stopsEtcd: v.optional(v.boolean()),
+      /** Set if the operation has stopped here, because a component did not come up. */
+      stalledBy: v.optional(failureRecord),
       /** Set while this node coordinates the operation, and so will finish it without help. */
       coordinates: v.optional(v.boolean()),
     }),
   ),
+  /** Set if a `readdress` had no API server, so kubeadm's ConfigMaps still have the old addresses. */
+  hasUnrecordedMoves: v.optional(v.boolean()),
   fencedBy: v.optional(v.string()),
   /** Why the agent keeps etcd from starting, if the reason isn't a fence. */
   keptStopped: v.optional(failureRecord),

@@ -3,7 +3,12 @@ import { deriveClusterFacts, type Inspection } from '../inspect/facts.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
 import { findDataOfNewCluster } from './older-cluster.ts';
-import { addressLostRule, memberListOutdatedRule, withAddressAdvice } from './rules/addresses.ts';
+import {
+  addressesUnrecordedRule,
+  addressLostRule,
+  memberListOutdatedRule,
+  withAddressAdvice,
+} from './rules/addresses.ts';
 import { backupProblemsRule, noRecentSnapshotRule } from './rules/backups.ts';
 import {
   apiServerEtcdCaRule,
@@ -115,6 +120,7 @@ const rules: readonly Rule[] = [
   corruptValuesRule,
   addressLostRule,
   memberListOutdatedRule,
+  addressesUnrecordedRule,
   peersUnreachableRule,
   quorumLostRule,
   salvageableRule,

@@ -1,6 +1,7 @@
 /** Proposes remedies for findings about members, quorum and operations. Pure. */
 import { stepRunsAnyCommand } from '../../core/advice.ts';
 import { Failure } from '../../core/failure.ts';
+import { isMisconfigured } from '../../core/protocol/control-plane.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
 import {
   deriveClusterFacts,
@@ -169,6 +170,13 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   const resume = { kind: 'resume', id: first.id } as const;
   const rollback = { kind: 'rollback', id: first.id } as const;
   if (open.some(({ undoing }) => undoing)) return [rollback];
+  // Resuming would fail in the same way until the component's files are corrected.
+  const isBlocked = nodesAt(where, inspection).some(
+    ({ chain }) =>
+      chain?.stalledOperation !== undefined &&
+      chain.components.some((each) => ['etcd', 'kube-apiserver'].includes(each.role) && isMisconfigured(each)),
+  );
+  if (isBlocked && !isOperationIdOfKind('config-set', first.id)) return [];
   // The operation is confirmed and still running, so `resume` only follows it.
   if (open.some(({ coordinates }) => coordinates === true)) return [resume];
   if (open.some(({ served }) => served === true)) return [resume];

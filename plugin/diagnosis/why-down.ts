@@ -6,6 +6,7 @@ import type { ClusterView } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { componentDisplayName } from '../inspect/control-plane.ts';
 import { deriveClusterFacts, type Inspection, type ReachableNode } from '../inspect/facts.ts';
+import { hasDamagedData } from '../plans/unusable-data.ts';
 import { hintFromLog, isConfigRejectedByEtcd } from './log-hints.ts';
 import { findBrokenEtcdDependency, describeComponentState, lacksDataMount } from './rules/chain/links.ts';
 import { stoppedMemberRepairAdvice, diagnoseStoppedMember, type StopCause, type StoppedMember } from './why-stopped.ts';
@@ -16,16 +17,6 @@ export interface DownMember extends StoppedMember {
   /** Whether `member start` alone may fix it. */
   readonly mayStart: boolean;
 }
-
-const damage = new Set([
-  'member-damaged',
-  'database-stale',
-  'not-a-database',
-  'snapshot-damaged',
-  'wal-damaged',
-  'wal-missing',
-  'log-behind-database',
-]);
 
 /** These faults may not be why etcd is down, so another start is worth a try. */
 const inconclusive = new Set<StopCause>(['stopped', 'silent', 'disk-full']);
@@ -93,7 +84,8 @@ function isStuck(node: string, view: ClusterView): boolean {
 function faultOfFiles({ state, data, details }: ReachableNode): StoppedMember | undefined {
   const { places, noRaft } = state ?? {};
   if (places?.hasMember === false) return { ailment: 'data-missing', text: `no data in ${places.dataDir}` };
-  if (noRaft !== undefined && damage.has(noRaft.reason)) return { ailment: 'data-damaged', text: noRaft.what };
+  if (state !== undefined && noRaft !== undefined && hasDamagedData(state))
+    return { ailment: 'data-damaged', text: noRaft.what };
   // An etcd that starts on a wiped disk exits before it gets any entry from a leader (term 2 or later). If it still
   // runs, it may be receiving the leader's database.
   const { own } = data ?? {};

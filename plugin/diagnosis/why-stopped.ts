@@ -48,7 +48,10 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
   const said = runs || lastError === undefined ? undefined : `etcd exits: "${lastError}"${often}`;
   if (fencedBy !== undefined) return { ailment: 'fenced', text: `it is fenced by ${fencedBy}` };
   if (openOperation !== undefined && openOperation.stopsEtcd !== false && !runs)
-    return { ailment: 'operation', text: `operation ${openOperation.id} keeps etcd stopped` };
+    return {
+      ailment: 'operation',
+      text: (openOperation.stalledBy && said) ?? `operation ${openOperation.id} keeps etcd stopped`,
+    };
   if (keptStopped !== undefined) return { ailment: 'data-missing', text: formatFailureSummary(keptStopped) };
   if (noEtcd !== undefined) {
     const ailment = noEtcd.reason === 'etcd-not-found' ? 'no-manifest' : 'unread';

@@ -7,6 +7,7 @@ import {
   type Component,
   type ComponentRole,
   type ControlPlaneReport,
+  isMisconfigured,
 } from '../../core/protocol/control-plane.ts';
 import { askAgent } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
@@ -43,11 +44,28 @@ export async function addControlPlaneReports(
 }
 
 /**
+ * The first broken links, and then the components whose own files are wrong. Those files are corrected even while
+ * something below is down, because the repairs of certificates, addresses and data read and edit them.
+ */
+export function rootCauseComponents(report: ControlPlaneReport, hasEtcd: boolean): Component[] {
+  const first = firstBrokenLinks(report, hasEtcd);
+  if (report.renamedTo !== undefined || first.some(({ role }) => role === 'runtime')) return first;
+  // An etcd that runs apart from the cluster must not get an API server.
+  const mayServeWrongData =
+    !hasEtcd &&
+    !report.components.some((each) => each.role === 'etcd' && each.state !== 'working' && each.state !== 'unknown');
+  const misconfigured = report.components.filter(
+    (each) => isMisconfigured(each) && each.role !== 'load-balancer' && (each.role === 'etcd' || !mayServeWrongData),
+  );
+  return [...new Set([...first, ...misconfigured])];
+}
+
+/**
  * The components that are broken although everything they depend on works. An etcd that is down for no reason in its
  * configuration is left to the rules about members.
  * @param hasEtcd whether the node's API server has an etcd that serves.
  */
-export function rootCauseComponents(
+export function firstBrokenLinks(
   { components, renamedTo, endpoint }: ControlPlaneReport,
   hasEtcd: boolean,
 ): Component[] {
@@ -62,7 +80,13 @@ export function rootCauseComponents(
   const [etcd] = broken('etcd');
   if (etcd !== undefined) {
     const isRejected = etcd.state === 'stopped' && etcd.error !== undefined;
-    return etcd.faults.length > 0 || etcd.earlier !== undefined || isRejected || isStarting(etcd) ? [etcd] : [];
+    return etcd.faults.length > 0 ||
+      isMisconfigured(etcd) ||
+      etcd.earlier !== undefined ||
+      isRejected ||
+      isStarting(etcd)
+      ? [etcd]
+      : [];
   }
   if (!hasEtcd) return [];
   const inFront = endpoint?.why === undefined ? [] : broken('load-balancer');

@@ -77,7 +77,9 @@ function effectsOfStep(step: Step): EffectKind[] {
     case 'start-component':
       return step.startsEtcdOn === undefined ? [] : ['start-on-own-data'];
     case 'put-back-files':
-      return step.component === 'etcd' ? ['correct-settings'] : [];
+      if (step.component !== 'etcd') return [];
+      // The kubelet starts etcd as soon as its manifest is back.
+      return step.startsEtcdOn === undefined ? ['correct-settings'] : ['correct-settings', 'start-on-own-data'];
     case 'draft-configuration':
       return ['correct-settings'];
     case 'replace-addresses':

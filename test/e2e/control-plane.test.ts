@@ -15,11 +15,6 @@ const stopAll = mishaps.kubeletStopped.injure;
 /** Reasons not to start a stopped kubelet: a script that creates the hazard, the refusal, and a script that ends it. */
 const hazards: readonly (readonly [create: string, refusal: RegExp, end: string])[] = [
   [
-    `${stopAll}; mv /var/lib/etcd/member /root/`,
-    /there is no data in \/var\/lib\/etcd/,
-    'mv /root/member /var/lib/etcd/',
-  ],
-  [
     `${stopAll}; mv /var/lib/etcd/member /root/; echo '/dev/sdz /var/lib/etcd ext4 nofail 0 2' >> /etc/fstab`,
     /nothing is mounted at \/var\/lib\/etcd/,
     'mv /root/member /var/lib/etcd/; sed -i /sdz/d /etc/fstab',

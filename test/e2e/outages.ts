@@ -41,7 +41,17 @@ export async function readAuthorities({ shell }: Nodes, ...others: readonly stri
 
 /** Replaces these certificates with expired ones, and reboots the machines. */
 export async function expireAndReboot(stage: Nodes, names: readonly string[], which: WhichCertificates): Promise<void> {
-  const { lab, shell } = stage;
+  await expireCertificates(stage, names, which);
+  await stage.lab.happens('power-cut', ...names);
+  await stage.lab.happens('boot', ...names);
+}
+
+export async function expireCertificates(
+  stage: Nodes,
+  names: readonly string[],
+  which: WhichCertificates,
+): Promise<void> {
+  const { shell } = stage;
   const authorities = await readAuthorities(stage);
   const files = `${pki}/*.crt ${pki}/etcd/*.crt /etc/kubernetes/*.conf /root/.kube/config ${kubeletPem}`;
   const expire = async (node: string) => {
@@ -51,8 +61,6 @@ export async function expireAndReboot(stage: Nodes, names: readonly string[], wh
     }
   };
   await Promise.all(names.map(expire));
-  await lab.happens('power-cut', ...names);
-  await lab.happens('boot', ...names);
 }
 
 /**

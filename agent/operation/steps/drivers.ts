@@ -34,13 +34,14 @@ import { replaceAddressesStep } from './replace-addresses.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import { safetySnapshotStep } from './safeguard.ts';
 import { moveOldMemberDataStep } from './set-aside.ts';
-import { waitForMembersStep } from './settle.ts';
+import { needsOwnMember, waitForMembersStep } from './settle.ts';
 import { stageCaCertificatesStep } from './stage-authorities.ts';
 import { startWorkloadsStep } from './start.ts';
 import { startComponentStep } from './start-component.ts';
 import type { StepDriverWithoutUndo, StepContext, StepDriver } from './step.ts';
 import { stopWorkloadsStep } from './stop.ts';
 import { updateClusterObjectsStep } from './update-records.ts';
+import { whileEtcdRuns } from './watch-exits.ts';
 import { etcdWriteTestStep } from './write.ts';
 
 const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWithoutUndo<Kind> } = {
@@ -57,14 +58,14 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   'own-data': fixOwnershipStep,
   'member-remove': memberRemoveStep,
   'member-add': memberAddStep,
-  'member-update': memberUpdateStep,
+  'member-update': whileEtcdRuns(memberUpdateStep),
   'replace-addresses': replaceAddressesStep,
   'move-records': updateConfigMapAddressesStep,
   'catch-up': waitForMemberCatchUpStep,
   'member-promote': memberPromoteStep,
   start: startWorkloadsStep,
   'list-members': applyFinalMemberListStep,
-  check: checkClusterStep,
+  check: whileEtcdRuns(checkClusterStep),
   compact: compactStep,
   defragment: defragmentStep,
   disarm: disarmAlarmsStep,
@@ -82,7 +83,7 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   'draft-configuration': writeDraftConfigStep,
   'put-back-files': revertFilesStep,
   'start-component': startComponentStep,
-  settle: waitForMembersStep,
+  settle: whileEtcdRuns<'settle'>(waitForMembersStep, needsOwnMember),
   'await-settings': waitForEtcdSettingsStep,
   'record-settings': saveFlagsToKubeadmConfigStep,
   'publish-control-plane': publishControlPlaneStep,

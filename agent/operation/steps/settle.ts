@@ -56,6 +56,16 @@ export const waitForMembersStep: StepDriver<'settle'> = {
   },
 };
 
+/** Whether the step can't succeed without this node's member. */
+export async function needsOwnMember(
+  { endpoints, quorum }: StepOfKind<'settle'>,
+  { findEtcd }: StepContext,
+): Promise<boolean> {
+  const { name } = await findEtcd();
+  const isSpare = quorum !== undefined && quorum.size < endpoints.length && !quorum.including.includes(name);
+  return !isSpare && endpoints.some((each) => each.name === name);
+}
+
 /**
  * Waits for a quorum, and briefly for the other members. Only members that don't serve may stay out: a member that
  * serves with another member list is a second cluster.

@@ -7,6 +7,7 @@ import { createEtcdFlagEditor } from '../../control/etcd-configuration.ts';
 import { isOwnMemberOut } from './settle.ts';
 import type { StepDriver } from './step.ts';
 import { waitForHttp } from './until-serves.ts';
+import { assertEtcdAcceptsSettings, unlessItKeepsExiting, watchedApiServer } from './watch-exits.ts';
 
 /**
  * Undo uses a short grace period: an API server without its etcd takes 30 s to shut down, and the new state is being
@@ -21,10 +22,17 @@ const graceSeconds = 2;
 export const startWorkloadsStep: StepDriver<'start'> = {
   apply: async (step, context) => {
     const { workloads, apiServer, servesAt } = step;
-    await Promise.all(workloads.map((each) => context.control(each).start({ ...context, edit: editOf(each, step) })));
+    await Promise.all(
+      workloads.map((each) => context.control(each).start({ ...context, edit: configurationEditOf(each, step) })),
+    );
+    const mayStayOut = step.unlessMemberIsOut === true;
+    if (!mayStayOut && workloads.some(({ component }) => component === 'etcd'))
+      await assertEtcdAcceptsSettings(context);
     if (servesAt !== undefined) await waitForHttp(servesAt, context);
-    if (step.unlessMemberIsOut === true && (await isOwnMemberOut(context))) return;
-    if (apiServer !== undefined) await waitForApiServerReady(apiServer, context);
+    if (apiServer === undefined || (mayStayOut && (await isOwnMemberOut(context)))) return;
+    await unlessItKeepsExiting(watchedApiServer(workloads, context), context, (watching) =>
+      waitForApiServerReady(apiServer, watching),
+    );
   },
 
   undo: async ({ workloads }, context) => {
@@ -33,7 +41,7 @@ export const startWorkloadsStep: StepDriver<'start'> = {
 };
 
 /** The edit to the workload's configuration: etcd's flags, or the API server's list of etcd servers. */
-function editOf(
+export function configurationEditOf(
   workload: Workload,
   { etcdFlags, etcdServers, copiesFirst }: Pick<StepOfKind<'start'>, 'etcdFlags' | 'etcdServers' | 'copiesFirst'>,
 ): ((text: string) => string) | undefined {

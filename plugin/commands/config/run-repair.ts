@@ -1,4 +1,5 @@
 import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
+import { allSteps } from '../../../core/operation/plan.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import {
   requireComponentByName,
@@ -11,7 +12,12 @@ import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts'
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { clusterOf } from '../../inspect/cluster.ts';
-import { fetchControlPlaneReport, rootCauseComponents, componentDisplayName } from '../../inspect/control-plane.ts';
+import {
+  fetchControlPlaneReport,
+  rootCauseComponents,
+  componentDisplayName,
+  firstBrokenLinks,
+} from '../../inspect/control-plane.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId, openOperationRefusals, renderPhaseTable } from '../../operation/planning.ts';
 import { describeFailureCauses, describeConfigChanges } from '../../plans/repair/explain.ts';
@@ -45,7 +51,7 @@ export async function runRepair(
   progress.end();
   const { own } = inspection;
   const [blocked] = openOperationRefusals(own);
-  if (blocked !== undefined) throw blocked;
+  if (blocked !== undefined && report.stalledOperation === undefined) throw blocked;
   const hasEtcd = own.noEtcd?.reason === 'etcd-external' || (own.status?.leader ?? '0') !== '0';
   const component = chooseComponent(report, { node, wanted, hasEtcd });
   if (component === undefined) {
@@ -55,7 +61,8 @@ export async function runRepair(
   }
   const { cluster } = reach;
   const made = { id: newOperationId('config-repair'), now: new Date(), by: defaultAccessFileOwner(), cluster };
-  const plan = planRepair({ ...made, ...inspection, report, component });
+  const isBlocked = !firstBrokenLinks(report, hasEtcd).includes(component);
+  const plan = planRepair({ ...made, ...inspection, report, component, isBlocked });
   const { earlier } = component;
   const lines = joinWithNewlines([
     `${earlier === undefined ? 'Start' : 'Put back the earlier files of'} ${componentDisplayName(component)} on ${node} in ${cluster.name}`,
@@ -67,7 +74,8 @@ export async function runRepair(
     '',
   ]);
   const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspection), context, format, flags, lines });
-  if (flags.dryRun !== true) await untilWorking(component, { reach, node, context });
+  const starts = allSteps(plan).some(({ does }) => does.kind === 'start-component');
+  if (flags.dryRun !== true && starts) await untilWorking(component, { reach, node, context });
   return exit;
 }
 

@@ -79,10 +79,11 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
   const ran: AttemptedRemedy[] = [];
   const timedOut = new Set<AttemptedRemedy>();
   const repairs = new Set<string>();
+  const attempts = new Map<AttemptedRemedy, string>();
   let hasSaved = false;
   for (let retries = 0; ;) {
     const last = withUnfinishedRepairs(await onceSettled(fixing, ran.length > 0), repairs);
-    const { remedy, refused } = await nextRemedy(last.findings, { ran, timedOut }, fixing);
+    const { remedy, refused } = await nextRemedy(last, { attempts, timedOut }, fixing);
     if (remedy === undefined || retries === mostRetries) {
       const left = await whatIsLeft(last, ran, fixing);
       // A planner may have refused only for a moment, for example while a component was restarting.
@@ -110,7 +111,10 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
     const begunMs = performance.now();
     const outcome = await runRemedy(remedy, last.inspection, fixing);
     if (outcome === undefined) retries += 1;
-    else ran.push(outcome);
+    else {
+      ran.push(outcome);
+      attempts.set(outcome, attemptOf(remedy, last.inspection));
+    }
     if (outcome?.failure !== undefined && performance.now() - begunMs > longWaitMs) timedOut.add(outcome);
   }
 }
@@ -181,30 +185,45 @@ async function oncePermitted({ inspectAndDiagnose, context: { signal } }: FixCon
   });
 }
 
+/** Identifies a remedy. `config repair` counts as two: it may restart a component, or put its files back. */
+function attemptOf(remedy: Remedy, { nodes }: Inspection): string {
+  const command = formatRemedyCommand(remedy);
+  if (remedy.kind !== 'config-repair') return command;
+  const { components = [] } = nodes.find(({ name }) => name === remedy.node)?.chain ?? {};
+  return components.some(({ name, earlier }) => name === remedy.component && earlier !== undefined)
+    ? `${command} (files)`
+    : command;
+}
+
 /** @returns the best remedy that its planner accepts, and why the better ones were refused. */
 async function nextRemedy(
-  findings: readonly Finding[],
-  { ran, timedOut }: { readonly ran: readonly AttemptedRemedy[]; readonly timedOut: ReadonlySet<AttemptedRemedy> },
+  { findings, inspection }: DiagnosisResult,
+  {
+    attempts,
+    timedOut,
+  }: { readonly attempts: ReadonlyMap<AttemptedRemedy, string>; readonly timedOut: ReadonlySet<AttemptedRemedy> },
   caller: RemedyCommandContext,
 ): Promise<{ readonly remedy?: Remedy; readonly refused: ReadonlyMap<string, string> }> {
+  const ran = [...attempts.keys()];
   // A remedy that failed gets another chance once a different one has changed something.
   const lastCure = ran.findLastIndex((each) => each.failure === undefined && !continuesOperation(each));
   const tried = new Set(
     ran
       .filter((each, at) => each.failure === undefined || timedOut.has(each) || at > lastCure)
-      .map(formatRemedyCommand),
+      .map((each) => attempts.get(each)),
   );
   const proposed = runnableRemedies(findings);
-  // Nothing else can run while an operation is open.
+  // While an operation is open, only a component that it waits for can be repaired.
+  const ofComponents = proposed.filter(({ kind }) => kind === 'config-repair');
   const ofOperation = proposed.filter(continuesOperation);
   const hasJustTimedOut = ran.slice(-1).some((each) => timedOut.has(each));
   const refused = new Map<string, string>();
-  for (const remedy of sortByDataLoss(ofOperation.length > 0 ? ofOperation : proposed)) {
-    if (tried.has(formatRemedyCommand(remedy)) || (hasJustTimedOut && remedy.kind === 'resume')) continue;
+  for (const remedy of sortByDataLoss(ofOperation.length > 0 ? [...ofComponents, ...ofOperation] : proposed)) {
+    if (tried.has(attemptOf(remedy, inspection)) || (hasJustTimedOut && remedy.kind === 'resume')) continue;
     const why = await dryRunRemedy(remedy, caller);
     if (why === undefined) return { remedy, refused };
     refused.set(formatRemedyCommand(remedy), why.message);
-    tried.add(formatRemedyCommand(remedy));
+    tried.add(attemptOf(remedy, inspection));
   }
   return { refused };
 }
@@ -243,7 +262,7 @@ async function runRemedy(
   };
   const grounds = { assumes: remedyAssumptions(remedy, inspection), recheck };
   const outcome = await catchFailure(runCommand(args, fixing, { terminal, grounds }));
-  if (!(outcome instanceof Failure)) return remedy;
+  if (!(outcome instanceof Failure)) return { ...remedy };
   if (context.signal.aborted || outcome.reason === 'not-confirmed' || outcome.exit === exitCode.interrupted)
     throw outcome;
   if (outcome.reason === 'cluster-changed' && outcome.exit === exitCode.refused && supportsDryRun(remedy)) {

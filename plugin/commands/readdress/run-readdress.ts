@@ -140,7 +140,10 @@ async function announce(
   }
 }
 
-function planLines(plan: Plan, { nodeMoves, changes, recovery, members, serving }: ReaddressInspection): string {
+function planLines(
+  plan: Plan,
+  { nodeMoves, changes, recovery, members, serving, unrecorded = [] }: ReaddressInspection,
+): string {
   const moves = nodeMoves.map(({ node, from, to }) => `${node} from ${from} to ${to}`);
   const restartsVoter = changes.some(({ node, restartsEtcd }) => restartsEtcd && serving.includes(node.name));
   const how =
@@ -154,7 +157,9 @@ function planLines(plan: Plan, { nodeMoves, changes, recovery, members, serving 
     return paths.length === 0 ? [] : [`  ${node.name}: ${paths.join(', ')}`];
   });
   return [
-    moves.length === 0 ? "Update etcd's member list to the configured addresses" : `Move ${moves.join(', ')}`,
+    moves.length === 0
+      ? `Update ${unrecorded.length > 0 ? "kubeadm's ConfigMaps" : "etcd's member list"} to the configured addresses`
+      : `Move ${moves.join(', ')}`,
     `  ${how}`,
     ...(recovery === undefined ? [] : recoveryLossWarnings(recovery)).map((line) => `  ${line}`),
     ...(recovery?.raise.why === undefined ? [] : [`  writes may be lost; ${recovery.raise.why}`]),

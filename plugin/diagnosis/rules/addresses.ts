@@ -65,6 +65,20 @@ export const memberListOutdatedRule: Rule = (inspection) => {
   };
 };
 
+/** The nodes were moved while etcd had no usable data, so the restored objects still have the old addresses. */
+export const addressesUnrecordedRule: Rule = (inspection) => {
+  if (!reachableNodes(inspection).some(({ details }) => details.hasUnrecordedMoves)) return [];
+  return {
+    severity: 'warning',
+    rule: 'addresses-unrecorded',
+    what: "kubeadm's ConfigMaps and kube-proxy may still use the nodes' old addresses",
+    where: [],
+    evidence: ['no API server was running when the nodes were moved'],
+    commands: [{ args: ['readdress'] }],
+    remedies: [{ kind: 'readdress' }],
+  };
+};
+
 const consequences = [
   'quorum-lost',
   'quorum-unseen',

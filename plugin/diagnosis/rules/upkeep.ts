@@ -1,6 +1,6 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeNodeRecords } from '../../../core/access/register.ts';
-import { Failure } from '../../../core/failure.ts';
+import { Failure, formatFailureSummary } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { reachableNodes, deriveClusterFacts } from '../../inspect/facts.ts';
@@ -116,8 +116,16 @@ export const unfinishedOperationRule: Rule = (inspection) => {
       rule: 'operation-open',
       what: `operation ${first.id} is not finished: ${first.title}`,
       where: on.map(({ name }) => name),
-      evidence: [`started by ${first.by}${on.some(({ undoing }) => undoing) ? '; it is being rolled back' : ''}`],
-      commands: resumeOrRollbackAdvice({ ...first, undoing: on.some(({ undoing }) => undoing) }),
+      evidence: [
+        `started by ${first.by}${on.some(({ undoing }) => undoing) ? '; it is being rolled back' : ''}`,
+        ...on.flatMap(({ name, stalledBy }) =>
+          stalledBy ? `it stopped on ${name}: ${formatFailureSummary(stalledBy)}` : [],
+        ),
+      ],
+      commands: [
+        ...on.flatMap(({ stalledBy }) => (stalledBy?.reason === 'settings-rejected' ? (stalledBy.next ?? []) : [])),
+        ...resumeOrRollbackAdvice({ ...first, undoing: on.some(({ undoing }) => undoing) }),
+      ],
     };
   });
 };

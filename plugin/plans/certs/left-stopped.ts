@@ -36,14 +36,20 @@ export function findLeftStopped(
     // The user has chosen this side over the others, and no unseen member can be harmed.
     if (hazard.kind === 'unfit-data' && second?.isChosen === true && facts.unreached.size === 0) return [];
     // The kubelet starts it anyway.
-    if (lacksData(hazard) && !isSeparate && isRestartedByKubelet(nodeState)) return [];
+    if (lacksData(hazard) && !isSeparate && isRestartedByKubelet(nodeState) && !hasExpiredKubelet(renewed)) return [];
     if (etcd?.host === 'static-pod' && !isRestartedByKubelet(nodeState)) assertKubeletMayStart(renewed, hazard);
     const note = isSeparate ? rejoinNote(node) : hazardNote(node, hazard);
-    return { node, isForGood: unsafe.includes(node), note };
+    return { node, isForGood: unsafe.includes(node) || (lacksData(hazard) && hasExpiredKubelet(renewed)), note };
   });
 }
 
 const separate: StartHazard = { kind: 'unfit-data', why: 'the data there would serve a separate cluster' };
+
+/** Such a kubelet runs for a moment between its restarts, but starts no pod. */
+function hasExpiredKubelet({ node: { details } }: NodeRenewal): boolean {
+  const { facts } = details.controlPlane?.find(({ role }) => role === 'kubelet-client') ?? {};
+  return facts !== undefined && facts.notAfter < details.answeredAt;
+}
 
 function lacksData({ kind }: StartHazard): boolean {
   return kind === 'no-data' || kind === 'unmounted';

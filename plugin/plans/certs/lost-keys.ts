@@ -74,10 +74,11 @@ export function withCopiedKeys(node: ReachableNode, inspection: Inspection, all:
     const theirs = allCertificates(from.details).find(({ file }) => file === pair?.source.certFile);
     return pair && theirs ? { ...theirs, role: report.role, file: pair.certFile, keyFile: pair.keyFile } : report;
   };
-  const { certificates, controlPlane = [] } = node.details;
+  const details: NodeDetails = node.details;
+  const { certificates, controlPlane = [] } = details;
   return {
     ...node,
-    details: { ...node.details, certificates: certificates.map(copied), controlPlane: controlPlane.map(copied) },
+    details: { ...details, certificates: certificates.map(copied), controlPlane: controlPlane.map(copied) },
   };
 }
 

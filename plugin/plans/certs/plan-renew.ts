@@ -41,14 +41,16 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const { id, now, by, inspection, all } = facts;
   const seen = deriveClusterFacts(inspection);
   const takesPart = participatingNodes(inspection);
-  const nodes = planNodeRenewals(facts, seen);
-  const names = nodes.map(({ node }) => node.name);
+  const chosen = planNodeRenewals(facts, seen);
+  const names = chosen.map(({ node }) => node.name);
   const rolling = seen.quorum === 'kept';
-  if (rolling) assertSafeToRestart(nodes, facts);
-  if (rolling) assertFaultTolerance(nodes, seen);
+  if (rolling) assertSafeToRestart(chosen, facts);
+  if (rolling) assertFaultTolerance(chosen, seen);
   const second = rolling ? undefined : findSecondCluster(facts);
-  const leftStopped = rolling ? [] : findLeftStopped(nodes, facts, second);
+  const leftStopped = rolling ? [] : findLeftStopped(chosen, facts, second);
   const leftOf = ({ node }: NodeRenewal) => leftStopped.find((each) => each.node === node.name);
+  // An etcd that is unsafe to start must be stopped, whatever else is wrong with it.
+  const nodes = chosen.map((each) => (leftOf(each) === undefined ? each : { ...each, alsoNeeds: undefined }));
   const started = nodes.filter((each) => leftOf(each) === undefined);
   const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
   const restart = { started, keptDown, needed: second?.needed ?? votersNeeded(facts, seen) };
@@ -79,10 +81,18 @@ export function planRenew(facts: RenewPlanInput): Plan {
         mutatingPhaseOptions,
       ),
       ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen, restart)),
-      ...(rolling || willServe(restart) ? publish(started, rolling) : []),
+      ...(rolling || willServe(restart) ? publish(started.filter(mayServe), rolling) : []),
     ].filter(({ steps }) => steps.length > 0),
     aftermath: [
       ...leftStopped.map(({ note }) => note),
+      ...nodes.flatMap(({ node, alsoNeeds }) =>
+        alsoNeeds === undefined
+          ? []
+          : {
+              what: `etcd on ${node.name} cannot start until its ${alsoNeeds} is repaired too`,
+              next: 'kubectl etcd doctor --fix',
+            },
+      ),
       ...renewalFollowUps(facts, nodes),
       ...nodes
         .filter((each) => !hasEtcd(each) && each.pairs.length === 0 && each.node.details.certificates.length > 0)
@@ -91,6 +101,10 @@ export function planRenew(facts: RenewPlanInput): Plan {
         })),
     ],
   };
+}
+
+function mayServe({ alsoNeeds }: NodeRenewal): boolean {
+  return alsoNeeds === undefined;
 }
 
 function hasEtcd({ node }: NodeRenewal): boolean {
@@ -152,7 +166,7 @@ interface Restart {
 function willServe({ started, needed }: Restart): boolean {
   const hasUsableData = ({ nodeState: { noRaft } }: NodeRenewal) =>
     noRaft === undefined || noRaft.reason === 'data-in-use';
-  return started.filter(hasEtcd).filter(hasUsableData).length >= needed;
+  return started.filter(hasEtcd).filter(mayServe).filter(hasUsableData).length >= needed;
 }
 
 function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {
@@ -210,7 +224,7 @@ function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeR
         ...before,
         ...stopAndReplaceCertsSteps(id, renewed),
         ...workloadStartSteps(id, renewed, isEtcd),
-        ...(hasEtcd(renewed)
+        ...(hasEtcd(renewed) && mayServe(renewed)
           ? [{ kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) }]
           : []),
         ...workloadStartSteps(id, renewed, isApiServer, 'wait'),
@@ -239,14 +253,16 @@ function allAtOnce(
   return [
     createPhase(
       'exchange',
-      `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates`,
+      nodes.some(mayServe)
+        ? `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates`
+        : 'replace the certificates',
       onEach(nodes, (renewed) => stopAndReplaceCertsSteps(id, renewed, keptDown.includes(renewed))),
       mutatingPhaseOptions,
     ),
     createPhase(
       'start-etcd',
       started.length === nodes.length ? 'etcd, on all of them' : 'etcd, except where that is not safe',
-      each((renewed) => workloadStartSteps(id, renewed, isEtcd)),
+      each((renewed) => workloadStartSteps(id, renewed, isEtcd, 'wait unless its member is out')),
       mutatingPhaseOptions,
     ),
     ...(serves
@@ -277,7 +293,8 @@ function allAtOnce(
 }
 
 /** The members that serve now, plus those already renewed at this point of the plan. */
-function endpointsOf(done: readonly NodeRenewal[], { members }: ClusterFacts): StepOfKind<'settle'>['endpoints'] {
+function endpointsOf(renewed: readonly NodeRenewal[], { members }: ClusterFacts): StepOfKind<'settle'>['endpoints'] {
+  const done = renewed.filter(mayServe);
   const listed = members
     .filter(
       ({ learner, node, status }) => !learner && (status !== undefined || done.some((each) => each.node.name === node)),

@@ -1,4 +1,5 @@
 /** The steps that renew one node. Pure. */
+import { omitUndefined } from '../../../core/defined.ts';
 import type { Step } from '../../../core/operation/plan.ts';
 import { isHeldPod, type Workload } from '../../../core/operation/workload.ts';
 import { isApiServer, isEtcd, withOperationStashPath } from '../../operation/planning.ts';
@@ -60,14 +61,18 @@ export function workloadStartSteps(
   const workloads = restartedWorkloads(id, renewed).filter(which);
   if (workloads.length === 0) return [];
   const { apiServer, etcd } = renewed.nodeState;
-  if (wait === undefined || apiServer === undefined) return [{ kind: 'start', workloads }];
+  if (wait === undefined || renewed.alsoNeeds !== undefined) return [{ kind: 'start', workloads }];
+  const awaited = omitUndefined({ apiServer: workloads.some(isApiServer) ? apiServer : undefined });
   const mayBeOut = wait !== 'wait' && etcd !== undefined;
-  return [{ kind: 'start', workloads, apiServer, ...(mayBeOut ? { unlessMemberIsOut: true } : {}) }];
+  return [{ kind: 'start', workloads, ...awaited, ...(mayBeOut ? { unlessMemberIsOut: true } : {}) }];
 }
 
 /** The workloads to restart. The controller-manager and scheduler read their kubeconfigs only at startup. */
-function restartedWorkloads(id: string, { nodeState, controlPlane }: NodeRenewal): Workload[] {
+function restartedWorkloads(id: string, { nodeState, controlPlane, alsoNeeds }: NodeRenewal): Workload[] {
+  // Nothing can start at the old address, and `readdress` restarts all of them.
+  if (alsoNeeds === 'address') return [];
   return nodeState.workloads
+    .filter((each) => alsoNeeds === undefined || !isEtcd(each))
     .filter((each) => controlPlane !== undefined || !isController(each) || isHeldPod(each))
     .map((each) => withOperationStashPath(id, each));
 }

@@ -9,6 +9,7 @@ import { reachableNodes, type ClusterFacts, type Inspection, type ReachableNode 
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { forceNewClusterRefusals } from '../../operation/planning.ts';
 import { kubeletDownReasons } from '../../safety/start-guard.ts';
+import { hasDamagedData } from '../unusable-data.ts';
 import type { ExtendedCaCertificate } from './extended-authorities.ts';
 import { apiServerNodes, findIssuingEtcdNode } from './external-etcd.ts';
 import { keyCopyFor, withCopiedKeys } from './lost-keys.ts';
@@ -32,6 +33,8 @@ export interface NodeRenewal extends KeyPairsToRenew {
   readonly authorities: StepOfKind<'stage-authorities'>['authorities'];
   /** Set if the node has lost shared keys, and gets them from another node. */
   readonly keyCopy: StepOfKind<'fetch-authority'> | undefined;
+  /** Set if etcd needs this repair too before it can serve. The renewal then neither restarts it nor waits for it. */
+  readonly alsoNeeds: 'address' | 'data' | undefined;
   /** Set for `--all`. */
   readonly controlPlane: ControlPlaneRenewalFiles | undefined;
 }
@@ -111,7 +114,9 @@ function renewedNode(
     ? { pairs: [], exchanged: [] }
     : keyPairsToRenew(withCopiedKeys(node, inspection, all === true), inspection);
   const keyCopy = keyCopyFor(node, inspection, all === true);
-  return { node, nodeState, keyCopy, authorities, controlPlane, ...pairs };
+  const alsoNeeds =
+    details.lostAddresses?.isListenedOn === true ? 'address' : hasDamagedData(nodeState) ? 'data' : undefined;
+  return { node, nodeState, keyCopy, alsoNeeds, authorities, controlPlane, ...pairs };
 }
 
 /**
@@ -141,11 +146,11 @@ function assertRestartable(
 export function assertFaultTolerance(nodes: readonly NodeRenewal[], { voters, needed, members }: ClusterFacts): void {
   if (voters < 3) return;
   let alive = members.filter(({ learner, status }) => !learner && status !== undefined).length;
-  for (const { node } of nodes) {
+  for (const { node, alsoNeeds } of nodes) {
     const member = members.find((each) => each.node === node.name);
     // A member that is down counts as alive once renewed, because the plan waits for it before stopping the next
     // member.
-    if (member === undefined || member.learner) continue;
+    if (member === undefined || member.learner || alsoNeeds !== undefined) continue;
     if (member.status === undefined) alive += 1;
     else if (alive - 1 < needed)
       throw refusalFailure({

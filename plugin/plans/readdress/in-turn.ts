@@ -16,6 +16,7 @@ import {
   mutatingPhaseOptions,
 } from '../../operation/planning.ts';
 import { workloadsWithStashPaths } from '../restore/ready-node.ts';
+import { hasUnusableData } from '../unusable-data.ts';
 import { isSameUrls, wantedPeerUrls } from './moves.ts';
 import {
   nonEtcdWorkloads,
@@ -28,7 +29,7 @@ export interface RollingReaddressInput {
   readonly id: string;
   readonly changes: readonly NodeReaddressPlan[];
   readonly members: readonly MemberIdentity[];
-  /** The nodes whose members serve now. Empty only if the cluster has a single member. */
+  /** The nodes whose members serve now. Empty only if the cluster has a single member, or no usable data. */
   readonly serving: readonly string[];
 }
 
@@ -52,10 +53,19 @@ export function rollingReaddressPhases(facts: RollingReaddressInput): Phase[] {
     const replace = addressReplacementSteps(id, change);
     const etcd = change.restartsEtcd ? workloadsWithStashPaths(id, nodeState).filter(isEtcd) : [];
     const controlPlane = replace.length > 0 ? nonEtcdWorkloads(id, change) : [];
+    // Such a member won't serve at any address, and one without data would found a new cluster. Its own repair starts it.
+    const staysStopped = hasUnusableData(nodeState);
     const stop = (workloads: Workload[]): Step[] =>
       workloads.length === 0
         ? []
-        : [{ kind: 'stop', workloads, graceSeconds: stopGracePeriodSeconds, startsAgain: true }];
+        : [
+            {
+              kind: 'stop',
+              workloads,
+              graceSeconds: stopGracePeriodSeconds,
+              startsAgain: !(staysStopped && workloads.some(isEtcd)),
+            },
+          ];
     const on = (node: string, steps: readonly Step[]) => steps.map((does) => ({ node, does }));
     const through = others[0]?.node.name ?? name;
     const update = createPhase(
@@ -75,24 +85,26 @@ export function rollingReaddressPhases(facts: RollingReaddressInput): Phase[] {
     ];
     const hasQuorum = serving.size > 0;
     done.add(whole);
-    // A member with damaged data won't serve at any address. It is rejoined afterwards, so nothing waits for it.
-    const isDamaged = !serving.has(name) && nodeState.noRaft !== undefined && nodeState.noRaft.reason !== 'data-in-use';
-    const settles = !isDamaged && (etcd.length > 0 || update.steps.length > 0);
+    const mayServe =
+      serving.has(name) || (!staysStopped && (nodeState.noRaft?.reason ?? 'data-in-use') === 'data-in-use');
+    const settles = mayServe && (etcd.length > 0 || update.steps.length > 0);
     if (settles) serving.add(name);
     const canEdit = etcd.some((each) => each.by === 'process' || hasEditableEtcdFlags(each));
     const flags = canEdit ? { etcdFlags: { 'initial-cluster': formatInitialClusterFlag(all) } } : {};
     const move = createPhase(
       `move-${name}`,
-      etcd.length > 0 ? 'stop, replace the addresses, start etcd' : 'stop the control plane, replace the addresses',
+      etcd.length > 0
+        ? `stop, replace the addresses${staysStopped ? '' : ', start etcd'}`
+        : 'stop the control plane, replace the addresses',
       on(name, [
         ...stop(controlPlane),
         ...stop(etcd),
         ...replace,
-        ...(etcd.length > 0 ? [{ kind: 'start', workloads: etcd, ...flags } satisfies Step] : []),
+        ...(etcd.length > 0 && !staysStopped ? [{ kind: 'start', workloads: etcd, ...flags } satisfies Step] : []),
       ]),
       mutatingPhaseOptions,
     );
-    const apiServer = isDamaged ? undefined : nodeState.apiServer;
+    const apiServer = mayServe ? nodeState.apiServer : undefined;
     const ready = omitUndefined({
       apiServer: apiServer && { ...apiServer, url: applyAddressMappings(apiServer.url, change.moves) },
     });
@@ -103,7 +115,9 @@ export function rollingReaddressPhases(facts: RollingReaddressInput): Phase[] {
         ...(settles
           ? [{ kind: 'settle', endpoints: [{ name: change.etcd.name, url: urlOf(whole) }] } satisfies Step]
           : []),
-        ...(controlPlane.length > 0 ? [{ kind: 'start', workloads: controlPlane, ...ready } satisfies Step] : []),
+        ...(controlPlane.length > 0 && (hasQuorum || !staysStopped)
+          ? [{ kind: 'start', workloads: controlPlane, ...ready } satisfies Step]
+          : []),
       ]),
       mutatingPhaseOptions,
     );

@@ -8,6 +8,7 @@ import { Failure, refusalFailure } from '../../../core/failure.ts';
 import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
 import type { MemberIdentity } from '../../../core/operation/identity.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { unrecordedMoves } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails, type NodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
@@ -28,6 +29,8 @@ import { safetySnapshots, type KnownSnapshot } from '../recover/newer-snapshot.t
 import { checkRecoverable } from '../recover/refusals.ts';
 import { inspectUntilDataReadable } from '../recover/unread.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
+import { hasUnusableData } from '../unusable-data.ts';
+import { completedReaddressPlans } from './earlier-moves.ts';
 import { findMemberOfNode, memberUpdateSteps } from './in-turn.ts';
 import { resolveAddressChange, type NodeAddressChange } from './moves.ts';
 import { planNodeReaddress } from './node-change.ts';
@@ -75,10 +78,14 @@ export async function inspectAddressChanges(
   }
   const serving = nodes.filter(({ details }) => details.member?.status.readMs !== undefined).map(({ node }) => node);
   // A damaged member may have a list too, but it can't be started to change that list.
-  const startable = nodes.map(({ node }) => node).filter(({ nodeState }) => nodeState.noRaft === undefined);
+  const startable = nodes
+    .map(({ node }) => node)
+    .filter(({ nodeState }) => nodeState.noRaft === undefined && !hasUnusableData(nodeState));
   const lists = (serving.length > 0 ? serving : startable).map(({ nodeState }) => nodeState.members ?? []);
   const members: MemberIdentity[] = lists.toSorted((one, other) => other.length - one.length)[0] ?? [];
-  const needsRecovery = serving.length === 0 && (members.length !== 1 || reach.nodes.length > 1);
+  // Without any usable data, only the files are changed. A salvage or a restore then starts etcd at the new addresses.
+  const hasData = !nodes.every(({ node }) => hasUnusableData(node.nodeState));
+  const needsRecovery = hasData && serving.length === 0 && (members.length !== 1 || reach.nodes.length > 1);
   for (const [node, failure] of unreached)
     if (given.has(node) || (serving.length === 0 && !dead.includes(node))) reasons.push(notReached(node, failure));
   for (const node of given.keys())
@@ -120,7 +127,8 @@ export async function inspectAddressChanges(
     return planNodeReaddress({ ...each, gone, moves: moves.map(({ from, to }) => ({ from, to })) });
   });
   const changing = changes.filter((each) => each.restartsEtcd || memberUpdateSteps(each, members).length > 0);
-  if (changing.length === 0) return undefined;
+  const unrecorded = unrecordedMoves(await completedReaddressPlans(answering, signal));
+  if (changing.length === 0 && (unrecorded.length === 0 || serving.length === 0)) return undefined;
   for (const { node, etcd, apiServer } of nodeStates)
     if (etcd === undefined && apiServer !== undefined) reasons.push(withoutMember(node));
 
@@ -143,6 +151,7 @@ export async function inspectAddressChanges(
   for (const { node, restartsEtcd } of changing)
     if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
   for (const change of needsRecovery ? [] : changing) {
+    if (change.restartsEtcd && hasUnusableData(change.node.nodeState)) continue;
     const why = findStartHazards([change.node.nodeState], seen).get(change.node.name)?.why;
     if (why !== undefined || findMemberOfNode(change, members) === undefined)
       reasons.push(noMember(change.node.name, why));
@@ -165,6 +174,7 @@ export async function inspectAddressChanges(
     changes,
     members,
     nodeMoves,
+    unrecorded,
     recovery,
     moves: shared.map(({ from, to }) => ({ from, to })),
     serving: serving.map(({ name }) => name),

@@ -7,6 +7,7 @@ import { createPhase, mutatingPhaseOptions, type PhaseSteps } from '../../operat
 import { planRecover, type RecoverPlanInput } from '../recover/plan-recover.ts';
 import type { RecoveryInput } from '../recover/refusals.ts';
 import type { RestorableNode } from '../restore/ready-node.ts';
+import { hasUnusableData } from '../unusable-data.ts';
 import { rollingReaddressPhases, type RollingReaddressInput } from './in-turn.ts';
 import { addressReplacementSteps, type NodeReaddressPlan } from './node-change.ts';
 import { addressReplacementSedScript } from './worker-moves.ts';
@@ -14,6 +15,8 @@ import { addressReplacementSedScript } from './worker-moves.ts';
 export interface ReaddressPlanInput extends RollingReaddressInput, Pick<RecoverPlanInput, 'now' | 'by' | 'cluster'> {
   /** The moves that apply to the whole cluster. */
   readonly moves: AddressMappings;
+  /** Earlier moves that kubeadm's ConfigMaps still lack. */
+  readonly unrecorded?: AddressMappings;
   /** Set if there is no quorum that could update the member list. */
   readonly recovery: RecoveryInput | undefined;
   /** Nodes whose agents don't answer. */
@@ -26,6 +29,14 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
   const each = (stepsOf: (change: NodeReaddressPlan) => Step[]) =>
     changes.flatMap((change) => stepsOf(change).map((does) => ({ node: change.node.name, does })));
   const final = { ...mutatingPhaseOptions, servesNewData: true };
+  const { moves, unrecorded = [] } = facts;
+  const toRecord = [...unrecorded.map(({ from, to }) => ({ from, to: applyAddressMappings(to, moves) })), ...moves];
+  const stopped = recovery === undefined ? changes.filter(({ node }) => hasUnusableData(node.nodeState)) : [];
+  const records = moveRecords(
+    changes.filter((change) => !stopped.includes(change)),
+    toRecord,
+  );
+  const isUnrecorded = records.length === 0 && moveRecords(stopped, toRecord).length > 0;
   const phases = [
     createPhase(
       'prepare',
@@ -33,7 +44,7 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
       each(({ pairs }) => (pairs.length === 0 ? [] : [{ kind: 'issue-certificates', pairs: [...pairs] }])),
     ),
     ...(recovered?.phases ?? rollingReaddressPhases(facts)),
-    createPhase('move-records', "kubeadm's ConfigMaps and kube-proxy", moveRecords(facts), final),
+    createPhase('move-records', "kubeadm's ConfigMaps and kube-proxy", records, final),
   ];
   return {
     format: 1,
@@ -47,8 +58,24 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
     nodes: [...new Set([...changes.map(({ node }) => node.name), ...(recovered?.nodes ?? [])])].sort(),
     ...omitUndefined({ leftOut: recovered?.leftOut }),
     ...(recovery === undefined && facts.serving.length === 0 ? { beganWithoutQuorum: true } : {}),
+    ...(isUnrecorded ? { unrecordedMoves: toRecord } : {}),
     phases: phases.filter(({ steps }) => steps.length > 0),
-    aftermath: [...(recovered?.aftermath ?? []), ...aftermathOf(facts)],
+    aftermath: [
+      ...stopped.map(({ node }) => ({
+        what: `etcd on ${node.name} stays stopped until its data is repaired`,
+        next: 'kubectl etcd doctor --fix',
+      })),
+      ...(isUnrecorded
+        ? [
+            {
+              what: "once an API server works, update kubeadm's ConfigMaps and the workers",
+              next: 'kubectl etcd readdress',
+            },
+          ]
+        : []),
+      ...(recovered?.aftermath ?? []),
+      ...aftermathOf(facts),
+    ],
   };
 }
 
@@ -95,7 +122,7 @@ function byRecovery(facts: ReaddressPlanInput, recovery: RecoveryInput): Plan {
   return { ...plan, phases };
 }
 
-function moveRecords({ changes, moves }: ReaddressPlanInput): PhaseSteps {
+function moveRecords(changes: readonly NodeReaddressPlan[], moves: AddressMappings): PhaseSteps {
   const serving = changes.filter(({ node }) => node.nodeState.apiServer !== undefined);
   const change = serving.find(({ restartsEtcd }) => restartsEtcd) ?? serving[0];
   const place = change?.node.nodeState.apiServer;

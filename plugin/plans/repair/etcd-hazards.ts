@@ -1,21 +1,51 @@
 /** The harm that a repair could do by starting or restarting etcd. Pure. */
 import { mayHaveUnmountedData } from '../../../core/cluster-view/hazards.ts';
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { formatFailureSummary, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import type { Component, ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import type { Component, ControlPlaneReport, ComponentFault } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { findStartHazards } from '../../safety/start-guard.ts';
 import type { StartPlanInput } from '../member/plan-start.ts';
+import { hasUnusableData } from '../unusable-data.ts';
 import { faultText } from './explain.ts';
 
 /** `own` is the node's state with the manifest that etcd would start from. */
 export interface RepairPlanInput extends StartPlanInput {
   readonly report: ControlPlaneReport;
   readonly component: Component;
+  /** Set if something below the component is down, so that only its files can be corrected now. */
+  readonly isBlocked?: boolean;
 }
 
-/** etcd, if the repair may start it. A kubelet or runtime starts every static pod. */
-export function etcdToStart({ report, component }: RepairPlanInput): Component | undefined {
+/** etcd, if the repair may start it. */
+export function etcdToStart(facts: RepairPlanInput): Component | undefined {
+  return etcdToHold(facts) === undefined ? affectedEtcd(facts) : undefined;
+}
+
+/**
+ * etcd's pod, if the repair must keep it stopped because its data is unusable. Refusing would be a dead end: the repairs
+ * for data need a working kubelet and manifest.
+ */
+export function etcdToHold(facts: RepairPlanInput): Extract<Workload, { by: 'static-pod' }> | undefined {
+  const { own, component, nodeStates, unreached } = facts;
+  const etcd = affectedEtcd(facts);
+  const pod = own.workloads.find((each) => each.component === 'etcd');
+  if (etcd === undefined || pod?.by !== 'static-pod' || own.openOperation !== undefined) return undefined;
+  if (!hasUnusableData(own) || harmlessDamage.has(own.noRaft?.reason ?? '')) return undefined;
+  const hasFault = (wanted: ComponentFault['kind']) => etcd.faults.some(({ kind }) => kind === wanted);
+  // A running etcd may have the last copy of deleted files.
+  const mayHaveData = etcd.state === 'working' || mayHaveUnmountedData(own.data) || hasFault('data-not-mounted');
+  const canStop =
+    component.role !== 'runtime' && !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
+  // A rejoin writes a new manifest.
+  const canRejoin = hasFault('manifest-missing') && hasQuorumNow(nodeStates, unreached);
+  return canStop && !mayHaveData && !canRejoin ? pod : undefined;
+}
+
+/** A kubelet or runtime starts every static pod. */
+function affectedEtcd({ report, component }: RepairPlanInput): Component | undefined {
   if (component.role === 'etcd') return component;
   if (component.role !== 'runtime' && component.role !== 'kubelet') return undefined;
   return report.components.find(

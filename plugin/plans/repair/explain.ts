@@ -63,7 +63,7 @@ export function describeConfigChanges({ workedAt, movedTo, changes }: LastWorkin
 export const revertBlockerTexts: Readonly<Record<RevertBlocker, string>> = {
   version: 'the version has changed, and the older one may not read what the newer one wrote',
   encryption: 'the encryption configuration has changed, and Secrets written since could become unreadable',
-  credentials: 'a key, certificate or CA has changed, and the old one may no longer be trusted',
+  credentials: 'a key, certificate, CA or token was changed or removed, and the old one may no longer be trusted',
   members: "the settings for etcd's members have changed, and the old ones could split the cluster",
   'data-directory': 'the place of the data has changed, and the old place may hold outdated data',
   unproven: 'nothing shows that the copy is the version that ran last',

@@ -4,7 +4,12 @@ import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeAssumption, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
-import type { Component, ComponentFault, FileChange } from '../../../core/protocol/control-plane.ts';
+import {
+  type Component,
+  type ComponentFault,
+  type FileChange,
+  rejectsSettings,
+} from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { isStarting, componentDisplayName } from '../../inspect/control-plane.ts';
 import {
@@ -14,8 +19,11 @@ import {
   createPhase,
   sameMemberAssumptions,
   mutatingPhaseOptions,
+  stopGracePeriodSeconds,
+  withOperationStashPath,
 } from '../../operation/planning.ts';
-import { type RepairPlanInput, etcdHazardRefusals, etcdToStart } from './etcd-hazards.ts';
+import { hasDamagedData } from '../unusable-data.ts';
+import { type RepairPlanInput, etcdHazardRefusals, etcdToStart, etcdToHold } from './etcd-hazards.ts';
 import { revertBlockerTexts, faultText } from './explain.ts';
 
 /** Faults that remain when a component's earlier files are put back. */
@@ -23,7 +31,7 @@ const outsideItsFiles = new Set<ComponentFault['kind']>(['masked', 'second-manif
 
 /** Why only a person can repair this component. Undefined if a repair is worth trying. */
 export function whyNotRepairable(component: Component): string | undefined {
-  const { state, faults, earlier, error } = component;
+  const { state, faults, earlier } = component;
   if (isStarting(component)) return 'it is still starting';
   if (earlier !== undefined && earlier.barriers.length > 0)
     return earlier.barriers.map((each) => revertBlockerTexts[each]).join('; ');
@@ -33,9 +41,7 @@ export function whyNotRepairable(component: Component): string | undefined {
     return predatesEdit(component) ? 'it has not been restarted since its files changed' : undefined;
   // It may only be overloaded, and a restart would make that worse.
   if (state === 'unready') return 'it is running, and no change to its files is known';
-  return error !== undefined && rejectsSettings.test(error)
-    ? 'it rejects its configuration, and no earlier version is known'
-    : undefined;
+  return rejectsSettings(component) ? 'it rejects its configuration, and no earlier version is known' : undefined;
 }
 
 /** Whether the running process is older than every edit, and so says nothing about them. A unit's start time may be a second early. */
@@ -44,24 +50,36 @@ function predatesEdit({ state, faults, earlier, startedAt = '' }: Component): bo
   return state === 'unready' && faults.length === 0 && earlier?.changes.every(isLater) === true;
 }
 
-const rejectsSettings =
-  /unknown flag|invalid (?:argument|value)|is unknown|unrecognized|couldn't parse|failed to load TOML|config file/i;
-
 /** @throws {Failure} exit code 5, with every reason. */
 export function planRepair(facts: RepairPlanInput): Plan {
-  const { id, now, by, cluster, own, nodeStates, component } = facts;
+  const { id, now, by, cluster, own, nodeStates, component, report } = facts;
   const { node } = own;
   const { name, runsAs, isDisabled } = component;
   const what = `${componentDisplayName(component)} cannot be repaired automatically`;
-  const why = whyNotRepairable(component);
+  const hasOtherFault =
+    component.role === 'etcd' &&
+    (hasDamagedData(own) || own.obstacles.some(({ reason }) => reason === 'certificate-expired'));
+  const isEditUntried =
+    hasOtherFault && component.state === 'exiting' && component.faults.length === 0 && !rejectsSettings(component);
+  const why = isEditUntried ? 'its data or certificates must be repaired first' : whyNotRepairable(component);
   const reasons = [
-    ...nodeStates.flatMap(openOperationRefusals),
+    ...nodeStates
+      .filter(({ openOperation }) => openOperation !== report.stalledOperation)
+      .flatMap(openOperationRefusals),
     ...(why === undefined
       ? etcdHazardRefusals(facts)
       : [refusalFailure({ reason: 'not-repairable', node, what, why, next: 'kubectl etcd doctor' })]),
   ];
   if (reasons.length > 0) throw combineRefusals(what, reasons);
-  const files = filesToPutBack(component, id);
+  const toHold = etcdToHold(facts);
+  const held = toHold && withOperationStashPath(id, toHold);
+  const planned = filesToPutBack(component, id);
+  const files = planned.map((file) =>
+    held?.by === 'static-pod' && held.file === file.path ? { ...file, path: held.aside } : file,
+  );
+  const staysDown =
+    (component.role === 'etcd' && held !== undefined) ||
+    (files.length > 0 && (facts.isBlocked === true || hasOtherFault));
   const phase = (called: string, text: string, does: Step) =>
     createPhase(called, text, [{ node, does }], mutatingPhaseOptions);
   const guard = omitUndefined({ startsEtcdOn: etcdToStart(facts) && own.etcd?.dataDir });
@@ -73,6 +91,16 @@ export function planRepair(facts: RepairPlanInput): Plan {
     reloadsUnits: runsAs.by === 'systemd',
   };
   const phases = [
+    ...(held === undefined
+      ? []
+      : [
+          phase('keep-stopped', 'etcd, which has no usable data', {
+            kind: 'stop',
+            workloads: [held],
+            graceSeconds: stopGracePeriodSeconds,
+            startsAgain: false,
+          }),
+        ]),
     ...(files.length === 0
       ? []
       : [
@@ -85,14 +113,16 @@ export function planRepair(facts: RepairPlanInput): Plan {
             putBack,
           ),
         ]),
-    phase('start', componentDisplayName(component), { kind: 'start-component', ...guard, runsAs }),
+    ...(staysDown
+      ? []
+      : [phase('start', componentDisplayName(component), { kind: 'start-component', ...guard, runsAs })]),
   ];
-  const edited = files.flatMap(({ path, aside, sha256 }) => (sha256 === undefined ? [] : { path, aside, sha256 }));
+  const edited = planned.flatMap(({ path, aside, sha256 }) => (sha256 === undefined ? [] : { path, aside, sha256 }));
   const unchanged: NodeAssumption[] = [
     { node, assumes: { that: 'fence' } },
     { node, assumes: { that: 'configuration', files: edited.map(({ path, sha256 }) => ({ path, sha256 })) } },
   ];
-  const sameData = etcdToStart(facts) === undefined ? [] : sameMemberAssumptions(own);
+  const sameData = (held ?? etcdToStart(facts)) === undefined ? [] : sameMemberAssumptions(own);
   return {
     format: 1,
     id,
@@ -101,8 +131,8 @@ export function planRepair(facts: RepairPlanInput): Plan {
     cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
     createdAt: now.toISOString(),
     by,
-    // An agent that didn't describe its data may be too old to accept this plan.
-    nodes: nodeStates
+    // An agent that didn't describe its data may be too old to accept this plan. A stalled operation already locks the other nodes.
+    nodes: (report.stalledOperation === undefined ? nodeStates : [own])
       .flatMap((each) => (each === own || (each.fencedBy === undefined && each.data !== undefined) ? [each.node] : []))
       .sort(),
     ...(etcdToStart(facts) === undefined || hasQuorumNow(nodeStates, facts.unreached)
@@ -110,6 +140,22 @@ export function planRepair(facts: RepairPlanInput): Plan {
       : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? [...unchanged, ...sameData] : [])),
     aftermath: [
+      ...(held === undefined && !staysDown
+        ? []
+        : [
+            {
+              what: `${held === undefined ? componentDisplayName(component) : 'etcd'} on ${node} needs another repair before it can run`,
+              next: 'kubectl etcd doctor --fix',
+            },
+          ]),
+      ...(report.stalledOperation === undefined
+        ? []
+        : [
+            {
+              what: 'finish the open operation',
+              next: quotedCommand`kubectl etcd operation resume ${report.stalledOperation}`,
+            },
+          ]),
       ...edited.map(({ path, aside }) => ({ what: `your edit of ${path} is kept on ${node} as ${aside}` })),
       ...(isDisabled === true
         ? [

@@ -142,8 +142,9 @@ test.each([
 ])('a changed %s bars going back, and is not shown', async (path, barrier) => {
   await remember();
   await Promise.all([write(path, 'name: hunter2'), write(file, manifest('--mistake'))]);
-  expect((await earlier())?.barriers).toEqual([barrier]);
-  expect(JSON.stringify(await earlier())).not.toContain('hunter');
+  const found = await earlier('private key does not match');
+  expect(found?.barriers).toEqual([barrier]);
+  expect(JSON.stringify(found)).not.toContain('hunter');
 });
 
 test('notices an upgrade in a manifest that was moved away', async () => {
@@ -199,4 +200,36 @@ test('does not assume that a lost manifest was still the remembered one', async 
 test('does not go back to a backup that also lacks other settings', async () => {
   await Promise.all([write(moved, manifest()), write(file, manifest('--anonymous-auth=false\n\t- --mistake'))]);
   expect((await earlier())?.barriers).toEqual(['unproven']);
+});
+
+test('undoes a rejected flag, and leaves a key that was renewed meanwhile', async () => {
+  await remember();
+  await Promise.all([write(key, 'hunter2'), write(file, manifest('--mistake'))]);
+  expect(await earlier()).toMatchObject({ barriers: [], changes: [{ path: file }] });
+});
+
+test('keeps what our own operations have edited since the manifest last worked', async () => {
+  await remember();
+  await write(file, manifest('--v=2\n    - --mistake'));
+  const editsSince = () => Promise.resolve((_: string, text: string) => text.replace('--v=1', '--v=2'));
+  const broken = { ...(await apiServer()), state: 'exiting', faults: [] } as const;
+  const [change] = (await findLastWorkingConfig(broken, { ...host(), editsSince }))?.changes ?? [];
+  expect(change?.lines).toEqual(['+ --mistake']);
+  expect(await readFile(change?.before?.keptAt ?? '', 'utf8')).toBe(manifest('--v=2'));
+});
+
+const tokens = '/etc/kubernetes/pki/tokens.csv';
+const tokenFlag = `--token-auth-file=${tokens}`;
+test.each<[what: string, flagBefore: string, flagNow: string, content: string | undefined, barriers: string[]]>([
+  ['a token file deleted with its flag', tokenFlag, '--mistake', undefined, ['credentials']],
+  ['a deleted token file', tokenFlag, tokenFlag, undefined, ['credentials']],
+  ['an emptied token file', tokenFlag, tokenFlag, '', ['credentials']],
+  ['a removed token flag', tokenFlag, '--mistake', 'leaked', ['credentials']],
+  ['a removed signing key', '--service-account-key-file=/old.pub', '--mistake', 'leaked', ['credentials']],
+  ['a mistyped token flag', tokenFlag, `--token-auht-file=${tokens}`, 'leaked', []],
+])('tells withdrawn credentials from a mistake: %s', async (_, flagBefore, flagNow, content, barriers) => {
+  await Promise.all([write(tokens, 'leaked'), write(file, manifest(flagBefore))]);
+  await remember();
+  await Promise.all([content === undefined ? rm(at(tokens)) : write(tokens, content), write(file, manifest(flagNow))]);
+  expect((await earlier())?.barriers).toEqual(barriers);
 });

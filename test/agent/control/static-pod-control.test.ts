@@ -14,6 +14,7 @@ const edit = (text: string) => text.replace('state=new', 'state=existing');
 test.each<[what: string, placed: string, reason: RegExp]>([
   // Passes the manifest check, then fails because there is no runtime.
   ['accepts the manifest that the operation wrote', 'state=existing', /^runtime-/],
+  ['accepts that manifest with a correction', 'state=existing\nquota=1', /^runtime-/],
   ['refuses a manifest that kubeadm rewrote', 'state=new', /^manifest-came-back$/],
   ['refuses any other manifest', 'flags of somebody', /^manifest-came-back$/],
 ])('starting a static pod %s', async (_, placed, reason) => {

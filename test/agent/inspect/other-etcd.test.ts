@@ -29,6 +29,7 @@ test("inspecting a node's second etcd doesn't report the main etcd's API server 
       store: {
         open: () => Promise.resolve(undefined),
         dataReplacedAt: () => Promise.resolve(undefined),
+        completedMoves: () => Promise.resolve([]),
         snapshots: () => Promise.resolve([]),
       },
     },

@@ -333,3 +333,20 @@ describe('changing the plan of an open operation', () => {
     throw new Error('it does not end');
   });
 });
+
+test('lets only a repair run during a stalled operation, which then waits for it', async () => {
+  const steps = [{ id: 'start', node: 'n1', does: { kind: 'start' as const, workloads: [] } }];
+  const repair: Plan = { ...plan, id: 'f-23456', kind: 'config-repair' };
+  const refused = { reason: 'operation-open' };
+  await store.takeUp({ ...plan, phases: [{ name: 'start', what: '', steps }] });
+  await store.append(plan.id, { ...begun, step: 'start' });
+  await expect(store.takeUp(repair)).rejects.toMatchObject(refused);
+  const failure = { reason: 'not-started', what: 'etcd keeps exiting' };
+  await store.append(plan.id, { event: 'failed', step: 'start', at: begun.at, tookMs: 1, failure });
+  await expect(store.takeUp(other)).rejects.toMatchObject(refused);
+  await store.takeUp(repair);
+  await expect(store.takeUp({ ...repair, id: 'f-34567' })).rejects.toMatchObject(refused);
+  await expect(store.assertMayContinue(plan.id)).rejects.toMatchObject(refused);
+  await store.append(repair.id, closed);
+  await store.assertMayContinue(plan.id);
+});

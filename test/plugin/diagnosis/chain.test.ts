@@ -103,3 +103,13 @@ test.each([
   );
   expect(rulesIn(inspection).some((line) => line.includes('cluster-started-empty'))).toBe(expected);
 });
+
+test('names a flag that the API server rejects even while etcd is down', () => {
+  const chain = chainOf({
+    etcd: exiting,
+    'kube-apiserver': { ...exiting, error: 'unknown flag: --x', earlier: edited },
+  });
+  expect(found(onFirst(chain, exits('killed')), 'api-server-not-ready').remedies).toMatchObject([
+    { kind: 'config-repair' },
+  ]);
+});

@@ -85,7 +85,7 @@ describe('a renewal', () => {
 
   test.each<[string, Node[], string[], boolean]>([
     ['one is wiped', [wiped(1), node(2, 'stopped', copy(2, { 2: 100 }))], ['cp1', 'cp3'], true],
-    ['one is wiped and one damaged', [wiped(1), node(2, 'damaged', copy(2, { 2: 100 }))], ['cp1', 'cp3'], false],
+    ['one is wiped and one damaged', [wiped(1), node(2, 'damaged', copy(2, { 2: 100 }))], ['cp1'], false],
   ])('starts no empty etcd, and waits only for a quorum that can form, if %s', (_, others, started, waits) => {
     const { phases } = renew([node(0, 'stopped', copy(0, { 2: 100 })), ...others]);
     expect(phases.find(({ name }) => name === 'start-etcd')?.steps.map((step) => step.node)).toEqual(started);

@@ -1,7 +1,8 @@
 /** Names the first broken link on each node: disk, runtime, kubelet, etcd's manifest, API server, and what follows. */
 import { isHeldPod } from '../../../../core/operation/workload.ts';
-import { isComponentHealthy, type Component } from '../../../../core/protocol/control-plane.ts';
+import { isComponentHealthy, type Component, isMisconfigured } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import { allCertificates } from '../../../inspect/certificates.ts';
 import {
   rootCauseComponents,
   hasReadyApiServer,
@@ -12,26 +13,38 @@ import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode
 import { keyCopyFor } from '../../../plans/certs/lost-keys.ts';
 import { revertBlockerTexts, describeFailureCauses, describeConfigChanges } from '../../../plans/repair/explain.ts';
 import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
+import { hasDamagedData } from '../../../plans/unusable-data.ts';
 import type { Finding, Findings, Rule } from '../../finding.ts';
 import { componentRepairAdvice, componentRepair } from './steps.ts';
 
-/** Leaves out what follows from a lost address or an expired certificate, because other rules have the cure for those. */
+/** Leaves out what follows from a lost address, bad certificates or damaged data, because other rules have the cure for those. */
 export function findBrokenComponents(node: ReachableNode, inspection: Inspection): Component[] {
   const { chain, details } = node;
-  if (chain === undefined || details.lostAddresses?.isListenedOn === true) return [];
-  const hasExpired = [...details.certificates, ...(details.controlPlane ?? [])].some(
-    ({ role, facts }) => !role.endsWith('admin.conf') && facts !== undefined && facts.notAfter < details.answeredAt,
-  );
+  if (chain === undefined) return [];
   const { quorum, main } = deriveClusterFacts(inspection);
   const isMember = details.member !== undefined && main?.nodes.includes(details.node) === true;
   const hasEtcd = quorum === 'kept' && (isMember || details.noEtcd?.reason === 'etcd-external');
   // Skip held pods: repairing the member puts their manifests back.
   const held = (node.state?.workloads ?? []).filter(isHeldPod).map(({ component }) => component);
-  const getsKeys = keyCopyFor(node, inspection, true) !== undefined;
   return rootCauseComponents(chain, hasEtcd)
-    .filter(({ role, faults }) => !getsKeys || role === 'runtime' || faults.some(({ kind }) => kind !== 'file-missing'))
     .filter(({ role }) => !(held.includes('etcd') && held.includes(role)))
-    .filter(({ state, faults }) => !hasExpired || faults.length > 0 || state === 'stopped');
+    .filter((component) => !hasOtherCause(component, node, inspection));
+}
+
+function hasOtherCause(component: Component, node: ReachableNode, inspection: Inspection): boolean {
+  const { role, state, faults } = component;
+  const { details } = node;
+  if (role === 'runtime' || isMisconfigured(component) || faults.some(({ kind }) => kind !== 'file-missing'))
+    return false;
+  if (keyCopyFor(node, inspection, true) !== undefined) return true;
+  if (faults.length > 0) return false;
+  const expired = allCertificates(details).filter(
+    (each) => !each.role.endsWith('admin.conf') && each.facts !== undefined && each.facts.notAfter < details.answeredAt,
+  );
+  // The renewal starts a kubelet that has no valid certificate.
+  if (role === 'kubelet') return expired.some((each) => each.role === 'kubelet-client');
+  if (role === 'etcd' && state === 'exiting' && node.state !== undefined && hasDamagedData(node.state)) return true;
+  return details.lostAddresses?.isListenedOn === true || (expired.length > 0 && state !== 'stopped');
 }
 
 /** The link that keeps this node's etcd from starting. */
@@ -113,7 +126,7 @@ function findingFor(component: Component, { name: node, chain }: ReachableNode, 
     severity: isCritical ? 'critical' : 'warning',
     rule: isStarting(component) ? 'component-starting' : isApiServer ? 'api-server-not-ready' : 'component-down',
     what:
-      isDown && isApiServer
+      isDown && isApiServer && deriveClusterFacts(inspection).quorum === 'kept'
         ? `no API server works, although etcd does: the one on ${node} ${describeComponentState(component)}`
         : own,
     where: [node],

@@ -303,3 +303,16 @@ describe('with an external etcd', () => {
     );
   });
 });
+
+test('only replaces the files on a node that has lost its address', () => {
+  const lostAddresses = { missing: ['10.0.0.1'], unused: ['10.1.0.1'], isListenedOn: true };
+  const made = plan([{ ...exits('cannot assign requested address'), lostAddresses }], 'cp1');
+  expect(allSteps(made).map(({ does }) => does.kind)).toEqual(['issue-certificates', 'exchange-certificates']);
+});
+
+test("adds the member's address to a certificate that lacks it", () => {
+  const wrong = certificate('etcd-peer', { notCovered: ['10.0.0.1'] });
+  const made = plan([{ certificates: withKey().map((each) => (each.role === wrong.role ? wrong : each)) }], 'cp1');
+  const pairs = allSteps(made).flatMap(({ does }) => (does.kind === 'issue-certificates' ? does.pairs : []));
+  expect(pairs.flatMap(({ names }) => names?.add ?? [])).toEqual(['10.0.0.1']);
+});

@@ -130,7 +130,6 @@ test.each<[what: string, words: string, cp3: Agent, reason: string, text: string
     'setting-not-editable',
     '--force-new-cluster',
   ],
-  ['if the node has no data', move, { ...stopped(cp3), state: wiped('cp3') }, 'not-a-survivor', 'member rejoin cp3'],
   [
     'if the node has the data of a removed member',
     move,
@@ -195,4 +194,14 @@ test("doesn't wait for a moved member whose data is damaged", async () => {
 test("doesn't give a member the peer URL of a node that has a copy of its data", async () => {
   const copy = withState(stopped(cp3), { raft: raftOf('cp1', '5000/7.5000') });
   expect(await plan('', [cp1, cp2, copy])).toBeUndefined();
+});
+
+test.each([
+  ['the others serve', [cp1, cp2], undefined],
+  ['it is the only node', [], [{ from: '10.0.0.3', to: '10.1.0.3' }]],
+])('moves a node without data, but leaves its etcd stopped, if %s', async (_, others, unrecordedMoves) => {
+  const planned = await plan(move, [...others, { ...stopped(cp3), state: wiped('cp3') }]);
+  const own = planned && allSteps(planned).filter(({ node }) => node === 'cp3');
+  expect(own).toMatchObject([{ does: { kind: 'stop', startsAgain: false } }]);
+  expect(planned?.unrecordedMoves).toEqual(unrecordedMoves);
 });

@@ -92,12 +92,60 @@ describe.each(['runtime', 'kubelet', 'etcd'] as const)('a repair of the %s start
   });
 
   test.each([
-    ['there is no data', { raft: undefined, places: { ...stopped.places, hasMember: false } }],
     ['nothing is mounted at /data', { data: { missingMount: '/data' } }],
-    ['the log is gone', { raft: undefined, noRaft: { reason: 'wal-missing', what: 'the log is gone' } }],
     ['its data cannot be read', { raft: undefined, places: undefined }],
     ['it has --force-new-cluster', { etcd: { ...stopped.etcd, initial: { forcesNewCluster: true } } }],
   ])('is refused if %s', (why, change) => {
     expect(() => planOf(role, { state: 'stopped' }, change)).toThrow(why);
   });
+});
+
+describe.each([
+  ['there is no data', { raft: undefined, places: { ...stopped.places, hasMember: false } }],
+  ['the log is gone', { raft: undefined, noRaft: { reason: 'wal-missing', what: 'the log is gone' } }],
+])('if %s', (why, change) => {
+  const down = { state: 'stopped' } as const;
+  const report = chainOf({ etcd: down });
+  const hold = { does: { kind: 'stop', workloads: [{ component: 'etcd' }], startsAgain: false } };
+
+  test('etcd is held back before the kubelet starts', () => {
+    expect(allSteps(planOf('kubelet', down, change, [], { report }))).toMatchObject([
+      hold,
+      { does: { kind: 'start-component' } },
+    ]);
+  });
+
+  test("etcd's manifest is corrected outside the kubelet's folder", () => {
+    const changes = edited.changes.map((each) => ({ ...each, path: '/etc/kubernetes/manifests/etcd.yaml' }));
+    const files = [{ path: '/etc/kubernetes/kubectl-etcd/f-7kq2m/etcd.yaml' }];
+    expect(allSteps(planOf('etcd', { ...down, earlier: { ...edited, changes } }, change))).toMatchObject([
+      hold,
+      { does: { files } },
+    ]);
+  });
+
+  test("the repair is refused if etcd still runs, or can't be held back", () => {
+    expect(() => planOf('kubelet', down, change)).toThrow(why);
+    expect(() => planOf('runtime', down, change, [], { report })).toThrow(why);
+  });
+});
+
+test('only puts the files back while something below the component is down', () => {
+  const plan = planOf('kube-apiserver', { state: 'exiting', earlier: edited }, {}, [], { isBlocked: true });
+  expect(allSteps(plan).map(({ does }) => does.kind)).toEqual(['put-back-files']);
+});
+
+test("doesn't blame an edit for the exit of an etcd whose database is damaged", () => {
+  const damaged = { raft: undefined, noRaft: { reason: 'not-a-database', what: 'damaged' } };
+  expect(() => planOf('etcd', { state: 'exiting', earlier: edited }, damaged)).toThrow('must be repaired first');
+});
+
+test('runs during an open operation only if that has stalled on this node', () => {
+  const open = { openOperation: 'r-23456' };
+  const during = (stalledOperation: string | undefined) =>
+    planOf('kube-apiserver', { state: 'exiting' }, open, [{ ...nodeStateOf('cp2'), ...open }], {
+      report: chainOf({}, { stalledOperation }),
+    });
+  expect(during('r-23456').nodes).toEqual(['cp1']);
+  expect(() => during(undefined)).toThrow('r-23456 is not finished');
 });

@@ -1,0 +1,108 @@
+/** Ends a step's wait as soon as the awaited component is known not to come up. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import type { StepKind, StepOfKind } from '../../../core/operation/plan.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { rejectsSettings } from '../../../core/protocol/control-plane.ts';
+import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';
+import { processStateOf } from '../../control-plane/component-state.ts';
+import { connectionFault } from '../../etcd/ask-peer.ts';
+import type { StepContext, StepDriverWithoutUndo } from './step.ts';
+
+const checkEveryMs = 1_000;
+/** Right after a start, systemd may still report the previous run. */
+const rejectsForMs = 2_000;
+/** The kubelet restarts a container twice in this time, so a single crash doesn't fail the step. */
+const exitsForMs = 25_000;
+
+export interface WatchedComponent {
+  readonly role: 'etcd' | 'kube-apiserver';
+  /** Its last error, if it has exited and isn't running now. */
+  readonly exitError: () => Promise<string | undefined>;
+}
+
+/** Makes a step that needs this node's etcd fail as soon as that keeps exiting. */
+export function whileEtcdRuns<Kind extends StepKind>(
+  driver: StepDriverWithoutUndo<Kind>,
+  isNeeded?: (step: StepOfKind<Kind>, context: StepContext) => Promise<boolean>,
+): StepDriverWithoutUndo<Kind> {
+  return {
+    ...driver,
+    apply: (step, context) => {
+      const exitError = async () => {
+        const { state, lastError = 'it logs no error' } = await context.etcdProcess();
+        return state === 'exited' && (await isNeeded?.(step, context)) !== false ? lastError : undefined;
+      };
+      return unlessItKeepsExiting({ role: 'etcd', exitError }, context, (watching) => driver.apply(step, watching));
+    },
+  };
+}
+
+export function watchedApiServer(workloads: readonly Workload[], context: StepContext): WatchedComponent {
+  const role = 'kube-apiserver';
+  const runsAs = workloads.find(({ component }) => component === role);
+  const exitError = async () => {
+    if (runsAs === undefined || runsAs.by === 'process') return undefined;
+    const { state, error = 'it logs no error' } = await processStateOf({ role, runsAs, definition: [] }, context);
+    return state === 'exiting' ? error : undefined;
+  };
+  return { role, exitError };
+}
+
+/** Runs `wait`, and aborts it if the component keeps exiting. @throws {Failure} `not-started`, with the component's error. */
+export async function unlessItKeepsExiting<Context extends Pick<StepContext, 'node' | 'signal'>, Result>(
+  component: WatchedComponent,
+  context: Context,
+  wait: (context: Context) => Promise<Result>,
+): Promise<Result> {
+  const ended = new AbortController();
+  const watching = { ...context, signal: AbortSignal.any([context.signal, ended.signal]) };
+  try {
+    return await Promise.race([wait(watching), failOnceExiting(component, watching)]);
+  } finally {
+    ended.abort();
+  }
+}
+
+async function failOnceExiting(
+  { role, exitError }: WatchedComponent,
+  { node, signal }: Pick<StepContext, 'node' | 'signal'>,
+): Promise<never> {
+  // This is never reset, because a supervisor keeps restarting a program that exits.
+  let firstExitMs: number | undefined;
+  for (;;) {
+    await sleep(checkEveryMs, undefined, { signal });
+    // A state that can't be read is no reason to give up.
+    const error = await exitError().catch(() => undefined);
+    if (error === undefined) continue;
+    firstExitMs ??= performance.now();
+    if (performance.now() - firstExitMs < (rejectsSettings({ role, error }) ? rejectsForMs : exitsForMs)) continue;
+    throw new Failure({
+      reason: 'not-started',
+      what: `${role === 'etcd' ? role : 'the API server'} keeps exiting`,
+      node,
+      why: error,
+      next: [
+        { note: 'read its log', args: ['logs', node, ...(role === 'etcd' ? [] : [role])] },
+        { note: 'repair the cause and finish the operation', args: ['doctor', '--fix'] },
+      ],
+    });
+  }
+}
+
+/**
+ * Waits briefly for a started etcd to open its port, which it does right after it has accepted its settings.
+ * @throws {Failure} `settings-rejected`.
+ */
+export async function assertEtcdAcceptsSettings({ findEtcd, etcdProcess, node, signal }: StepContext): Promise<void> {
+  const etcd = await findEtcd().catch(() => undefined);
+  if (etcd === undefined) return;
+  const why = await pollUntil({ timeoutMs: rejectsForMs, intervalMs: 25, signal }, async (hasTimedOut) => {
+    if ((await connectionFault(etcd.clientUrl))?.result !== 'closed') return undefined;
+    return hasTimedOut() ? rejectedSettingError(await etcdProcess()) : keepPolling;
+  });
+  if (why === undefined) return;
+  const what = 'etcd rejects one of its settings';
+  throw new Failure({ reason: 'settings-rejected', what, node, why, next: correctSettingAdvice(node, etcd) });
+}

@@ -1,0 +1,22 @@
+/** Recognizes a member that no new setting, certificate or address brings back. Its data is repaired last. Pure. */
+import type { NodeState } from '../../core/operation/messages.ts';
+
+const damage = new Set([
+  'member-damaged',
+  'database-stale',
+  'not-a-database',
+  'snapshot-damaged',
+  'wal-damaged',
+  'wal-missing',
+  'log-behind-database',
+]);
+
+/** Whether etcd is down, and can't start on its files. Files that couldn't be read don't count. */
+export function hasDamagedData({ status, noRaft, places }: NodeState): boolean {
+  return status === undefined && places?.hasMember !== false && damage.has(noRaft?.reason ?? '');
+}
+
+/** Whether etcd is down, and its data is damaged or gone. */
+export function hasUnusableData(state: NodeState): boolean {
+  return hasDamagedData(state) || (state.status === undefined && state.places?.hasMember === false);
+}

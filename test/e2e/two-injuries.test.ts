@@ -1,0 +1,118 @@
+/** `doctor --fix` alone cures two injuries at once on a single kubeadm node. */
+import { afterAll, beforeAll, expect } from '@jest/globals';
+import { edit, kill } from '../disasters/control-plane.ts';
+import { down } from '../lab/down.ts';
+import type { LabShape } from '../lab/lab-shape.ts';
+import { currentState } from '../lab/state.ts';
+import { up } from '../lab/up.ts';
+import { everything, testAll } from '../local/tier.ts';
+import { becomesUnit } from './as-unit.ts';
+import { expectKubectlWorks, prepare, type, type Arrival } from './bad-night.ts';
+import { expireCertificates, renumber } from './outages.ts';
+import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
+
+const manifests = '/etc/kubernetes/manifests';
+const pki = '/etc/kubernetes/pki/etcd';
+const saveBackup = `sleep 1; /opt/lab/etcdctl --cacert ${pki}/ca.crt --cert ${pki}/peer.crt --key ${pki}/peer.key snapshot save /var/backups/etcd.db`;
+const script = (line: string) => (user: Stranger) => user.shell('cp1', line);
+const addLine = (name: string, line: string) =>
+  script(edit(`${manifests}/${name}.yaml`, `s|^    - ${name}$|&\\n${line}|`));
+
+/** Each happens while the control plane is off. */
+const injuries = {
+  'a changed address': (user: Stranger) => renumber(user, 'cp1', '10.99.0.11'),
+  'expired certificates': (user: Stranger) => expireCertificates(user, ['cp1'], ({ ca }) => !ca),
+  'a damaged database': script('dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4096 count=2 conv=notrunc'),
+  'lost data': script('rm -r /var/lib/etcd/member'),
+  'a mistyped API server flag': addLine('kube-apiserver', '    - --profilng=false'),
+  'a mistyped etcd flag': addLine('etcd', '    - --log-levle=warn'),
+  'a tab in etcd.yaml': addLine('etcd', '\\t- --log-level=warn'),
+  'a stopped kubelet': script('systemctl disable kubelet'),
+};
+type Injury = keyof typeof injuries;
+
+const pairs: readonly (readonly [Injury, Injury, Arrival])[] = [
+  ['a changed address', 'expired certificates', 'afterwards'],
+  ['a damaged database', 'a mistyped API server flag', 'before'],
+  ['a changed address', 'a damaged database', 'afterwards'],
+  ['expired certificates', 'a damaged database', 'afterwards'],
+  ['a stopped kubelet', 'lost data', 'afterwards'],
+  ['expired certificates', 'a mistyped API server flag', 'before'],
+  ['a changed address', 'lost data', 'afterwards'],
+  ['a mistyped etcd flag', 'lost data', 'before'],
+  ['a tab in etcd.yaml', 'expired certificates', 'before'],
+  ['a changed address', 'a mistyped API server flag', 'before'],
+];
+
+let shape: LabShape;
+beforeAll(async () => {
+  shape = await currentState();
+});
+afterAll(async () => {
+  if (!everything) return;
+  await down();
+  await up(shape);
+}, storyMs);
+
+for (const [one, other, arrival] of pairs)
+  testAll(
+    `${one} and ${other}, with agents installed ${arrival}`,
+    async () => {
+      await using user = await meetStranger({ ...shape, count: 1 });
+      const isLost = other === 'lost data';
+      await prepare(user, arrival);
+      if (isLost) await user.shell('cp1', saveBackup);
+      await user.shell(
+        'cp1',
+        `systemctl stop kubelet; ${kill('etcd kube-apiserver kube-controller-manager kube-scheduler')}`,
+      );
+      for (const injury of [one, other]) await injuries[injury](user);
+      await user.shell('cp1', '! systemctl is-enabled kubelet || { systemctl start kubelet; sleep 8; }');
+
+      const said = await type(user, 'doctor', '--fix', ...confirmed, ...(isLost ? ['--allow-data-loss'] : []));
+      expect(said).not.toMatch(/CRITICAL|is not finished/);
+      expect(said).toMatch(/exit code [03]\n$/);
+      await expectKubectlWorks(user);
+      if (one !== 'a changed address') return;
+      expect(await user.shell('cp1', `cat ${manifests}/*`)).not.toMatch(/10\.99\.0\.11\b/);
+      expect(await user.kubectlOnNode('-n kube-public get configmap cluster-info -o yaml')).not.toMatch(
+        /10\.99\.0\.11\b/,
+      );
+    },
+    storyMs,
+  );
+
+testAll(
+  'a restore stops at once on a mistyped API server flag, and doctor --fix repairs that and finishes the restore',
+  async () => {
+    await using user = await meetStranger({ ...shape, count: 1 });
+    await user.shell('cp1', `${saveBackup}; cp ${manifests}/kube-apiserver.yaml /root/kube-apiserver.yaml.bak`);
+    await injuries['a mistyped API server flag'](user);
+    expect(await type(user, 'restore', '/var/backups/etcd.db', ...confirmed)).toMatch(
+      /the API server keeps exiting[^]*unknown flag: --profilng[^]*exit code 6/,
+    );
+    expect(await type(user, 'doctor')).toMatch(/\+ --profilng=false[^]*is not finished/);
+    expect(await type(user, 'doctor', '--fix', ...confirmed)).toMatch(
+      /Remedy: kubectl etcd config repair[^]*Remedy: kubectl etcd operation resume[^]*Restored/,
+    );
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);
+
+testAll(
+  'a restore kills an etcd unit that ignores SIGTERM',
+  async () => {
+    await using user = await meetStranger({ ...shape, count: 1 });
+    const dropIns = '/etc/systemd/system/etcd.service.d';
+    // etcd ignores SIGURG, so systemd waits in vain.
+    await user.shell(
+      'cp1',
+      `${saveBackup}; mkdir ${dropIns}; printf '[Service]\\nKillSignal=SIGURG\\nTimeoutStopSec=infinity\\n' > ${dropIns}/hang.conf`,
+    );
+    await user.shell('cp1', `${becomesUnit} && systemctl start etcd`);
+    expect(await type(user, 'restore', '/var/backups/etcd.db', ...confirmed)).toContain('exit code 0');
+    await expectKubectlWorks(user);
+  },
+  storyMs,
+);
