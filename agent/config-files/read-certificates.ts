@@ -51,6 +51,8 @@ export async function certificateLocations(options: {
   const ca = tls?.trustedCaFile;
   const peerCa = tls?.peer?.trustedCaFile;
   const client = ca === undefined ? undefined : posix.join(posix.dirname(ca), 'healthcheck-client.crt');
+  // kubeadm always creates the health check client, and backup scripts use it, so it was lost with the CA.
+  const isPkiLost = ca === '/etc/kubernetes/pki/etcd/ca.crt' && !(await pathExists(await root.here(ca)));
   const places: (CertificateLocation | undefined)[] = [
     tls && {
       role: 'etcd-server',
@@ -66,7 +68,7 @@ export async function certificateLocations(options: {
       caFile: peerCa,
       hosts: hostsOf(etcd.peerUrls),
     },
-    client !== undefined && (missingToo || (await pathExists(await root.here(client))))
+    client !== undefined && (missingToo || isPkiLost || (await pathExists(await root.here(client))))
       ? { role: 'etcd-healthcheck-client', file: client, caFile: ca, keyFile: client.replace(/\.crt$/, '.key') }
       : undefined,
     apiServer && { role: 'apiserver-etcd-client', file: apiServer.certFile, keyFile: apiServer.keyFile, caFile: ca },

@@ -10,7 +10,7 @@ import { expectKubectlWorks, fix } from './bad-night.ts';
 import { meetStranger, storyMs, type Stranger } from './stranger.ts';
 
 const pki = '/etc/kubernetes/pki';
-const sharedKeys = `cd ${pki} && sha256sum *ca.* sa.* etcd/ca.* && stat -c '%a %n' *ca.key sa.key etcd/ca.key`;
+const sharedKeys = `cd ${pki} && ls . etcd && sha256sum *ca.* sa.* etcd/ca.* && stat -c '%a %n' *ca.key sa.key etcd/ca.key`;
 const restartAll = kill('kubelet etcd kube-apiserver kube-controller-manager');
 let shape: LabShape;
 let user: Stranger;
