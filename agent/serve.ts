@@ -27,6 +27,7 @@ import { DistributionRestoreService } from './distributions/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
 
+import { etcdEvenIfHeld } from './inspect/held-etcd.ts';
 import { inspectPeers } from './inspect/peers.ts';
 import { inspectDataWithManifest, inspectionRoutes } from './inspect/routes.ts';
 import { uninstalledExitCode } from './install/places.ts';
@@ -137,7 +138,12 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       ...controlPlaneRoutes(controlPlane, operations.nodeStateWith, (manifest) =>
         inspectDataWithManifest(inspection, manifest),
       ),
-      ...backupDiscoveryRoutes({ etcd, node, root: operations.root, stateDirectory: configuration.stateDirectory }),
+      ...backupDiscoveryRoutes({
+        etcd: etcdEvenIfHeld(inspection),
+        node,
+        root: operations.root,
+        stateDirectory: configuration.stateDirectory,
+      }),
       ...keyRoutes({ etcd, node, root: operations.root }),
       ...bulkKeyRoutes({ etcd, node, root: operations.root }),
       ...maintenanceRoutes({ etcd, node }),

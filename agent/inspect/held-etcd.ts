@@ -15,3 +15,8 @@ export async function withHeldEtcd(parts: InspectionDependencies): Promise<Inspe
   const find = () => findEtcdIncludingStopped(manifests, { find: () => Promise.reject(found), root, node });
   return { ...parts, etcd: { ...etcd, find, process: () => Promise.resolve({ state: 'absent' }) } };
 }
+
+/** For routes that read etcd's files, which a repair needs most while etcd is held. */
+export function etcdEvenIfHeld(parts: InspectionDependencies): InspectionDependencies['etcd'] {
+  return { ...parts.etcd, find: async () => (await withHeldEtcd(parts)).etcd.find() };
+}

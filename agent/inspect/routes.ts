@@ -11,7 +11,7 @@ import { memberNotRespondingFailure } from '../etcd/silent-member.ts';
 import { selectEtcdFromQuery, withCachedEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { readClusterIdentifiers } from './cluster-marks.ts';
-import { withHeldEtcd } from './held-etcd.ts';
+import { withHeldEtcd, etcdEvenIfHeld } from './held-etcd.ts';
 import { inspectMemberData, dropsWrites } from './inspect-data.ts';
 import { inspectNode, inspectSecondaryEtcd, type InspectionDependencies } from './inspect-node.ts';
 import { salvageFileRoutes } from './remains.ts';
@@ -25,9 +25,11 @@ const hashWithinMs = 10 * 60_000;
 export function inspectionRoutes(parts: InspectionDependencies): Routes {
   const { node } = parts.operations;
   return {
-    ...salvageFileRoutes(parts.etcd, parts.operations),
+    ...salvageFileRoutes(etcdEvenIfHeld(parts), parts.operations),
 
-    [clusterIdentifiersPath]: async () => ({ json: await readClusterIdentifiers(parts.etcd, parts.operations) }),
+    [clusterIdentifiersPath]: async () => ({
+      json: await readClusterIdentifiers(etcdEvenIfHeld(parts), parts.operations),
+    }),
 
     [agentApiPath.setBack]: async () => ({
       json: omitUndefined({

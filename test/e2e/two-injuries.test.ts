@@ -6,8 +6,9 @@ import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import { everything, testAll } from '../local/tier.ts';
+import { prepare, type Arrival } from './arrival.ts';
 import { becomesUnit } from './as-unit.ts';
-import { expectKubectlWorks, prepare, type, type Arrival } from './bad-night.ts';
+import { expectKubectlWorks, type } from './bad-night.ts';
 import { expireCertificates, renumber } from './outages.ts';
 import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
 
