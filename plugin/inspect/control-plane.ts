@@ -54,8 +54,13 @@ export function rootCauseComponents(report: ControlPlaneReport, hasEtcd: boolean
   const mayServeWrongData =
     !hasEtcd &&
     !report.components.some((each) => each.role === 'etcd' && each.state !== 'working' && each.state !== 'unknown');
+  const hasLostFile = ({ earlier, faults }: Component) =>
+    earlier !== undefined && faults.some(({ kind }) => kind === 'file-missing');
   const misconfigured = report.components.filter(
-    (each) => isMisconfigured(each) && each.role !== 'load-balancer' && (each.role === 'etcd' || !mayServeWrongData),
+    (each) =>
+      (isMisconfigured(each) || hasLostFile(each)) &&
+      each.role !== 'load-balancer' &&
+      (each.role === 'etcd' || !mayServeWrongData),
   );
   return [...new Set([...first, ...misconfigured])];
 }

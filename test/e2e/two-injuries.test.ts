@@ -39,6 +39,7 @@ const pairs: readonly (readonly [Injury, Injury, Arrival])[] = [
   ['expired certificates', 'a damaged database', 'afterwards'],
   ['a stopped kubelet', 'lost data', 'afterwards'],
   ['expired certificates', 'a mistyped API server flag', 'before'],
+  ['expired certificates', 'lost data', 'afterwards'],
   ['a changed address', 'lost data', 'afterwards'],
   ['a mistyped etcd flag', 'lost data', 'before'],
   ['a tab in etcd.yaml', 'expired certificates', 'before'],

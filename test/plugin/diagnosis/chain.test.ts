@@ -113,3 +113,9 @@ test('names a flag that the API server rejects even while etcd is down', () => {
     { kind: 'config-repair' },
   ]);
 });
+
+test("puts the API server's lost certificate back even while etcd is down, because a restore needs it", () => {
+  const faults = [{ kind: 'file-missing' as const, file: '/apiserver.crt', flag: 'tls-cert-file' }];
+  const chain = chainOf({ etcd: exiting, 'kube-apiserver': { ...exiting, faults, earlier: edited } });
+  expect(found(onFirst(chain, exits('killed')), 'api-server-not-ready').remedies).toHaveLength(1);
+});
