@@ -183,16 +183,25 @@ testAll(
   120_000,
 );
 
-test('changes nothing if one node lacks the CA key', async () => {
+test('copies the CA to a node that has lost it', async () => {
+  for (const name of ['ca.crt', 'ca.key', 'peer.crt']) rmSync(file('n3', name));
+  expect(await plugin('certs', 'renew', 'n3', ...agreed)).toMatchObject({ code: 0 });
+  expect(readFileSync(file('n3', 'ca.key'))).toEqual(readFileSync(file('n1', 'ca.key')));
+}, 60_000);
+
+test('changes nothing if only one node has the CA key', async () => {
   const before = names.map((node) => ({ serial: serial(node), mode: statSync(file(node, 'server.crt')).mode }));
   // Delete the key no later than when the plan is shown.
-  const key = file('n3', 'ca.key');
-  const kept = readFileSync(key);
+  const keys = ['n2', 'n3'].map((node) => file(node, 'ca.key'));
+  const kept = readFileSync(file('n1', 'ca.key'));
   const ran = await runPlugin(['certs', 'renew', ...agreed], {
     environment: cluster.environment,
-    meanwhile: (child) => child.stderr?.once('data', () => rmSync(key, { force: true })),
+    meanwhile: (child) =>
+      child.stderr?.once('data', () => {
+        for (const key of keys) rmSync(key, { force: true });
+      }),
   });
-  writeFileSync(key, kept, { mode: 0o600 });
+  for (const key of keys) writeFileSync(key, kept, { mode: 0o600 });
   expect({ code: ran.code, stderr: ran.stderr }).toMatchObject({ code: 5 });
   expect(names.map((node) => ({ serial: serial(node), mode: statSync(file(node, 'server.crt')).mode }))).toEqual(
     before,

@@ -65,7 +65,10 @@ test('rolls all members back to their previous settings if one fails to restart'
   const description = JSON.parse(readFileSync(file, 'utf8')) as object;
   writeFileSync(file, JSON.stringify({ ...description, env: { ETCD_LOG_LEVEL: 'info' } }));
   const ran = await plugin(`config set log-level=warn quota=128MiB ${agreed}`);
-  expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/did not come back[^]*was rolled back/) });
+  expect(ran).toMatchObject({
+    code: 1,
+    stderr: expect.stringMatching(/conflicting environment variable[^]*was rolled back/),
+  });
   expect(await valuesOf('quota')).toEqual(['67108864', '67108864', '67108864']);
   expect((await plugin('operation list')).stdout).toMatch(/log-level=warn.* rolled.back/);
 }, 120_000);

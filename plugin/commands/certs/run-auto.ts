@@ -4,7 +4,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { renewalDueDays } from '../../plans/certs/automatic.ts';
+import { renewalDueDays, withoutKeyCopies } from '../../plans/certs/automatic.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { inspectForRenewal, prepareRenewal } from './run-renew.ts';
@@ -18,13 +18,15 @@ export async function runCertsAuto(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const reach = await open();
   // Plan a renewal now, so that the user learns today, and not in nine months, if it would be refused.
-  if (state === 'on')
+  if (state === 'on') {
+    const inspected = await inspectForRenewal(reach, context);
     await prepareRenewal(
-      await inspectForRenewal(reach, context),
+      { ...inspected, inspection: withoutKeyCopies(inspected.inspection) },
       { all: true, only: undefined },
       { dryRun: true },
       context,
     );
+  }
   if (state !== undefined) {
     const send = { method: 'PUT', json: { enabled: state === 'on' } } as const;
     await askAnyAgent(reach, { target: autoRenewalPath, schema: broadcastReply, send }, signal);

@@ -16,7 +16,7 @@ import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.t
 import { inspectForOperation, type OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/planning.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
-import { assertClusterHealthy, isRenewalDue } from '../../plans/certs/automatic.ts';
+import { assertClusterHealthy, isRenewalDue, withoutKeyCopies } from '../../plans/certs/automatic.ts';
 import {
   planCaValidityExtensions,
   planRenew,
@@ -56,7 +56,8 @@ export async function runRenew(node: string | undefined, input: CommandInput<Ren
   const inspected = await inspectForRenewal(reach, context);
   const by = automatic && node !== undefined ? autoRenewalRequesterName(node) : defaultAccessFileOwner();
   if (automatic && !(await mayStartAutomatically(inspected, { node, by }, input))) return exitCode.done;
-  const plan = await prepareRenewal(inspected, { all, extendCa, only: node, by }, flags, context);
+  const inspection = automatic ? withoutKeyCopies(inspected.inspection) : inspected.inspection;
+  const plan = await prepareRenewal({ ...inspected, inspection }, { all, extendCa, only: node, by }, flags, context);
   const lines = renewalPlanLines(plan, inspected.inspection, all);
   if (!all && (reach.ssh?.workers.length ?? 0) > 0) context.terminal.note('The workers are renewed only with --all.');
   const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspected), context, format, flags, lines });

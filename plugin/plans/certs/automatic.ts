@@ -58,6 +58,15 @@ export function assertClusterHealthy(inspection: Inspection): void {
   });
 }
 
+/** Hides lost keys from the planner, because a private key moves between nodes only if a person confirms that. */
+export function withoutKeyCopies(inspection: Inspection): Inspection {
+  const hide = (details: NodeDetails): NodeDetails => ({ ...details, sharedKeys: [] });
+  const nodes = inspection.nodes.map((node) =>
+    node.details instanceof Failure ? node : { ...node, details: hide(node.details) },
+  );
+  return { ...inspection, nodes };
+}
+
 function troubleOn({ details, seen, backups, clock }: InspectedNode, nowMs: number): string | undefined {
   if (details instanceof Failure) return 'its agent does not answer';
   if (details.openOperation !== undefined) return `operation ${details.openOperation.id} is open`;
