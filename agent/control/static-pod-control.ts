@@ -111,7 +111,10 @@ export class StaticPodControl implements WorkloadControl {
     const written = edit?.(kept) ?? kept;
     if (placed === written) return;
     // A manifest that still has our edits is ours, corrected after a start that failed.
-    const hasOurLines = written.split('\n').every((line) => kept.includes(line) || placed.includes(line));
+    // It must also keep the data directory and the volumes, or etcd would start on other data.
+    const lines = new Set(placed.split('\n'));
+    const isRequired = (line: string) => !kept.includes(line) || /(?:data|wal)-dir|[pP]ath:/.test(line);
+    const hasOurLines = written.split('\n').every((line) => !isRequired(line) || lines.has(line));
     if (this.#pod.component !== 'etcd' || !hasOurLines || edit?.(placed) !== placed) throw this.#cameBack();
   }
 

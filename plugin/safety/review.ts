@@ -46,6 +46,8 @@ export interface Consent {
   readonly allowDataLoss?: boolean | undefined;
   /** Set if `doctor` has promised that nothing is lost without `allowDataLoss`. */
   readonly isStrict?: boolean | undefined;
+  /** Set if `doctor --fix` chose the repair. Only a person may give up data that is ahead of the cluster's. */
+  readonly isAutomatic?: boolean | undefined;
   /** The IDs of the etcd clusters whose data the user has given up before. */
   readonly givenUp?: readonly string[];
 }
@@ -58,7 +60,7 @@ export function reviewEffects(effects: readonly Effect[], cluster: Cluster, cons
     const { level, loses, copy } = each;
     if (
       loses === undefined ||
-      consent.allowDataLoss === true ||
+      (consent.allowDataLoss === true && !(level === 'consent' && consent.isAutomatic === true)) ||
       consent.givenUp?.includes(copy?.clusterId ?? '') === true
     )
       return [];

@@ -93,10 +93,15 @@ export function refuseIfServing(node: string, { nodeStates, view }: Cluster, isR
   const { state, voters } = quorumOf(view);
   const hasMore = own?.data !== undefined && writesMissingFromCluster(node, view)?.isAhead === true;
   // A member that is alone may have been wiped, and its quorum then proves nothing.
-  if (isRestored && state === 'kept' && voters > 1 && !hasMore)
+  const hasQuorum = state === 'kept' && voters > 1;
+  // If the quorum is in doubt, only a comparison justifies replacing members that have a leader.
+  const members = nodeStates.filter(({ etcd }) => etcd !== undefined);
+  const led = members.filter(({ status }) => status !== undefined && status.leader !== '0');
+  const mayHaveQuorum = own?.data === undefined && led.length > members.length / 2;
+  if (isRestored && (hasQuorum || mayHaveQuorum) && !hasMore)
     throw refusalFailure({
       reason: 'quorum-exists',
-      what: `the cluster works without ${node}: ${view.cluster?.nodes.join(', ') ?? ''} have a leader`,
+      what: `the cluster works without ${node}: ${led.map((each) => each.node).join(', ')} have a leader`,
       why: "a restore would replace these members' data with older data",
       next: quotedCommand`kubectl etcd member rejoin ${node}`,
     });

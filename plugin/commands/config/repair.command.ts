@@ -18,7 +18,11 @@ export const repair = defineCommand({
     'See what changed on cp1, and what would be put back': 'kubectl etcd config repair cp1 --dry-run',
     'Repair the API server on cp1': 'kubectl etcd config repair cp1 kube-apiserver',
   },
-  exits: { done: 'the component works, or waits only for another repair', ...operationExitCodes },
+  exits: {
+    done: 'the component works',
+    degraded: 'its files are repaired, but it waits for another repair',
+    ...operationExitCodes,
+  },
   run: async (given: CommandHandlerInput<RepairFlags>, node: string, component?: string) =>
     (await import('./run-repair.ts')).runRepair({ ...given, node, wanted: component }),
 });

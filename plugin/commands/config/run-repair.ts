@@ -75,7 +75,10 @@ export async function runRepair(
   ]);
   const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspection), context, format, flags, lines });
   const starts = allSteps(plan).some(({ does }) => does.kind === 'start-component');
-  if (flags.dryRun !== true && starts) await untilWorking(component, { reach, node, context });
+  if (flags.dryRun === true) return exit;
+  // Under `doctor --fix`, the other repair comes next.
+  if (!starts) return context.isNested === true ? exit : exitCode.degraded;
+  await untilWorking(component, { reach, node, context });
   return exit;
 }
 

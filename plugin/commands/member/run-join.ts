@@ -125,7 +125,12 @@ async function planned(
   const mind =
     fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
   const givenUp = givenUpClusterIds(may.membership, inspection);
-  const consent = { allowDataLoss: flags.allowDataLoss, isStrict: context.isNested, givenUp };
+  const consent = {
+    allowDataLoss: flags.allowDataLoss,
+    isStrict: context.isNested,
+    isAutomatic: context.grounds !== undefined,
+    givenUp,
+  };
   const advice = await clusterApiPauseAdvice(reach, context.signal);
   return { reach, plan, cluster: clusterOf(host.inspection), consent, lines: lines + advice, mind };
 }

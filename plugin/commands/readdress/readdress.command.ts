@@ -24,7 +24,11 @@ The machines must already have their new addresses. Without arguments, each node
       'kubectl etcd readdress --ssh root@10.0.1.11,root@10.0.1.12,root@10.0.1.13',
     'Choose the address': 'kubectl etcd readdress cp2=10.0.1.12',
   },
-  exits: { done: 'moved, or nothing had to change', ...operationExitCodes },
+  exits: {
+    done: 'moved, or nothing had to change',
+    degraded: 'moved, but etcd stays stopped until its data is repaired',
+    ...operationExitCodes,
+  },
   run: async (given: CommandHandlerInput<ReaddressFlags>, addresses: readonly string[]) =>
     (await import('./run-readdress.ts')).runReaddress(addresses, given),
 });

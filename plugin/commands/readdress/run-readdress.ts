@@ -16,6 +16,7 @@ import { parseAddresses, type NodeAddressChange } from '../../plans/readdress/mo
 import { inspectAddressChanges, planReaddress, type ReaddressInspection } from '../../plans/readdress/readdress.ts';
 import { fetchNewestBackupPerStore } from '../../plans/recover/stored-backups.ts';
 import { recoveryLossWarnings } from '../../plans/recover/survivors.ts';
+import { hasUnusableData } from '../../plans/unusable-data.ts';
 import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -111,8 +112,11 @@ export async function runReaddress(
         signal,
       ),
   });
-  if (flags.dryRun !== true) await move(changes);
-  return exit;
+  if (flags.dryRun === true) return exit;
+  await move(changes);
+  // Under `doctor --fix`, the repair of the data comes next.
+  const staysDown = moving.changes.every(({ node }) => hasUnusableData(node.nodeState));
+  return staysDown && context.isNested !== true ? exitCode.degraded : exit;
 }
 
 /** Tells the agents and this machine's access files about the new addresses. They keep the old ones too. */

@@ -17,7 +17,7 @@ export function findLostKeys(node: ReachableNode, inspection: Inspection): Share
     if (missing.length === 0) return false;
     if (role === 'service-account' || missing.includes(certFile)) return true;
     const theirs = intact.flatMap(({ details }) => keyOf(role, details) ?? []);
-    return theirs.length >= (lacksFiles(node.details) ? 1 : 2) && theirs.every(isComplete);
+    return theirs.length >= 2 && theirs.every(isComplete);
   });
 }
 

@@ -4,6 +4,7 @@ import { findCloneSourceNode } from '../../../core/cluster-view/node-of-member.t
 import { describeOtherClusters } from '../../../core/cluster-view/outside.ts';
 import { hasMajority } from '../../../core/cluster-view/sides.ts';
 import { clusterViewFromStates, hasQuorumNow } from '../../../core/cluster-view/view.ts';
+import { mayHaveUnmountedData } from '../../../core/cluster-view/hazards.ts';
 import { Failure, refusalFailure } from '../../../core/failure.ts';
 import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
 import type { MemberIdentity } from '../../../core/operation/identity.ts';
@@ -151,7 +152,11 @@ export async function inspectAddressChanges(
   for (const { node, restartsEtcd } of changing)
     if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
   for (const change of needsRecovery ? [] : changing) {
-    if (change.restartsEtcd && hasUnusableData(change.node.nodeState)) continue;
+    const { nodeState } = change.node;
+    // A running etcd may have the last copy of deleted files.
+    const holdsDeletedFiles = nodeState.process?.state === 'running' && nodeState.places?.hasMember === false;
+    const mayHaveData = holdsDeletedFiles || mayHaveUnmountedData(nodeState.data);
+    if (change.restartsEtcd && hasUnusableData(nodeState) && !mayHaveData) continue;
     const why = findStartHazards([change.node.nodeState], seen).get(change.node.name)?.why;
     if (why !== undefined || findMemberOfNode(change, members) === undefined)
       reasons.push(noMember(change.node.name, why));

@@ -168,3 +168,9 @@ test('a rejoin says so if an older agent reports nothing about the data that it 
   const { warnings } = reviewJoin('cp3', truthful({ standings: { cp3: 'down' } }, 3));
   expect(warnings).toEqual(['the data on cp3 could not be read, and is set aside without a comparison']);
 });
+
+test("doctor --fix never sets aside data that is ahead of the cluster's, even with --allow-data-loss", async () => {
+  const consent = { allowDataLoss: true, isAutomatic: true };
+  const rejoin = typed(operations.rejoin, nodesWith('newer-writes', operations.rejoin), consent);
+  await expect(rejoin).rejects.toMatchObject({ reason: 'would-lose-writes', exit: 5 });
+});
