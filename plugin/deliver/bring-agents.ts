@@ -57,6 +57,8 @@ export async function deployAgents(options: {
   readonly lifeSeconds: number;
   /** The UID of kube-system, used if no machine knows it. */
   readonly clusterUid?: string | undefined;
+  /** The API servers' URL for users. A kubelet may use that of its own node instead. */
+  readonly serverUrl?: string;
   /** Environment variables for the agents. The flags override them. */
   readonly variables?: Readonly<Record<string, string>> | undefined;
   /** Extra setup for each machine before its agent starts. Runs while the program is being copied. */
@@ -139,7 +141,11 @@ export async function deployAgents(options: {
     const named = settled.map(({ destination }) => destination);
     await assertNoOtherInstallation({ machines: named, apiServer: onNode }, signal);
   }
-  const apiServer = chooseApiServerToRecord(onNode ?? joined?.apiServer, flags, context);
+  const apiServer = chooseApiServerToRecord(
+    (onNode && { ...onNode, url: options.serverUrl ?? onNode.url }) ?? joined?.apiServer,
+    flags,
+    context,
+  );
   const known = settled.find(({ cluster }) => cluster !== undefined)?.cluster;
   const clusterName =
     joined?.cluster.name ?? flags.name ?? known?.name ?? defaultClusterName(apiServer?.clusterName, undefined);

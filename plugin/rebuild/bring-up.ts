@@ -65,6 +65,7 @@ export async function provisionMachines(
     progress,
     context,
     clusterUid: snapshot.clusterUid,
+    serverUrl: `https://${rest.endpoint}`,
     ...(isUnderWay ? {} : { prepare: setUpOne }),
   });
   checkDeployedAgents(

@@ -87,7 +87,7 @@ function workerLacks(machines: readonly Machine[], { workers = [] }: MachineRequ
     if (joined?.isForeign === true)
       return lack(
         "this is a node of another cluster: it doesn't trust the snapshot's CA",
-        'remove it from --ssh; or to use it here, first run on it: kubeadm reset',
+        'remove it from --ssh; if an earlier rebuild gave it new credentials, put back the oldest ones from its /etc/kubernetes/.kubectl-etcd; to use it as a new machine, first run on it: kubeadm reset',
       );
     if (joined?.isServed === true)
       return lack(
@@ -252,7 +252,7 @@ export function machineWarnings(machines: readonly Machine[], { old, files, endp
     ...(beyond.length === 0
       ? []
       : [
-          `${endpoint} resolves to ${beyond.join(', ')}: make sure that this load balancer forwards to the new machines`,
+          `${endpoint} ${beyond.join() === hostOf(`https://${endpoint}`) ? 'is not on these machines yet' : `resolves to ${beyond.join(', ')}`}: make sure that this load balancer forwards to the new machines`,
         ]),
   ];
 }

@@ -17,7 +17,8 @@ import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
 
 export interface RebuildPlanInput extends RestorePlanInput {
-  readonly machines: readonly (Pick<Machine, 'name' | 'address'> & Partial<Pick<Machine, 'runtimes'>>)[];
+  readonly machines: readonly (Pick<Machine, 'name' | 'address'> &
+    Partial<Pick<Machine, 'runtimes' | 'destination'>>)[];
   readonly old: BackedUpNode;
   readonly recorded: ClusterInSnapshot;
   readonly endpoint: string;
@@ -44,7 +45,10 @@ export function planRebuild(facts: RebuildPlanInput): Plan {
   return {
     ...restored,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
-    aftermath: [...(restored.aftermath ?? []), ...(facts.newKeys?.includes('ca') === true ? [newCaFollowUp] : [])],
+    aftermath: [
+      ...(restored.aftermath ?? []),
+      ...(facts.newKeys?.includes('ca') === true ? [newCaFollowUp(machines[0]?.destination)] : []),
+    ],
     phases: [
       ...restored.phases.filter(({ name }) => !skipped.includes(name)).map(adapted),
       ...controlPlanePhases(sorted, facts),

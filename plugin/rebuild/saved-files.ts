@@ -2,6 +2,7 @@
 import { createReadStream } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { dirname, join, resolve, sep } from 'node:path';
+import { guessFileFormat } from '../../core/database/looks-like.ts';
 import {
   Failure,
   catchFailure,
@@ -41,6 +42,7 @@ const mostZipBytes = 64 * 1024 ** 3;
 /** @throws {Failure} if the path can't be read, or has too many files. */
 export async function readSavedFiles(source: string, options: Options): Promise<SavedFiles> {
   const files = new Map<string, Buffer>();
+  const top = resolve(source).replaceAll(sep, '/');
   let [count, totalBytes] = [0, 0];
   const counted = (sizeBytes: number) => {
     options.signal.throwIfAborted();
@@ -56,6 +58,9 @@ export async function readSavedFiles(source: string, options: Options): Promise<
     await using reader = new ByteReader(plain.bytes);
     const beginning = await reader.peek(formatProbeLengthBytes);
     if (!isArchive(beginning)) {
+      const format = guessFileFormat(beginning);
+      if (path === top && !looksLikeBbolt(beginning) && format !== 'text' && beginning.length > 0)
+        throw new Error(`it is ${format ?? 'not a tar or zip archive: if it is encrypted, decrypt it first'}`);
       const bytes = looksLikeBbolt(beginning) ? undefined : await reader.peek(mostFileBytes + 1);
       const isSmall = bytes !== undefined && bytes.length <= mostFileBytes;
       counted(isSmall ? bytes.length : 0);
@@ -100,14 +105,15 @@ function withPlainPem(bytes: Buffer): Buffer {
 }
 
 const likelyName = /pki|kube|k8s|cert|ssl|tls|^etc(?!d)/i;
-const archiveName = /\.(?:tar(?:\.\w+)*|t[gbx]z2?|zip)$/i;
-/** A larger archive holds a database too, and unpacking dozens of them would take minutes. */
+const archiveName = /\.(?:tar|t[gbx]z2?|zip)(?:\.\w+)*$/i;
+/** A larger archive usually holds a database too, and unpacking dozens of them would take minutes. */
 const mostNeighborBytes = 16 * 1024 ** 2;
+const mostLargeNeighbors = 2;
 const mostNeighbors = 20;
 
 /**
- * Yields the places around a snapshot that may hold the PKI: the snapshot's own archive, then its neighbors, with the
- * highest names, which are usually the newest, first. Unreadable places are reported and skipped.
+ * Yields the places around a snapshot that may hold the PKI: the snapshot's own archive, its neighbors, and those of its
+ * folder. Unreadable places are reported and skipped.
  */
 export async function* readFilesBeside(
   snapshot: string,
@@ -116,22 +122,36 @@ export async function* readFilesBeside(
   const own = await stat(snapshot).catch(() => undefined);
   if (own === undefined || own.isFIFO()) return;
   const folder = own.isDirectory() ? snapshot : dirname(snapshot);
-  const names = (await readdir(folder).catch((): string[] => [])).sort().reverse();
-  const places: string[] = [];
-  for (const name of new Set([...names.filter((each) => likelyName.test(each)), ...names])) {
-    const path = join(folder, name);
-    const found = await stat(path).catch(() => undefined);
-    const isSmallArchive = found?.isFile() === true && archiveName.test(name) && found.size <= mostNeighborBytes;
-    if (isSmallArchive || (found?.isDirectory() === true && likelyName.test(name) && !name.startsWith('.')))
-      places.push(path);
-  }
-  const first = [...(own.isFile() ? [join(snapshot)] : []), ...(names.includes('ca.key') ? [folder] : [])];
-  for (const path of new Set([...first, ...places.slice(0, mostNeighbors)])) {
+  const places = [
+    ...(await likelyPlacesIn(folder)),
+    ...(await likelyPlacesIn(join(folder, '..'), /pki|cert|kubernetes/i)),
+  ];
+  for (const path of new Set([...(own.isFile() ? [join(snapshot)] : []), ...places.slice(0, mostNeighbors)])) {
     const saved = await catchFailure(readSavedFiles(path, options));
     options.signal.throwIfAborted();
     if (saved instanceof Failure) onSkipped(saved);
     else yield saved;
   }
+}
+
+/** Likely names come first, and among them the highest, which are usually the newest. */
+async function likelyPlacesIn(folder: string, only = /./): Promise<string[]> {
+  const all = await readdir(folder).catch((): string[] => []);
+  const names = all
+    .filter((name) => only.test(name) && !name.startsWith('.'))
+    .sort()
+    .reverse();
+  const places = names.includes('ca.key') ? [folder] : [];
+  let large = 0;
+  for (const name of new Set([...names.filter((each) => likelyName.test(each)), ...names])) {
+    const found = await stat(join(folder, name)).catch(() => undefined);
+    const isWorthUnpacking =
+      found?.isFile() === true &&
+      archiveName.test(name) &&
+      (found.size <= mostNeighborBytes || ++large <= mostLargeNeighbors);
+    if (isWorthUnpacking || (found?.isDirectory() === true && likelyName.test(name))) places.push(join(folder, name));
+  }
+  return places;
 }
 
 function tooMany(source: string): Failure {

@@ -40,7 +40,7 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
     '',
     `  1 set up    certificates from ${keys?.generated.includes('ca') === true ? 'a new' : 'the old'} CA, kubeconfigs, ${old.units.length === 0 ? 'manifests' : 'units'}; an agent`,
     '  2 restore   the data; then the API servers start',
-    "  3 tidy up   nodes, endpoints and kubeadm's records; a first backup",
+    `  3 tidy up   nodes, endpoints and kubeadm's records${keys === undefined ? '; a first backup' : ''}`,
     '',
     ...keyLines(shown),
     ...(keys === undefined

@@ -186,6 +186,7 @@ testAll(
     const output = await run(supplied, 3, ...confirmed);
     expect(output).toMatch(/gets a new CA[^]*until you recreate them: default\/bare\n/);
     await expectWholeCluster();
+    await run(`${/certs kubeconfig.*/.exec(output)?.[0]} new.conf`, 0);
     expect(await containersOf('shop,bare')).toBe(untouched);
     expect(await containersOf('operator')).not.toContain(operator);
   },

@@ -51,7 +51,7 @@ export async function runRebuildCheck(
   else if (lacks.length === 0)
     terminal.print(
       [
-        `${name} and ${derived?.keys?.source ?? 'its recovery bundle'} have everything to rebuild the cluster`,
+        `${name} and ${derived?.keys === undefined ? 'its recovery bundle' : `the keys in ${derived.keys.source}`} have everything to rebuild the cluster`,
         ...(kubernetesVersion === undefined
           ? []
           : [

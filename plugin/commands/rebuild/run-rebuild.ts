@@ -97,6 +97,7 @@ export async function runRebuild({
       reach = await provisionMachines(rebuild, { ...parts, isUnderWay: false });
     if (!isResumed) await restoreData(reach, rebuild, { context, format });
   } catch (thrown) {
+    if (signal.aborted) terminal.note('The machines stay set up. To continue, run the same command again.');
     // The webhook that has rejected a change may be waiting for the workers.
     if (thrown instanceof Failure && thrown.cause instanceof Failure && thrown.cause.reason === 'records-not-updated')
       await finishWorkers(rebuild, { reach, logins, context });

@@ -53,7 +53,15 @@ export async function runSnapshotList(
   }
   const isFile =
     options.store !== undefined && !storeNamePattern.test(options.store) && (await isRegularFile(options.store));
-  const found = await findStore(parseStoreLocation(isFile ? resolve(options.store) : options.store), parts);
+  const found = await findStore(parseStoreLocation(isFile ? resolve(options.store) : options.store), parts).catch(
+    async (thrown: unknown) => {
+      // A store's name wins over a folder of that name.
+      const local = await stat(options.store ?? '').catch(() => undefined);
+      if (signal.aborted || local?.isDirectory() !== true) throw thrown;
+      terminal.note(`Listing the folder ${options.store}, because no store of that name could be reached`);
+      return await findStore(parseStoreLocation(resolve(options.store ?? '')), parts);
+    },
+  );
   await using stores = isFile ? undefined : await connectToStore(found, parts);
   progress.wait(`listing ${found.title}`);
   const catalog: Catalog =

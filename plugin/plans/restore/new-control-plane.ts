@@ -2,6 +2,7 @@
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan, StepOfKind } from '../../../core/operation/plan.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import { createPhase, isApiServer } from '../../operation/planning.ts';
 
 type Publish = Omit<StepOfKind<'publish-control-plane'>, 'kind'>;
@@ -17,10 +18,13 @@ export interface Publication {
 export const newTokensEffect =
   'stored service-account tokens are reissued, and pods whose service account has a role are recreated, with empty emptyDir volumes';
 
-export const newCaFollowUp: NonNullable<Plan['aftermath']>[number] = {
-  what: "the old cluster's kubeconfigs no longer work, so save a new one",
-  next: 'kubectl etcd certs kubeconfig',
-};
+/** @param login a control-plane machine in --ssh. Without it, the command would try the user's old kubeconfig. */
+export function newCaFollowUp(login: string | undefined): NonNullable<Plan['aftermath']>[number] {
+  return {
+    what: "the old cluster's kubeconfigs no longer work, so save a new one and use that from now on",
+    next: quotedCommand`kubectl etcd certs ${['kubeconfig', ...(login === undefined ? [] : ['--ssh', login])]}`,
+  };
+}
 
 export function publishPhase({ node, step }: Omit<Publication, 'hasNewCa'>): Phase {
   return createPhase(

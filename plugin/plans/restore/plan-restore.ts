@@ -23,7 +23,7 @@ import {
 } from '../../operation/planning.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases, type ClusterScaleDown } from './api-server-nodes.ts';
 import type { ExcludedNode } from './left-out.ts';
-import { newCaFollowUp, publishPhase, type Publication } from './new-control-plane.ts';
+import { publishPhase, type Publication } from './new-control-plane.ts';
 import { safetySnapshotNodes } from './nodes-to-save.ts';
 import {
   stepsOnEachNode,
@@ -130,7 +130,6 @@ export function planRestore(facts: RestorePlanInput): Plan {
       ...facts.leftOut.map(aftermathOfFence),
       ...strandedPodAdvice(facts.leftOut, nodes),
       ...excludedMachineAdvice(apiServerNodes, shrinking),
-      ...(facts.publication?.hasNewCa === true ? [newCaFollowUp] : []),
       ...facts.aftermath,
       ...aftermathOfUnits(nodes),
     ],

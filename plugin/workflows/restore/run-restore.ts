@@ -16,7 +16,7 @@ import { inspectNodesAndEtcdData } from '../../operation/inspect-for-operation.t
 import { newOperationId } from '../../operation/planning.ts';
 import { listKnownMembers } from '../../operation/silent.ts';
 import { hasAllAcknowledgedWrites } from '../../plans/recover/survivors.ts';
-import { publicationAfterRestore, publicationWarnings } from '../../plans/restore/new-control-plane.ts';
+import { newCaFollowUp, publicationAfterRestore, publicationWarnings } from '../../plans/restore/new-control-plane.ts';
 import {
   assertSameCluster,
   selectNodes,
@@ -250,6 +250,7 @@ async function inspectAndPlan({
     restartKubelets: flags.restartKubelets,
     publication,
     aftermath: [
+      ...(publication?.hasNewCa === true ? [newCaFollowUp(reach.ssh?.nodes[0])] : []),
       ...missing,
       ...restoreFollowUps(snapshot, lost, {
         bumped: bump !== undefined,

@@ -22,8 +22,9 @@ afterAll(() => rmSync(work, { recursive: true }));
 
 /** Runs a script that saves the folder `pki` as `saved`. */
 function save(script: string): string {
-  const cwd = mkdtempSync(join(work, 'case-'));
-  execSync(`set -e; cp -r ../ours pki; cp -r ../theirs staging; ${script}`, { cwd });
+  const cwd = join(mkdtempSync(join(work, 'case-')), 'backups');
+  mkdirSync(cwd);
+  execSync(`set -e; cp -r ../../ours pki; cp -r ../../theirs staging; ${script}`, { cwd });
   return join(cwd, 'saved');
 }
 const search = async (script: string, now?: Date) =>
@@ -40,7 +41,7 @@ test.each([
     'ln -s gone pki/link; head -c 3M /dev/urandom >pki/big; mv pki saved',
   ],
   ['files with Windows line endings', "sed -i 's/$/\\r/' pki/*.* pki/etcd/*; mv pki saved"],
-  ['a key in UTF-16', 'iconv -t UTF-16 ../ours/ca.key >pki/ca.key; mv pki saved'],
+  ['a key in UTF-16', 'iconv -t UTF-16 ../../ours/ca.key >pki/ca.key; mv pki saved'],
   ['a copy without the public halves', 'rm pki/ca.crt pki/sa.pub; mv pki saved'],
 ])('finds the keys in %s', async (_, script) => {
   expect(await search(script)).toMatchObject({ found: { files: ours } });
@@ -72,4 +73,9 @@ test('looks beside the snapshot, and reports an archive that it cannot read', as
     seen.push(source);
   const names = seen.map((each) => each.replace(`${dirname(snapshot)}/`, ''));
   expect(names).toEqual(['saved', 'pki', 'cannot read certs.tgz', 'files.tgz']);
+});
+
+test('says that an encrypted archive has to be decrypted, instead of finding no keys in it', async () => {
+  const encrypted = search('tar -cz pki | openssl enc -aes-256-cbc -pbkdf2 -k secret >saved');
+  await expect(encrypted).rejects.toMatchObject({ why: expect.stringContaining('decrypt it first') });
 });
