@@ -28,7 +28,7 @@ const injuries = {
   'a mistyped API server flag': addLine('kube-apiserver', '    - --profilng=false'),
   'a mistyped etcd flag': addLine('etcd', '    - --log-levle=warn'),
   'a tab in etcd.yaml': addLine('etcd', '\\t- --log-level=warn'),
-  'a stopped kubelet': script('systemctl disable kubelet'),
+  'a stopped kubelet': script('systemctl stop kubelet'),
 };
 type Injury = keyof typeof injuries;
 
@@ -69,7 +69,7 @@ for (const [one, other, arrival] of pairs)
         `systemctl stop kubelet; ${kill('etcd kube-apiserver kube-controller-manager kube-scheduler')}`,
       );
       for (const injury of [one, other]) await injuries[injury](user);
-      await user.shell('cp1', '! systemctl is-enabled kubelet || { systemctl start kubelet; sleep 8; }');
+      if (one !== 'a stopped kubelet') await user.shell('cp1', 'systemctl start kubelet; sleep 8');
 
       const said = await type(user, 'doctor', '--fix', ...confirmed, ...(isLost ? ['--allow-data-loss'] : []));
       expect(said).not.toMatch(/CRITICAL|is not finished/);
