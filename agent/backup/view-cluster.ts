@@ -1,4 +1,4 @@
-import { observationFromMembers } from '../../core/cluster-view/read-account.ts';
+import { observationFromMembers } from '../../core/cluster-view/read-observation.ts';
 import { buildClusterView, type ClusterView } from '../../core/cluster-view/view.ts';
 import { asFailure } from '../../core/failure.ts';
 import { membersReply } from '../../core/protocol/messages.ts';

@@ -8,8 +8,6 @@ import { readToolVersion } from './ask-version.ts';
 import { findFileInLayers, type ContainerFilesystem } from './image/layers.ts';
 import { copyLibraries, imageLoaderArguments, dynamicLoaderArguments } from './shared-libraries.ts';
 
-export { readToolVersion } from './ask-version.ts';
-
 /** Relative to the state directory; has one directory per version. */
 export const toolsFolder = 'tools';
 /** Relative to a version's directory; holds the libraries of dynamically linked programs. */

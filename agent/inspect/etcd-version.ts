@@ -2,8 +2,8 @@
 import { minorOf, parseVersion } from '../../core/etcd-versions.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { imageBaseName } from '../config-files/command-line.ts';
+import { readToolVersion } from '../etcd-tools/ask-version.ts';
 import { tagOf } from '../etcd-tools/image/image-name.ts';
-import { readToolVersion } from '../etcd-tools/keep-tools.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
 export interface VersionSources {

@@ -32,9 +32,6 @@ import { etcdVersionOf, type VersionSources } from './etcd-version.ts';
 import { readRaftState } from './inspect-raft.ts';
 import { listControlPlaneWorkloads, isSamePod, listEtcdAndControlPlane } from './workloads.ts';
 
-export { readRaftLogPosition } from './inspect-raft.ts';
-export { discoverNodeWorkloads } from './workloads.ts';
-
 const answerWithinMs = 2_000;
 
 export interface NodeStateDependencies extends HostNode, VersionSources {

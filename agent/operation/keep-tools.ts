@@ -5,7 +5,8 @@ import { messageOf } from '../../core/failure.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
-import { findImage, type ContainerFilesystem } from '../etcd-tools/image/find-image.ts';
+import { findImage } from '../etcd-tools/image/find-image.ts';
+import type { ContainerFilesystem } from '../etcd-tools/image/layers.ts';
 import {
   findContainerFilesByPid,
   hasCachedTools,

@@ -31,14 +31,11 @@ import { databasePatch } from '../etcd-tools/patch.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { createHostCommandRunner } from '../host/host-commands.ts';
 import { readKubernetesCaIdentities } from '../inspect/cluster-marks.ts';
-import {
-  inspectNodeState,
-  discoverNodeWorkloads,
-  type NodeStateDependencies,
-} from '../inspect/inspect-for-operation.ts';
+import { inspectNodeState, type NodeStateDependencies } from '../inspect/inspect-for-operation.ts';
 import { inspectMemberHost } from '../inspect/inspect-member-host.ts';
 import { checkNodeRequirements } from '../inspect/needs/check-needs.ts';
 import { OfflineSnapshotter } from '../inspect/stopped-snapshot.ts';
+import { discoverNodeWorkloads } from '../inspect/workloads.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import type { LocalEtcdAccessor } from '../serve/routes.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';

@@ -5,7 +5,7 @@ import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { isReadConfirmedByQuorum, MemberClient } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { fileHash } from '../host/fs/root.ts';
-import { readRaftLogPosition } from '../inspect/inspect-for-operation.ts';
+import { readRaftLogPosition } from '../inspect/inspect-raft.ts';
 import { findRespondingNodes, type AgentProbeFn } from './find-answering.ts';
 import { listMembersWithRetry } from './steps/membership.ts';
 import { waitUntilMembersServe } from './steps/settle.ts';

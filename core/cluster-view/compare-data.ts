@@ -46,7 +46,7 @@ function isInLog(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
   const isForced = hasRemovedMember(copy, kept) || (!isTogether && kept.log.forcedAt !== undefined);
   const write = isForced || !listsMemberOf(copy, kept) ? copy.log.lastWrites.at(-1) : copy.log.lastCommittedWrite;
   if (write === undefined) return copy.log.from - 1 <= end.index && (copy.revision !== undefined || isTogether);
-  // After a forced split, each side elects its own leaders for the same terms.
+  // After a forced split, each group elects its own leaders for the same terms.
   const isAfterSplit = (one: WalSummary, other: WalSummary) =>
     one.forcedAt !== undefined &&
     one.forcedAt !== other.forcedAt &&

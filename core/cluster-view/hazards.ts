@@ -1,6 +1,5 @@
 /** The harm that a repair could do. `doctor` and the planners ask the same questions here. Pure. */
 import type { MemberDataCopy, PeerProbe, NodeData } from '../protocol/node-data.ts';
-import type { NodeObservation } from './account.ts';
 import {
   hasRemovedMember,
   isDataSubset,
@@ -10,24 +9,25 @@ import {
   isEmptyCopy,
   wouldOverwrite,
 } from './compare-data.ts';
+import type { NodeDataCopy, MemberGroup } from './member-groups.ts';
 import { findCloneSourceNode, nodeOfMember } from './node-of-member.ts';
-import type { NodeDataCopy, MemberGroup } from './sides.ts';
+import type { NodeObservation } from './observation.ts';
 import type { ClusterView } from './view.ts';
 
-export function findNodeObservation(node: string, { accounts }: ClusterView): NodeObservation | undefined {
-  return accounts.find((account) => account.node === node);
+export function findNodeObservation(node: string, { observations }: ClusterView): NodeObservation | undefined {
+  return observations.find((observation) => observation.node === node);
 }
 
 /** The members' data on all nodes that aren't fenced, newest first. */
-export function listMemberDataCopies({ accounts }: ClusterView): NodeDataCopy[] {
-  return accounts
+export function listMemberDataCopies({ observations }: ClusterView): NodeDataCopy[] {
+  return observations
     .flatMap(({ node, data }) => (data?.own === undefined ? [] : { ...data.own, node }))
     .sort((one, other) => other.newestRevision - one.newestRevision);
 }
 
-/** The data of the members that follow a leader, on the given side. */
-export function dataOfServingMembers(view: ClusterView, side: MemberGroup | undefined = view.cluster): NodeDataCopy[] {
-  return (side?.nodes ?? [])
+/** The data of the members that follow a leader, on the given group. */
+export function dataOfServingMembers(view: ClusterView, group: MemberGroup | undefined = view.cluster): NodeDataCopy[] {
+  return (group?.nodes ?? [])
     .flatMap((node): NodeDataCopy[] => {
       const { etcd, data } = findNodeObservation(node, view) ?? {};
       if (etcd?.state !== 'answering' || etcd.status.leader === '0' || data?.writes === 'dropped') return [];
@@ -102,18 +102,18 @@ export function describeAlteredValues({ node, alteredCount = 0 }: NodeDataCopy):
 export function writesMissingFromCluster(
   node: string,
   view: ClusterView,
-  side?: MemberGroup,
+  group?: MemberGroup,
 ): UnreplicatedWrites | undefined {
   const copy = listMemberDataCopies(view).find((each) => each.node === node);
-  return copy && findUnreplicatedWrites(copy, dataOfServingMembers(view, side));
+  return copy && findUnreplicatedWrites(copy, dataOfServingMembers(view, group));
 }
 
 /** Why etcd must not be started on the data that this node has. Undefined if no harm is known. */
 export function whyUnsafeToStart(node: string, view: ClusterView): string | undefined {
-  const account = findNodeObservation(node, view);
-  const copy = account?.data?.own;
-  if (account === undefined || copy === undefined) return undefined;
-  const owner = findCloneSourceNode(account, view.accounts);
+  const observation = findNodeObservation(node, view);
+  const copy = observation?.data?.own;
+  if (observation === undefined || copy === undefined) return undefined;
+  const owner = findCloneSourceNode(observation, view.observations);
   if (owner !== undefined) return `its data is a copy of that on ${owner}`;
   const { cluster } = view;
   if (cluster?.holders.includes(node) === true || copy.memberId === undefined)
@@ -162,7 +162,7 @@ export function staleAdvertisedUrls(node: string, view: ClusterView): readonly s
     ...listMemberDataCopies(view).flatMap((copy) => copy.members ?? []),
   ];
   const listed = members
-    .filter((member) => nodeOfMember(member, view.accounts) === node)
+    .filter((member) => nodeOfMember(member, view.observations) === node)
     .map((member) => member.peerUrls);
   const answers = (url: string) => data.peers.some((probe) => probe.url === url && probe.result === 'answers');
   const isListenedOn = (url: string) => data.listenPeerUrls.some((listener) => covers(listener, url));
@@ -183,7 +183,7 @@ export function unreachablePeerUrls(
 ): { readonly from: string; readonly to: string; readonly probe: PeerProbe }[] {
   const { members = [], holders = [] } = view.cluster ?? {};
   return members.flatMap((member) => {
-    const to = nodeOfMember(member, view.accounts) ?? '';
+    const to = nodeOfMember(member, view.observations) ?? '';
     if (!['answering', 'waiting', 'silent'].includes(findNodeObservation(to, view)?.etcd.state ?? '')) return [];
     return holders
       .filter((from) => from !== to)

@@ -1,9 +1,9 @@
 /** Finds the node that runs a listed member. Pure. */
-import type { EtcdObservation, KnownMember, NodeObservation } from './account.ts';
+import type { EtcdObservation, KnownMember, NodeObservation } from './observation.ts';
 
 type MemberList = readonly Pick<KnownMember, 'id' | 'name'>[];
 
-/** The parts of an account that tie a member to a node. */
+/** The parts of an observation that tie a member to a node. */
 export interface NodeIdentity extends Pick<NodeObservation, 'node' | 'name' | 'peerUrls' | 'addresses'> {
   readonly etcd?: { readonly state: EtcdObservation['state']; readonly members?: MemberList } | undefined;
   readonly data?: { readonly own?: StoredIdentity | undefined } | undefined;
@@ -27,56 +27,58 @@ export interface NodeAddresses {
  */
 export function nodeOfMember(
   member: KnownMember,
-  accounts: readonly NodeIdentity[],
+  observations: readonly NodeIdentity[],
   { mayGuess = true }: { readonly mayGuess?: boolean } = {},
 ): string | undefined {
-  const moved = mayGuess && member.name === '' ? guessMovedNode(member, accounts) : undefined;
+  const moved = mayGuess && member.name === '' ? guessMovedNode(member, observations) : undefined;
   const node =
-    member.name === '' ? nodeOfNamelessMember(member, accounts) : nodeOfNamedMember(member, accounts, mayGuess);
-  return moved ?? node ?? (mayGuess ? guessNode(member, accounts) : undefined);
+    member.name === '' ? nodeOfNamelessMember(member, observations) : nodeOfNamedMember(member, observations, mayGuess);
+  return moved ?? node ?? (mayGuess ? guessNode(member, observations) : undefined);
 }
 
 /** Names come before URLs, because a machine that has moved may have taken over another member's address. */
 function nodeOfNamedMember(
   member: KnownMember,
-  accounts: readonly NodeIdentity[],
+  observations: readonly NodeIdentity[],
   mayGuess: boolean,
 ): string | undefined {
-  const configured = accounts.filter(({ name }) => name === member.name);
-  const byName = onlyNode(configured) ?? onlyNode(accounts.filter(({ node }) => node === member.name));
-  const byLocation = nodeWithPeerUrl(member, accounts) ?? nodeAtAddress(member, accounts);
+  const configured = observations.filter(({ name }) => name === member.name);
+  const byName = onlyNode(configured) ?? onlyNode(observations.filter(({ node }) => node === member.name));
+  const byLocation = nodeWithPeerUrl(member, observations) ?? nodeAtAddress(member, observations);
   // A running copy publishes its own name under the original's ID, so a name that is listed twice is weak evidence.
-  if (configured.length === 0 || !isNameListedTwice(member, accounts)) return byName ?? byLocation;
+  if (configured.length === 0 || !isNameListedTwice(member, observations)) return byName ?? byLocation;
   return byLocation ?? (mayGuess ? byName : undefined);
 }
 
 /** A member has no name before its first start, and a stored list may also lack the names of members that joined. */
-function nodeOfNamelessMember(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
-  const withoutId = accounts.filter(({ data }) => data?.own?.memberId === undefined);
+function nodeOfNamelessMember(member: KnownMember, observations: readonly NodeIdentity[]): string | undefined {
+  const withoutId = observations.filter(({ data }) => data?.own?.memberId === undefined);
   // The address comes first, because the data and the configuration may be copies.
-  return nodeAtAddress(member, accounts) ?? nodeWithData(member, accounts) ?? nodeWithPeerUrl(member, withoutId);
+  return (
+    nodeAtAddress(member, observations) ?? nodeWithData(member, observations) ?? nodeWithPeerUrl(member, withoutId)
+  );
 }
 
 /** Guesses that a nameless member has moved: one node has its data and peer URL, and its address has other data. */
-function guessMovedNode(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
-  const [byAddress, byData] = [nodeAtAddress(member, accounts), nodeWithData(member, accounts)];
-  const hasOtherData = accounts.some(({ node, data }) => node === byAddress && data?.own?.memberId !== undefined);
-  return hasOtherData && byData === nodeWithPeerUrl(member, accounts) ? byData : undefined;
+function guessMovedNode(member: KnownMember, observations: readonly NodeIdentity[]): string | undefined {
+  const [byAddress, byData] = [nodeAtAddress(member, observations), nodeWithData(member, observations)];
+  const hasOtherData = observations.some(({ node, data }) => node === byAddress && data?.own?.memberId !== undefined);
+  return hasOtherData && byData === nodeWithPeerUrl(member, observations) ? byData : undefined;
 }
 
 /**
  * Accepts weaker evidence: the peer URL of a node that has another member's data, a client URL, an address that is
  * shared or has an etcd on another port, or data on a node with another name.
  */
-function guessNode(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+function guessNode(member: KnownMember, observations: readonly NodeIdentity[]): string | undefined {
   // The node of a member that has never started may not be configured for it yet.
-  const possible = accounts.filter(
-    (account) => !usesOtherPort(member, account) || (member.name === '' && !holdsPeerOf(member, account)),
+  const possible = observations.filter(
+    (observation) => !usesOtherPort(member, observation) || (member.name === '' && !holdsPeerOf(member, observation)),
   );
   return (
-    nodeWithPeerUrl(member, accounts) ??
+    nodeWithPeerUrl(member, observations) ??
     nodeByAddress(member, possible.map(addressesOf)) ??
-    nodeWithData(member, accounts)
+    nodeWithData(member, observations)
   );
 }
 
@@ -86,26 +88,28 @@ function holdsPeerOf({ id }: KnownMember, { data }: NodeIdentity): boolean {
   return memberId !== id && [id, memberId].every((listed) => members.some((each) => each.id === listed));
 }
 
-function isNameListedTwice({ id, name }: KnownMember, accounts: readonly NodeIdentity[]): boolean {
-  return accounts
+function isNameListedTwice({ id, name }: KnownMember, observations: readonly NodeIdentity[]): boolean {
+  return observations
     .flatMap(({ etcd, data }): MemberList[] => [etcd?.members ?? [], data?.own?.members ?? []])
     .map((members) => members.filter((each) => each.name === name))
     .some((namesakes) => namesakes.length > 1 && namesakes.some((each) => each.id === id));
 }
 
-function nodeWithPeerUrl(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
-  return onlyNode(accounts.filter(({ peerUrls = [] }) => peerUrls.some((url) => member.peerUrls.includes(url))));
+function nodeWithPeerUrl(member: KnownMember, observations: readonly NodeIdentity[]): string | undefined {
+  return onlyNode(observations.filter(({ peerUrls = [] }) => peerUrls.some((url) => member.peerUrls.includes(url))));
 }
 
-function nodeAtAddress(member: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
-  const found = nodeByAddress({ peerUrls: member.peerUrls }, accounts.map(addressesOf));
-  return onlyNode(accounts.filter((account) => account.node === found && !usesOtherPort(member, account)));
+function nodeAtAddress(member: KnownMember, observations: readonly NodeIdentity[]): string | undefined {
+  const found = nodeByAddress({ peerUrls: member.peerUrls }, observations.map(addressesOf));
+  return onlyNode(
+    observations.filter((observation) => observation.node === found && !usesOtherPort(member, observation)),
+  );
 }
 
 /** The node that holds this member's data, unless it is a copy: the node is fenced, or listed under its own name. */
-function nodeWithData({ id }: KnownMember, accounts: readonly NodeIdentity[]): string | undefined {
+function nodeWithData({ id }: KnownMember, observations: readonly NodeIdentity[]): string | undefined {
   return onlyNode(
-    accounts.filter(
+    observations.filter(
       ({ data, etcd, name }) =>
         data?.own?.memberId === id &&
         etcd?.state !== 'left-out' &&
@@ -125,7 +129,7 @@ function usesOtherPort(member: KnownMember, { peerUrls = [] }: NodeIdentity): bo
 /** The node whose member's data this node has, as on a cloned machine. Two voters with one ID can elect two leaders. */
 export function findCloneSourceNode(
   { node, name, data }: NodeIdentity,
-  accounts: readonly NodeIdentity[],
+  observations: readonly NodeIdentity[],
 ): string | undefined {
   const { members = [], memberId } = data?.own ?? {};
   const listed = members.find(({ id }) => id === memberId);
@@ -134,7 +138,7 @@ export function findCloneSourceNode(
   // A running copy publishes its own name under the other's ID, so a matching name proves nothing if it is there twice.
   if (listed.name === name && !hasOwnEntry) return undefined;
   // This node's name and data are in question, so the peer URL comes first.
-  const owner = nodeWithPeerUrl(listed, accounts) ?? nodeOfMember(listed, accounts);
+  const owner = nodeWithPeerUrl(listed, observations) ?? nodeOfMember(listed, observations);
   return owner === node ? undefined : (owner ?? (hasOwnEntry ? listed.id : undefined));
 }
 
@@ -150,8 +154,8 @@ export function nodeByAddress(
   return fitting.length === 1 ? fitting[0]?.name : undefined;
 }
 
-function onlyNode(accounts: readonly NodeIdentity[]): string | undefined {
-  return accounts.length === 1 ? accounts[0]?.node : undefined;
+function onlyNode(observations: readonly NodeIdentity[]): string | undefined {
+  return observations.length === 1 ? observations[0]?.node : undefined;
 }
 
 function addressesOf({ node, addresses = [] }: NodeIdentity): NodeAddresses {

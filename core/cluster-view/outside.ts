@@ -1,5 +1,5 @@
 /** Messages about members that aren't known to belong to the cluster. Pure. */
-import type { MemberGroup } from './sides.ts';
+import type { MemberGroup } from './member-groups.ts';
 import { isNodeInCluster, type ClusterView } from './view.ts';
 
 /**
@@ -25,7 +25,7 @@ export function whyOutsideCluster(view: ClusterView, node: string): string | und
 export function describeOtherClusters({ others, stopped }: Pick<ClusterView, 'others' | 'stopped'>): string {
   return [...others, ...stopped]
     .toSorted((one, other) => other.revision - one.revision)
-    .map((side) => `${namesOf(side)} (revision ${side.revision})`)
+    .map((group) => `${namesOf(group)} (revision ${group.revision})`)
     .join('; ');
 }
 

@@ -1,8 +1,8 @@
 /** Decides whether the cluster has quorum, and whether that can be known. Pure. */
 import { quorumSize } from '../quorum.ts';
-import type { KnownMember, NodeObservation } from './account.ts';
+import { votersOf, type MemberGroup } from './member-groups.ts';
 import { nodeOfMember, findCloneSourceNode } from './node-of-member.ts';
-import { votersOf, type MemberGroup } from './sides.ts';
+import type { KnownMember, NodeObservation } from './observation.ts';
 
 /**
  * - `voting`: responds and knows a leader.
@@ -37,19 +37,19 @@ export interface QuorumView {
   readonly voters: readonly Voter[];
 }
 
-export function buildQuorumView(cluster: MemberGroup, accounts: readonly NodeObservation[]): QuorumView {
-  const isOutside = (account: NodeObservation | undefined) =>
-    account?.data?.own?.memberId !== undefined &&
-    'holds' in account.etcd &&
-    (!cluster.holders.includes(account.node) || findCloneSourceNode(account, accounts) !== undefined);
+export function buildQuorumView(cluster: MemberGroup, observations: readonly NodeObservation[]): QuorumView {
+  const isOutside = (observation: NodeObservation | undefined) =>
+    observation?.data?.own?.memberId !== undefined &&
+    'holds' in observation.etcd &&
+    (!cluster.holders.includes(observation.node) || findCloneSourceNode(observation, observations) !== undefined);
   const voters = votersOf(cluster).map((member): Voter => {
-    const account = accountOf(member, cluster, accounts);
+    const observation = observationOf(member, cluster, observations);
     const { id, name } = member;
     return {
       id,
       name,
-      node: account?.node,
-      standing: isOutside(account) && member.status === undefined ? 'gone' : standingOf(member, account),
+      node: observation?.node,
+      standing: isOutside(observation) && member.status === undefined ? 'gone' : standingOf(member, observation),
     };
   });
   const needed = quorumSize(voters.length);
@@ -70,28 +70,28 @@ function stateOf(voters: readonly Voter[], needed: number): QuorumState {
 }
 
 /**
- * The account of the node that runs a member. Found by the member's response, or else by each node's etcd
+ * The observation of the node that runs a member. Found by the member's response, or else by each node's etcd
  * configuration.
  */
-function accountOf(
+function observationOf(
   member: KnownMember,
   cluster: MemberGroup,
-  accounts: readonly NodeObservation[],
+  observations: readonly NodeObservation[],
 ): NodeObservation | undefined {
-  const own = accounts.find(
+  const own = observations.find(
     ({ node, etcd }) => cluster.nodes.includes(node) && etcd.state === 'answering' && etcd.memberId === member.id,
   );
   if (own !== undefined) return own;
-  const node = nodeOfMember(member, accounts);
-  const found = accounts.find((account) => account.node === node);
+  const node = nodeOfMember(member, observations);
+  const found = observations.find((observation) => observation.node === node);
   // If another member of this cluster runs there, the match on name or address is a coincidence.
   return found !== undefined && cluster.nodes.includes(found.node) ? undefined : found;
 }
 
-function standingOf({ name, status }: KnownMember, account: NodeObservation | undefined): VoterState {
+function standingOf({ name, status }: KnownMember, observation: NodeObservation | undefined): VoterState {
   if (status !== undefined) return status.leader === '0' ? 'leaderless' : 'voting';
   if (name === '') return 'gone';
-  switch (account?.etcd.state) {
+  switch (observation?.etcd.state) {
     case 'answering':
     case 'stopped':
     case 'left-out':

@@ -5,12 +5,12 @@
 import type { Failure } from '../failure.ts';
 import type { NodeState } from '../operation/messages.ts';
 import { quorumSize } from '../quorum.ts';
-import type { NodeObservation } from './account.ts';
-import { chooseAuthoritativeGroup } from './choose-side.ts';
+import { chooseAuthoritativeGroup } from './choose-group.ts';
+import { memberGroupsOf, type MemberGroup } from './member-groups.ts';
 import { findCloneSourceNode } from './node-of-member.ts';
+import type { NodeObservation } from './observation.ts';
 import { buildQuorumView, type QuorumView, type QuorumState } from './quorum.ts';
-import { observationFromState } from './read-account.ts';
-import { memberGroupsOf, type MemberGroup } from './sides.ts';
+import { observationFromState } from './read-observation.ts';
 
 /**
  * - `found`: `cluster` is the cluster; `others` have split off or were removed.
@@ -33,41 +33,41 @@ export interface AmbiguousCluster extends Common {
 }
 
 interface Common {
-  /** The other sides on which a member responds. */
+  /** The other groups on which a member responds. */
   readonly others: readonly MemberGroup[];
-  /** The other sides that exist only on disks. */
+  /** The other groups that exist only on disks. */
   readonly stopped: readonly MemberGroup[];
-  readonly accounts: readonly NodeObservation[];
+  readonly observations: readonly NodeObservation[];
   /** The nodes whose etcd state is unknown, and why. */
   readonly unknown: readonly { readonly node: string; readonly why: string }[];
 }
 
 export function buildClusterView(all: readonly NodeObservation[]): ClusterView {
-  const accounts = firstHand(all).map((account): NodeObservation =>
-    account.etcd.state === 'answering' && findCloneSourceNode(account, all) !== undefined
-      ? { ...account, etcd: { state: 'stopped', holds: 'data' } }
-      : account,
+  const observations = firstHand(all).map((observation): NodeObservation =>
+    observation.etcd.state === 'answering' && findCloneSourceNode(observation, all) !== undefined
+      ? { ...observation, etcd: { state: 'stopped', holds: 'data' } }
+      : observation,
   );
-  const sides = memberGroupsOf(accounts);
-  const unknown = accounts.flatMap(({ node, etcd }) => (etcd.state === 'unknown' ? [{ node, why: etcd.why }] : []));
-  const cluster = chooseAuthoritativeGroup(sides, accounts.some(mayHoldTheCluster));
-  const rest = sides.filter((side) => side !== cluster);
+  const groups = memberGroupsOf(observations);
+  const unknown = observations.flatMap(({ node, etcd }) => (etcd.state === 'unknown' ? [{ node, why: etcd.why }] : []));
+  const cluster = chooseAuthoritativeGroup(groups, observations.some(mayHoldTheCluster));
+  const rest = groups.filter((group) => group !== cluster);
   const common = {
-    accounts,
+    observations,
     unknown,
     others: rest.filter(({ nodes }) => nodes.length > 0),
     stopped: rest.filter(({ nodes }) => nodes.length === 0),
   };
   if (typeof cluster === 'string') return { ...common, verdict: cluster };
-  return { ...common, verdict: 'found', cluster, quorum: buildQuorumView(cluster, accounts) };
+  return { ...common, verdict: 'found', cluster, quorum: buildQuorumView(cluster, observations) };
 }
 
 /**
  * Ignores second-hand reports (from nodes that run no member) if any member has responded to the agent on its own node.
  */
-function firstHand(accounts: readonly NodeObservation[]): readonly NodeObservation[] {
-  if (!accounts.some(({ isRemote, etcd }) => isRemote !== true && etcd.state === 'answering')) return accounts;
-  return accounts.map((each) => (each.isRemote === true ? { ...each, etcd: { state: 'elsewhere' } } : each));
+function firstHand(observations: readonly NodeObservation[]): readonly NodeObservation[] {
+  if (!observations.some(({ isRemote, etcd }) => isRemote !== true && etcd.state === 'answering')) return observations;
+  return observations.map((each) => (each.isRemote === true ? { ...each, etcd: { state: 'elsewhere' } } : each));
 }
 
 /** Whether a node's etcd belongs to the cluster; undefined if unknown. */
@@ -97,9 +97,9 @@ export function clusterViewFromStates(
   return buildClusterView([...nodeStates.map(observationFromState), ...unknown]);
 }
 
-/** The side whose data a node has. */
+/** The group whose data a node has. */
 export function memberGroupOfNode(node: string, { cluster, others, stopped }: ClusterView): MemberGroup | undefined {
-  return [cluster, ...others, ...stopped].find((side) => side?.holders.includes(node));
+  return [cluster, ...others, ...stopped].find((group) => group?.holders.includes(node));
 }
 
 /** Whether there are members, but it is unclear which of them form the cluster. */
@@ -108,13 +108,13 @@ export function isClusterAmbiguous({ verdict, others }: ClusterView): boolean {
 }
 
 /** The verdict on the quorum. Without a member list, every node counts as a voter unless it is known to have no member. */
-export function quorumOf({ quorum, accounts, others }: ClusterView): {
+export function quorumOf({ quorum, observations, others }: ClusterView): {
   readonly state: QuorumState;
   readonly needed: number;
   readonly voters: number;
 } {
   if (quorum !== undefined) return { ...quorum, voters: quorum.voters.length };
-  const counted = accounts.filter(({ etcd: { state } }) => state !== 'left-out' && state !== 'elsewhere');
+  const counted = observations.filter(({ etcd: { state } }) => state !== 'left-out' && state !== 'elsewhere');
   const needed = quorumSize(counted.length);
   const mayGoOn = counted.filter(({ etcd }) => etcd.state !== 'stopped').length;
   const isLost = counted.length > 0 && mayGoOn < needed && others.length === 0;

@@ -7,12 +7,9 @@ import { streamFileChunks } from '../../core/files/file-bytes.ts';
 import { SizeAndSha256Hasher } from '../../core/seal/seal.ts';
 import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { bundleSuffix } from '../../core/snapshot/store-names.ts';
-import {
-  tryGetClusterIdentity,
-  latestSnapshotOf,
-  readCatalog,
-  type StoredSnapshot,
-} from '../stores/catalog/stored-snapshot.ts';
+import type { StoredSnapshot } from '../stores/catalog/catalog.ts';
+import { latestSnapshotOf } from '../stores/catalog/latest.ts';
+import { tryGetClusterIdentity, readCatalog } from '../stores/catalog/stored-snapshot.ts';
 import { enforceSignatureVerdict, createSignatureChecker } from '../stores/catalog/trust.ts';
 import { parseSnapshotLocation, type SnapshotLocation } from '../stores/place.ts';
 import { findStore, connectToStore, type StoreConnections, type StoreContext } from '../stores/reach-store.ts';

@@ -3,19 +3,6 @@ import { openExecStream } from './agent/exec-stream.ts';
 import type { ClusterConnection } from './agent/reach.ts';
 import type { KubernetesClusterClient, DiscoveredCluster } from './kubeconfig/cluster.ts';
 
-export { openExecStream } from './agent/exec-stream.ts';
-export { withExternalEtcdNodes } from './etcd-machines.ts';
-export {
-  agentNamespace,
-  KubernetesClusterClient,
-  clusterNameAnnotation,
-  agentBinaryLabelKey,
-  podTemplateLabelKey,
-  versionLabel,
-  type InstalledSettings,
-  type NodePlatform,
-} from './kubeconfig/cluster.ts';
-
 /** The agents of a cluster, reached by exec through its API server. */
 export function connectThroughApi(
   cluster: KubernetesClusterClient,

@@ -7,7 +7,7 @@ import { AgentSession } from '../connect/agent/agent-session.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext } from '../connect/context.ts';
 import type { SshLogin } from '../connect/ssh/agent-behind.ts';
-import { withResumeHintOnInterrupt } from '../connect/ssh/send-script.ts';
+import { withResumeHintOnInterrupt } from '../connect/ssh/resumable.ts';
 import type { Progress } from '../report/progress.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from './agent-flags.ts';
 import { probeClosedAgentPorts, saveSshLogins } from './closed-ports.ts';

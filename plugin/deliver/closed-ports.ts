@@ -5,8 +5,9 @@
 import { isDeepStrictEqual } from 'node:util';
 import { Failure } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import type { LoadedAccessFile, NetworkAccessFile } from '../connect/agent/access-directory.ts';
-import { dialAddress } from '../connect/direct.ts';
+import type { LoadedAccessFile } from '../connect/agent/access-directory.ts';
+import type { NetworkAccessFile } from '../connect/agent/access-file-format.ts';
+import { dialAddress } from '../connect/agent/dial-place.ts';
 import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 import { writeAccessFile } from './enroll/issue-access.ts';
 

@@ -1,10 +1,10 @@
 import type { ApiServerRecord } from '../../core/access/register.ts';
 import { refusalFailure } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { fetchAgentReports } from '../cluster/ask-agent.ts';
+import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import { accessDirectory, loadAccessFiles } from '../connect/agent/access-directory.ts';
-import { connectDirectly } from '../connect/direct.ts';
-import { fetchAgentReports } from '../inspect/ask-agent.ts';
-import { isAgentReport } from '../inspect/inspect-cluster.ts';
+import { connectDirectly } from '../connect/agent/reach-directly.ts';
 
 /**
  * Refuses to create a second CA if agents of the same cluster already answer elsewhere. @param apiServer its CA identifies the cluster. @throws

@@ -2,10 +2,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure } from '../../core/failure.ts';
 import type { AgentReport } from '../../core/protocol/messages.ts';
 import { programVersion } from '../../core/version.ts';
+import { fetchAgentReports } from '../cluster/ask-agent.ts';
+import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
-import { connectThroughApi, type KubernetesClusterClient } from '../connect/reach-through-api.ts';
-import { fetchAgentReports } from '../inspect/ask-agent.ts';
-import { isAgentReport } from '../inspect/inspect-cluster.ts';
+import type { KubernetesClusterClient } from '../connect/kubeconfig/cluster.ts';
+import { connectThroughApi } from '../connect/reach-through-api.ts';
 import type { Progress } from '../report/progress.ts';
 import type { PodProgramUploader } from './program/pod-uploader.ts';
 

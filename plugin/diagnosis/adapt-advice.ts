@@ -1,11 +1,12 @@
 /** Adapts the rules' advice to the cluster as a whole, so that no step is refused or misleads. Pure. */
 import { stepRunsAnyCommand, adviceText, type AdviceStep, toAdviceStep, withCondition } from '../../core/advice.ts';
+import { clusterOfInspection } from '../cluster/cluster.ts';
+import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { withEtcdFlag } from '../cluster/other-etcd.ts';
 import { adaptAdviceToInstaller } from '../distributions/advice.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
-import { clusterOfInspection } from '../inspect/cluster.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/facts.ts';
-import { withEtcdFlag } from '../inspect/inspect-cluster.ts';
-import { broaderRenewalAdvice } from '../plans/certs/renew-advice.ts';
+import { broaderRenewalAdvice } from '../repairs/certs/renew-advice.ts';
 import { objectionsTo } from '../safety/review.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
 import { toFlags } from './repair.ts';

@@ -1,5 +1,6 @@
 import type { ExitCode } from '../../core/failure.ts';
-import { deriveClusterFacts, type Inspection } from '../inspect/facts.ts';
+import { deriveClusterFacts } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
 import { findDataOfNewCluster } from './older-cluster.ts';
@@ -25,9 +26,10 @@ import {
   podDiskFullRule,
 } from './rules/chain/links.ts';
 import { nodeRenamedRule, nodeResetRule } from './rules/chain/node.ts';
+import { corruptValuesRule } from './rules/corrupt-values.ts';
 import { alarmsRule, defragLeftoversRule, diskNearlyFullRule, quotaNearlyFullRule } from './rules/data.ts';
-import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { formerControlPlaneRule } from './rules/former-control-plane.ts';
+import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
 import {
   strayManifestCopyRule,
@@ -43,7 +45,6 @@ import {
   stillLearnerRule,
   authRequiredRule,
 } from './rules/members.ts';
-import { memberIsolatedRule, linearizableReadsFailRule, memberLaggingRule } from './rules/out-of-step.ts';
 import {
   peerUrlMismatchRule,
   initialClusterStaleRule,
@@ -60,9 +61,9 @@ import {
   mountMissingRule,
   dataNotInspectedRule,
 } from './rules/missing-data.ts';
-import { corruptValuesRule } from './rules/corrupt-values.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
+import { memberIsolatedRule, linearizableReadsFailRule, memberLaggingRule } from './rules/out-of-step.ts';
 import { peersUnreachableRule, advertisedUrlsStaleRule } from './rules/peers.ts';
 import { pkiNotSavedRule } from './rules/pki.ts';
 import { noLeaderRule, quorumUnknownRule, noReachableQuorumRule } from './rules/quorum-in-doubt.ts';

@@ -1,6 +1,6 @@
 import { distinctSteps, adviceText, type AdviceStep, type Advice } from '../../core/advice.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
-import type { Inspection } from '../inspect/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 import type { Remedy } from './remedy.ts';
 
 /**

@@ -1,7 +1,7 @@
 /** Steps that several rules put before their repairs. Pure. */
 import type { Advice } from '../../core/advice.ts';
-import type { MemberGroup } from '../../core/cluster-view/sides.ts';
-import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../inspect/facts.ts';
+import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
+import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../cluster/facts.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
 export function safetySnapshotAdvice(nodes: readonly string[]): Advice[] {

@@ -2,7 +2,7 @@
 import { formatNodeFileUrl, type SurveyedBackup } from '../../core/protocol/found-backups.ts';
 import { likelyTimeMs } from '../../core/survey/choose.ts';
 import { backupName } from '../../core/survey/describe.ts';
-import type { Inspection } from '../inspect/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 
 export interface NodeBackup extends SurveyedBackup {
   readonly node: string;

@@ -4,7 +4,7 @@ import { dueTimesOf } from '../../core/backup/overdue.ts';
 import { restorePointStatusOf, scheduledTimeOf, type BrokenChain } from '../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { describeSizeExcess } from '../../core/retention/over-size.ts';
-import { newestScheduleRecords, listBackupRuns } from '../inspect/backup-states.ts';
+import { newestScheduleRecords, listBackupRuns } from '../cluster/backup-states.ts';
 
 /** A contract with scripts: fields are only ever added. */
 export interface ScheduleAssessment {

@@ -1,10 +1,11 @@
 /** The commands that rebuild the cluster from one copy of the data, whatever runs now. Pure. */
 import { listMemberDataCopies, findNodeObservation } from '../../core/cluster-view/hazards.ts';
-import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/sides.ts';
+import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
-import { deriveClusterFacts, type Inspection } from '../inspect/facts.ts';
-import { chooseSurvivor } from '../plans/recover/survivors.ts';
+import { deriveClusterFacts } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
 import { formatFileTimestamp } from '../report/units.ts';
 import { unfencedNodeStates } from './new-cluster.ts';
 import { type Repair, repairArguments } from './repair.ts';
@@ -26,15 +27,15 @@ export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspect
   const { dead } = inspection;
   const flags = { differentCluster: differentClusterUid(uid, inspection), dead };
   if (data?.own?.folder !== folder) return [{ kind: 'salvage', source: formatNodeFileUrl(node, folder), ...flags }];
-  const side = memberGroupOfNode(node, view);
+  const group = memberGroupOfNode(node, view);
   const states = unfencedNodeStates(inspection);
   const [survivor] = chooseSurvivor(states, node).candidates;
   const canStart = states.some((state) => state.node === node && state.raft !== undefined);
   if (
     canStart &&
     survivor !== undefined &&
-    side?.holders.includes(survivor.node) === true &&
-    !hasMajority(side) &&
+    group?.holders.includes(survivor.node) === true &&
+    !hasMajority(group) &&
     quorum !== 'kept'
   )
     return [{ kind: 'recover', node: survivor.node, dead }];

@@ -5,7 +5,7 @@
 import type { Advice } from '../../core/advice.ts';
 import { correctSettingAdvice, rejectedSettingError, settingRejected } from '../../core/protocol/rejected-settings.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import type { ReachableNode } from '../inspect/facts.ts';
+import type { ReachableNode } from '../cluster/facts.ts';
 
 type Hint = (node: ReachableNode) => Advice;
 

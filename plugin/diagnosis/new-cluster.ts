@@ -4,14 +4,12 @@ import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { newestVerifiedRestorePoint } from '../inspect/backup-states.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/facts.ts';
-import {
-  bestNodeToSalvage,
-  chooseSurvivor,
-  lastRaftLogEntry,
-  type SurvivorCandidate,
-} from '../plans/recover/survivors.ts';
+import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
+import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { chooseSurvivor, type SurvivorCandidate } from '../cluster/survivors/choose-survivor.ts';
+import { lastRaftLogEntry } from '../cluster/survivors/rank.ts';
+import { bestNodeToSalvage } from '../cluster/survivors/surviving-log.ts';
 import type { Remedy } from './remedy.ts';
 
 export const inexactSalvageLoss = 'the objects that its report lists as uncertain or lost';
@@ -108,18 +106,18 @@ function lostBy(
   inspection: Inspection,
 ): string | undefined {
   const { view } = deriveClusterFacts(inspection);
-  const side = memberGroupOfNode(node, view);
+  const group = memberGroupOfNode(node, view);
   const voters = (nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const mayBeAhead = voters.filter((voter) => {
     const {
       name = '',
       state,
       details,
-    } = reachableNodes(inspection).find((each) => each.name === nodeOfMember(voter, view.accounts)) ?? {};
+    } = reachableNodes(inspection).find((each) => each.name === nodeOfMember(voter, view.observations)) ?? {};
     // A member that has lost its data, or part of it, can't tell what it once acknowledged.
     const hasForgotten =
       (state?.raft?.lastEntry?.term ?? 2) < 2 || (details?.setBack?.missing ?? 'nothing') !== 'nothing';
-    if (hasForgotten || (memberGroupOfNode(name, view) ?? side) !== side) return true;
+    if (hasForgotten || (memberGroupOfNode(name, view) ?? group) !== group) return true;
     // A member that can start is not ahead, because the survivor is the best of those.
     if (state?.raft !== undefined) return state.raft.memberId !== voter.id;
     const log = state?.remains?.log;
@@ -129,7 +127,7 @@ function lostBy(
   });
   if (mayBeAhead.length < quorumSize(voters.length)) return undefined;
   const names = mayBeAhead
-    .map((voter) => nodeOfMember(voter, view.accounts) ?? (voter.name || voter.id))
+    .map((voter) => nodeOfMember(voter, view.observations) ?? (voter.name || voter.id))
     .sort()
     .join(', ');
   return `any writes that reached ${names} but not ${node}, whose data ends at ${end}`;

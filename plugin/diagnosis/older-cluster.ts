@@ -1,11 +1,12 @@
 /** Finds signs that the running cluster was founded on empty disks, in place of an older one. Pure. */
 import { logStartsFromEmptyCluster, isEmptyCopy, isFromNewerCluster } from '../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies, dataOfServingMembers } from '../../core/cluster-view/hazards.ts';
-import type { NodeDataCopy } from '../../core/cluster-view/sides.ts';
+import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { choosePerCluster } from '../../core/survey/choose.ts';
-import { newestVerifiedRestorePoint } from '../inspect/backup-states.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../inspect/facts.ts';
+import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
+import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 import { backupsOnNodes } from './found-backups.ts';
 import { findMovedMemberDirectories, differentClusterUid, repairsFromDataCopy } from './keep-copy.ts';
 import type { Repair } from './repair.ts';

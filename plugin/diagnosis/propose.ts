@@ -1,17 +1,17 @@
 /** Proposes remedies for findings about members, quorum and operations. Pure. */
 import { stepRunsAnyCommand } from '../../core/advice.ts';
 import { Failure } from '../../core/failure.ts';
+import { isOperationIdOfKind } from '../../core/operation/kinds.ts';
 import { isMisconfigured } from '../../core/protocol/control-plane.ts';
-import { detectEtcdInstaller } from '../distributions/servers.ts';
 import {
   deriveClusterFacts,
   reachableNodes,
   unreachableNodesNotMarkedDead,
-  type Inspection,
   type ReachableNode,
   type MemberObservation,
-} from '../inspect/facts.ts';
-import { isOperationIdOfKind } from '../operation/planning.ts';
+} from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { detectEtcdInstaller } from '../distributions/servers.ts';
 import type { Finding, ReportedFinding } from './finding.ts';
 import { clusterRecreationRemedies } from './new-cluster.ts';
 import { canRegainQuorum } from './quorum-evidence.ts';
@@ -193,5 +193,3 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
     return [rollback, { ...resume, loses: `any writes that its survivor lacks: ${first.title}` }];
   return [resume, rollback];
 }
-
-export { remedyAssumptions, recreatesCluster } from './weigh-remedy.ts';

@@ -2,16 +2,11 @@
 import type { Advice } from '../../core/advice.ts';
 import { mayShareRaftHistory, wouldOverwrite } from '../../core/cluster-view/compare-data.ts';
 import { findUnreplicatedWrites } from '../../core/cluster-view/hazards.ts';
-import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/sides.ts';
+import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { Failure, formatFailureSummary } from '../../core/failure.ts';
+import { deriveClusterFacts, memberDisplayName, reachableNodes, type ClusterFacts } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 import { isPodWaitingForAgentBinary } from '../connect/agent/link-failure.ts';
-import {
-  deriveClusterFacts,
-  memberDisplayName,
-  reachableNodes,
-  type ClusterFacts,
-  type Inspection,
-} from '../inspect/facts.ts';
 import { diagnoseDownMember } from './why-down.ts';
 import { type StoppedMember, canRestartWithData } from './why-stopped.ts';
 

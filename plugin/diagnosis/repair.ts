@@ -1,5 +1,5 @@
 /** The repairs that `doctor` can choose. Decisions use these values; the command line is derived from them. Pure. */
-import { renewArguments, type RenewScope } from '../inspect/certificates.ts';
+import { renewArguments, type RenewScope } from '../cluster/renew-command.ts';
 
 type Names = readonly string[] | undefined;
 type Text = string | undefined;

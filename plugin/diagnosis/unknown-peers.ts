@@ -1,6 +1,7 @@
 /** Finds machines that appear only in --initial-cluster. Pure. */
 import type { Advice } from '../../core/advice.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode } from '../inspect/facts.ts';
+import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 
 /** The names in this node's --initial-cluster that belong to no member and no known node. */
 export function unknownPeersOf({ details: { etcd } }: ReachableNode, inspection: Inspection): string[] {

@@ -1,10 +1,12 @@
 /** Asks the guards what a remedy loses, and whether `doctor --fix` may run it. Pure. */
 import { isClusterAmbiguous } from '../../core/cluster-view/view.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
-import { clusterOfInspection } from '../inspect/cluster.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection, snapshotSourceNodes } from '../inspect/facts.ts';
+import { clusterOfInspection } from '../cluster/cluster.ts';
+import { deriveClusterFacts, reachableNodes, snapshotSourceNodes } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { chooseSurvivor } from '../cluster/survivors/choose-survivor.ts';
+import { bestNodeToSalvage } from '../cluster/survivors/surviving-log.ts';
 import { stillDownAssumptions } from '../operation/assumptions.ts';
-import { bestNodeToSalvage, chooseSurvivor } from '../plans/recover/survivors.ts';
 import { type Effect, expectedEffects } from '../safety/effects.ts';
 import { objectionsTo } from '../safety/review.ts';
 import { describeRecoveryLoss, unfencedNodeStates } from './new-cluster.ts';

@@ -4,9 +4,10 @@ import { isEmptyCopy } from '../../core/cluster-view/compare-data.ts';
 import { unreachablePeerUrls, findNodeObservation, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
-import { componentDisplayName } from '../inspect/control-plane.ts';
-import { deriveClusterFacts, type Inspection, type ReachableNode } from '../inspect/facts.ts';
-import { hasDamagedData } from '../plans/unusable-data.ts';
+import { componentDisplayName } from '../cluster/control-plane.ts';
+import { deriveClusterFacts, type ReachableNode } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { hasDamagedData } from '../repairs/unusable-data.ts';
 import { hintFromLog, isConfigRejectedByEtcd } from './log-hints.ts';
 import { findBrokenEtcdDependency, describeComponentState, lacksDataMount } from './rules/chain/links.ts';
 import { stoppedMemberRepairAdvice, diagnoseStoppedMember, type StopCause, type StoppedMember } from './why-stopped.ts';
@@ -74,9 +75,9 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Inspection):
 
 /** A restart helps only an etcd that doesn't even answer its peers. One that is starting first waits for unreachable ones. */
 function isStuck(node: string, view: ClusterView): boolean {
-  const account = findNodeObservation(node, view);
+  const observation = findNodeObservation(node, view);
   return (
-    account?.etcd.state !== 'waiting' &&
+    observation?.etcd.state !== 'waiting' &&
     unreachablePeerUrls(view).every(({ from, probe }) => from !== node || probe.result !== 'unreachable')
   );
 }

@@ -6,7 +6,7 @@ import type { StoredObject } from '../../core/kubernetes/object.ts';
 import type { ConnectionFlags } from '../connect/context.ts';
 import { apiFailure } from '../connect/kubeconfig/api-failure.ts';
 import { loadKubeConfig } from '../connect/kubeconfig/connection.ts';
-import { isConflict, dryRunCreate } from '../connect/kubeconfig/kubernetes-api.ts';
+import { isConflict, dryRunCreate } from '../connect/kubeconfig/try-creation.ts';
 import { fillUndecodedFields, renameForDryRun } from './dry-run.ts';
 
 type Decoded = Extract<StoredObject, { form: 'protobuf' | 'json' }>;

@@ -51,7 +51,7 @@ export class LiveKeyReader implements KeyReader, Disposable {
         : await beginAnywhere(soon, rangePath({ ...first, revision }), signal);
     if (begun !== undefined) return new LiveKeyReader(begun.session, options, begun);
     const reach = soon.ahead === undefined ? soon : connectDirectlyIfAuthorized(await soon.ahead.decide());
-    const { openMemberSession } = await import('../inspect/choose-member.ts');
+    const { openMemberSession } = await import('../cluster/choose-member.ts');
     return new LiveKeyReader(await openMemberSession(reach, flags.from, signal, true), options, undefined);
   }
 

@@ -1,8 +1,8 @@
 import { omitUndefined } from '../../core/defined.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
-import type { Cluster } from '../inspect/cluster.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../report/ask.ts';
 import { formatValue } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -11,9 +11,6 @@ import { withInitialAssumptions } from './assumptions.ts';
 import { fetchCoordinatorCandidates, chooseCoordinator } from './coordination/candidates.ts';
 import { runPreflightAndWarn, buildPreflightRequests } from './needs.ts';
 import { runOperation, type RunOperationOptions } from './run-operation.ts';
-
-export { runPreflightAndWarn, runPreflightChecks, buildPreflightRequests, assertPreflightPasses } from './needs.ts';
-export { runOperation, rollBackAndCloseOperation, type RunOperationOptions } from './run-operation.ts';
 
 export interface PlanFlags extends ConfirmationFlags {
   readonly dryRun?: boolean;
@@ -36,7 +33,7 @@ export interface Proposal {
 export async function confirmAndRun({
   flags,
   document,
-  mind,
+  warning,
   inspectAgain,
   planAgain,
   ...parts
@@ -45,7 +42,7 @@ export async function confirmAndRun({
     readonly flags: PlanFlags;
     readonly document?: { readonly warnings: readonly string[]; readonly [field: string]: unknown };
     /** A warning repeated just before the prompt. */
-    readonly mind?: string | undefined;
+    readonly warning?: string | undefined;
     /** Runs after confirmation, which may have taken a long time. @throws if the plan shown is out of date. */
     readonly inspectAgain?: (() => Promise<unknown>) | undefined;
     /** Plans again. @throws {Failure} if no plan is possible any more. */
@@ -68,7 +65,7 @@ export async function confirmAndRun({
     return exitCode.done;
   }
   terminal.note(shown);
-  await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, mind, signal });
+  await confirmDestructiveAction(flags, { terminal, cluster: reach.cluster.name, warning, signal });
   await context.grounds?.recheck();
   await reach.toInstall?.install();
   await inspectAgain?.();

@@ -1,8 +1,8 @@
 import { Failure, refusalFailure } from '../../core/failure.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MemberWithStatus } from '../../core/protocol/messages.ts';
+import { inspectCluster } from '../cluster/inspect-cluster.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
-import { inspectCluster } from '../inspect/inspect-cluster.ts';
 
 /**
  * Lists every member known to any answering node, in any cluster, with its status if it answered. An etcd may be

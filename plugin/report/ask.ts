@@ -31,13 +31,13 @@ export async function confirmDestructiveAction(
   {
     terminal,
     cluster,
-    mind,
+    warning,
     signal,
   }: {
     readonly terminal: Terminal;
     readonly cluster: string;
     /** A warning repeated at the prompt, for users who skipped the plan. */
-    readonly mind?: string | undefined;
+    readonly warning?: string | undefined;
     readonly signal: AbortSignal;
   },
 ): Promise<void> {
@@ -46,7 +46,7 @@ export async function confirmDestructiveAction(
     flags.clusterName ??
     (await typed(
       terminal,
-      `${mind === undefined ? '' : `${mind}\n`}Type the name of the cluster to continue: `,
+      `${warning === undefined ? '' : `${warning}\n`}Type the name of the cluster to continue: `,
       cluster,
       signal,
     ));

@@ -1,6 +1,6 @@
 /** Guards for the running cluster that a new member copies its data from. Each is given one node of that cluster. */
+import { votersOf } from '../../core/cluster-view/member-groups.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
-import { votersOf } from '../../core/cluster-view/sides.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { type Guard, type GuardContext, refuse } from './guard.ts';
@@ -9,7 +9,7 @@ import { type Guard, type GuardContext, refuse } from './guard.ts';
 function stayingVoters({ node, status, members = [] }: NodeState, { nodeStates, view, nodesThat }: GuardContext) {
   const leaving = [...nodesThat('leave'), ...nodesThat('replace-data')];
   return votersOf(memberGroupOfNode(node, view) ?? { members }).flatMap((member) => {
-    const own = nodeOfMember(member, view.accounts) ?? member.name;
+    const own = nodeOfMember(member, view.observations) ?? member.name;
     const state = nodeStates.find((each) => each.node === own);
     return leaving.includes(own) ? [] : { ...member, node: own, state, leads: member.id === status?.leader };
   });

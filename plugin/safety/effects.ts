@@ -2,7 +2,7 @@
 import { type Plan, allSteps } from '../../core/operation/plan.ts';
 import type { Step, StepKind } from '../../core/operation/steps.ts';
 import { isEtcd } from '../../core/operation/workload.ts';
-import type { Cluster } from '../inspect/cluster.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 
 export type EffectKind =
   | 'stop'

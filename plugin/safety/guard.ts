@@ -1,8 +1,8 @@
 /** What a guard is given, and what it answers. */
-import type { NodeDataCopy } from '../../core/cluster-view/sides.ts';
+import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { type Failure, type FailureDetails, refusalFailure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
-import type { Cluster } from '../inspect/cluster.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import type { EffectKind } from './effects.ts';
 
 /**

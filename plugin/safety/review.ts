@@ -1,7 +1,7 @@
 /** The one review that every plan passes before it runs. Pure. */
 import { refusalFailure } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import type { Cluster } from '../inspect/cluster.ts';
+import type { Cluster } from '../cluster/cluster.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
 import type { Guard, Objection } from './guard.ts';

@@ -1,8 +1,8 @@
 /** Decides whether etcd may be started on a set of nodes. Plans and their rollbacks all ask here. Pure. */
 import { haveParted } from '../../core/cluster-view/compare-data.ts';
 import { mayHaveUnmountedData, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
-import { observationFromState, ownPeerUrlProbes } from '../../core/cluster-view/read-account.ts';
-import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view/sides.ts';
+import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view/member-groups.ts';
+import { observationFromState, ownPeerUrlProbes } from '../../core/cluster-view/read-observation.ts';
 import { clusterViewFromStates, memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
 import type { Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
@@ -77,9 +77,9 @@ export function isRestartedByKubelet({ etcd, obstacles, workloads }: NodeState):
   return etcd?.host === 'static-pod' && !obstacles.some(({ reason }) => kubeletDownReasons.includes(reason));
 }
 
-/** Whether enough nodes have this side's data to form a quorum. */
-export function canServe(side: MemberGroup): boolean {
-  return side.members.length > 0 && side.holders.length >= quorumSize(votersOf(side).length);
+/** Whether enough nodes have this group's data to form a quorum. */
+export function canServe(group: MemberGroup): boolean {
+  return group.members.length > 0 && group.holders.length >= quorumSize(votersOf(group).length);
 }
 
 function hazardAlone(state: NodeState, view: ClusterView): StartHazard | undefined {
@@ -101,18 +101,18 @@ function secondClusterHazard({ cluster, others }: ClusterView): StartHazard | un
   return { kind: 'second-cluster', why, rivals };
 }
 
-/** Starting just one of the sides is how the user chooses it. */
+/** Starting just one of the groups is how the user chooses it. */
 function dividedHazard(node: string, starting: readonly string[], view: ClusterView): StartHazard | undefined {
   const own = memberGroupOfNode(node, view);
   if (view.verdict !== 'divided' || own === undefined || hasMajority(own)) return undefined;
   const rivals = [...view.others, ...view.stopped]
-    .filter((side) => side !== own && canServe(side))
+    .filter((group) => group !== own && canServe(group))
     .flatMap(({ holders }) => holders.filter((holder) => starting.includes(holder)));
   if (rivals.length === 0) return undefined;
   return { kind: 'divided', why: `its data is from another cluster than that on ${rivals.join(', ')}` };
 }
 
-/** Holds back the whole side, because its other members could elect a leader that lacks the writes of both logs. */
+/** Holds back the whole group, because its other members could elect a leader that lacks the writes of both logs. */
 function partedHazard(node: string, starting: readonly string[], view: ClusterView): StartHazard | undefined {
   if (view.quorum?.state === 'kept') return undefined;
   const copies = memberGroupOfNode(node, view)?.copies.filter((copy) => starting.includes(copy.node)) ?? [];

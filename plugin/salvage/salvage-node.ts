@@ -7,13 +7,13 @@ import type { RandomAccessSource } from '../../core/files/source.ts';
 import type { NodeAssumption } from '../../core/operation/plan.ts';
 import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import { inspectNodesAndEtcdData } from '../cluster/inspect-for-operation.ts';
+import { bestNodeToSalvage, whyLogMayBeIncomplete, hasNewestLog } from '../cluster/survivors/surviving-log.ts';
 import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts';
-import type { Cluster } from '../inspect/cluster.ts';
 import { stillDownAssumptions } from '../operation/assumptions.ts';
-import { inspectNodesAndEtcdData } from '../operation/inspect-for-operation.ts';
-import { fetchNewestBackupPerStore } from '../plans/recover/stored-backups.ts';
-import { bestNodeToSalvage, whyLogMayBeIncomplete, hasNewestLog } from '../plans/recover/survivors.ts';
 import { resolveLocalSnapshot } from '../snapshot-source/local-snapshot.ts';
+import { fetchNewestBackupPerStore } from '../snapshot-source/stored-backups.ts';
 import { fetchSalvageFiles } from './fetch-remains.ts';
 import { openFallbackDatabase, salvageWithProgress, type SalvageContext } from './find-remains.ts';
 
@@ -47,12 +47,12 @@ export async function salvageNode(asked: Asked, parts: SalvageContext): Promise<
   refuseIfServing(node, cluster, asked.restore === true);
   for (const [other, { message }] of unreached) context.terminal.note(`warning: not using ${other}: ${message}`);
   // Another history has other values under the same revisions, so it can't fill gaps.
-  const side = memberGroupOfNode(node, view);
+  const group = memberGroupOfNode(node, view);
   const own = nodeStates.find((state) => state.node === node)?.data?.own;
   const others = nodeStates
     .filter(({ data }) => !haveParted(own, data?.own))
     .map((state) => state.node)
-    .filter((name) => name !== node && (side === undefined || (memberGroupOfNode(name, view) ?? side) === side));
+    .filter((name) => name !== node && (group === undefined || (memberGroupOfNode(name, view) ?? group) === group));
   const fetched = await fetchSalvageFiles({ reach, node, others }, parts);
   const doubt =
     asked.isOfMemberOnly === true

@@ -7,10 +7,10 @@ import type { SalvageResult } from '../../core/salvage/salvage.ts';
 import { manifestPath, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import type { Progress } from '../report/progress.ts';
-import { buildImportedManifest } from '../snapshot-source/imported-manifest.ts';
 import { saveSalvagedSnapshot } from '../snapshot-files/salvaged.ts';
+import { buildImportedManifest } from '../snapshot-source/imported-manifest.ts';
 import { kubeSystemUid } from '../snapshot-source/snapshot-facts.ts';
-import type { ClusterSelector } from '../stores/catalog/stored-snapshot.ts';
+import type { ClusterSelector } from '../stores/catalog/catalog.ts';
 import { formatSalvageSummary } from './show-report.ts';
 
 /** @param next what the user can do instead. @throws {Failure} `salvage-inexact`, exit code 5. */

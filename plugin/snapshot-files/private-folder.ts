@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { refusalFailure, type Failure } from '../../core/failure.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../core/files/room.ts';
-import { isCurrentUser } from '../connect/agent/access-directory.ts';
+import { isCurrentUser } from '../connect/agent/file-owner.ts';
 
 const prefix = 'kubectl-etcd-';
 /**

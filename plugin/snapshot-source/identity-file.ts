@@ -3,7 +3,7 @@ import { open } from 'node:fs/promises';
 import { asFailure, exitCode, messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { decodeText } from '../../core/files/text-file.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { isReadableByOthers } from '../connect/agent/access-directory.ts';
+import { isReadableByOthers } from '../connect/agent/file-owner.ts';
 
 /** Enough for hundreds of identities with their comments. */
 const mostBytes = 64 * 1024;

@@ -9,13 +9,12 @@ import { mergeBackupChain } from '../../core/unpack/join-links.ts';
 import { chainReadFailure, UnreadableChainFileFailure } from '../../core/unpack/unreadable-link.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
+import { createPartFile } from '../snapshot-files/create-part-file.ts';
+import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
+import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
+import type { StoredBackupChainFile, StoredSnapshot } from '../stores/catalog/catalog.ts';
 import { withFallbackBackupHint } from '../stores/catalog/fall-back.ts';
-import {
-  tryGetClusterIdentity,
-  findStoredSnapshot,
-  type StoredBackupChainFile,
-  type StoredSnapshot,
-} from '../stores/catalog/stored-snapshot.ts';
+import { tryGetClusterIdentity, findStoredSnapshot } from '../stores/catalog/stored-snapshot.ts';
 import {
   enforceSnapshotSignature,
   enforceSignatureVerdict,
@@ -27,11 +26,8 @@ import { findStore, connectToStore, type StoreContext } from '../stores/reach-st
 import { openOnNode } from './choose/from-node.ts';
 import { isOwnStore, openPath } from './choose/from-path.ts';
 import { fetchingText, findLatestForeign, openForeign, type Download } from './choose/from-store.ts';
-import { createPartFile } from '../snapshot-files/create-part-file.ts';
 import { loadDecryptionKeys } from './identities.ts';
-import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
 import { withWarnings, type ConnectedOpening, type LocalSnapshot, type SnapshotSourceFlags } from './opening.ts';
-import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 
 export type { LocalSnapshot, SnapshotSourceFlags } from './opening.ts';
 

@@ -1,7 +1,7 @@
 import { exitCode, Failure } from '../../core/failure.ts';
 import { apiServerReply, controlPlanePath } from '../../core/protocol/control-plane.ts';
+import { queryNodeAgent } from '../cluster/ask-agent.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
-import { queryNodeAgent } from '../inspect/ask-agent.ts';
 import type { StatusAssessment } from './assess.ts';
 
 /** True only if every node says so. Asks nobody if the agents were reached through an API server. */

@@ -1,18 +1,22 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
-import { observationFromMembers, observationFromReport, withDiskData } from '../../core/cluster-view/read-account.ts';
+import {
+  observationFromMembers,
+  observationFromReport,
+  withDiskData,
+} from '../../core/cluster-view/read-observation.ts';
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { type ClusterView, buildClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
 import { quorumSize } from '../../core/quorum.ts';
+import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import {
   findDirectAccessProblems,
   summarizeDirectAccess,
   findNoAgentRunningProblems,
   type AccessInspection,
 } from '../diagnosis/access.ts';
-import { mapMembersToNodes } from '../inspect/join-nodes.ts';
 import { backupProblems, summarizeBackups } from './backups.ts';
 import { damagedDatabaseProblems, markUnhealthy, droppedWriteProblems } from './damage-problems.ts';
 import {
@@ -203,7 +207,7 @@ function quorumOfSilent(
   reports: ReadonlyMap<string, AgentReport>,
   silence: Failure,
 ): Quorum | null {
-  const accounts = nodes
+  const observations = nodes
     .filter(({ controlPlane }) => controlPlane)
     .map(({ name }) => {
       const report = reports.get(name);
@@ -211,7 +215,7 @@ function quorumOfSilent(
         ? observationFromMembers(name, silence)
         : withDiskData(observationFromReport(name, report, silence), data?.get(name));
     });
-  const { state, voters: members, needed } = quorumOf(buildClusterView(accounts));
+  const { state, voters: members, needed } = quorumOf(buildClusterView(observations));
   return state === 'unknown' ? null : { members, needed, healthy: 0, voting: 0, canLose: 0 };
 }
 

@@ -1,7 +1,7 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
+import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { assessSchedules } from '../diagnosis/judge-backups.ts';
-import { newestVerifiedRestorePoint } from '../inspect/backup-states.ts';
 import type { BackupsSummary } from './document.ts';
 
 /** Returns null if no agent reported a backup state, as with agents that predate backups. */

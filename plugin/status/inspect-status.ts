@@ -8,13 +8,13 @@ import type { ClusterView } from '../../core/cluster-view/view.ts';
 import { Failure, asFailure } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
+import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
+import { fetchNodeData } from '../cluster/ask-data.ts';
+import { queryOtherAgentsIfNeeded, memberListOf } from '../cluster/inspect-cluster.ts';
+import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { queryFirstRespondingAgent, withAgentSession, waitAtMost } from '../connect/agent/first-answer.ts';
 import { nodesWithAgent, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/reach.ts';
-import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../inspect/ask-agent.ts';
-import { fetchNodeData } from '../inspect/ask-data.ts';
-import { queryOtherAgentsIfNeeded, memberListOf } from '../inspect/inspect-cluster.ts';
-import { mapMembersToNodes } from '../inspect/join-nodes.ts';
 import { fetchDataLossReports, type DataLossReports } from './set-back.ts';
 
 /** Wait only briefly for the other agents' states, since `status` is mainly about etcd. */

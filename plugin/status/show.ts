@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { programVersion } from '../../core/version.ts';
+import { withEtcdFlag } from '../cluster/other-etcd.ts';
 import { shouldAgentsBeEnrolled } from '../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
-import { withEtcdFlag } from '../inspect/inspect-cluster.ts';
 import { formatCount } from '../report/counted.ts';
 import { parseOutputFormat, type OutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';

@@ -1,10 +1,10 @@
 /** Output for when it is unclear which members form the cluster: a row for each answering member, and the reason. */
-import type { KnownMember } from '../../core/cluster-view/account.ts';
+import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
+import type { KnownMember } from '../../core/cluster-view/observation.ts';
 import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
-import type { MemberGroup } from '../../core/cluster-view/sides.ts';
 import type { AmbiguousCluster } from '../../core/cluster-view/view.ts';
+import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import type { Problem } from '../diagnosis/access.ts';
-import { mapMembersToNodes } from '../inspect/join-nodes.ts';
 import type { MemberRow } from './document.ts';
 import { memberRows, type MemberContext } from './member-rows.ts';
 
@@ -12,11 +12,11 @@ export function ambiguousClusterRows(
   { others }: AmbiguousCluster,
   context: Omit<MemberContext, 'nodeOf'>,
 ): MemberRow[] {
-  return others.flatMap((side) => rowsOf(side, context));
+  return others.flatMap((group) => rowsOf(group, context));
 }
 
 export function ambiguousClusterProblems(view: AmbiguousCluster): Problem[] {
-  const nodes = view.others.flatMap((side) => side.nodes);
+  const nodes = view.others.flatMap((group) => group.nodes);
   const what = whyOutsideCluster(view, nodes.join(', '));
   return what === undefined ? [] : [{ node: null, what, next: 'kubectl etcd doctor' }];
 }

@@ -15,8 +15,6 @@ import type { StoreLocation } from './place.ts';
 import type { StoreConnection } from './reached-store.ts';
 import { AgentProxiedStore } from './through-agent.ts';
 
-export type { StoreConnection, StoreFiles, StoreReader } from './reached-store.ts';
-
 /** If the store doesn't answer within this time, try through an agent. */
 const answersWithinMs = 6_000;
 

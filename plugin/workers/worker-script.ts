@@ -7,7 +7,7 @@ import {
   oldServerAnswersScript,
   printClientCertificatesScript,
   kubeletPathShellVariables,
-} from '../inspect/inspect-workers.ts';
+} from '../cluster/inspect-workers.ts';
 
 /**
  * The script needs only a POSIX shell and coreutils, and contains a private key. It changes nothing on a machine that

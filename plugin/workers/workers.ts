@@ -4,9 +4,9 @@ import { type Failure, catchFailure, refusalFailure } from '../../core/failure.t
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { certificatesPath, kubeletLeasesReply } from '../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { inspectWorker } from '../cluster/inspect-workers.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/reach.ts';
 import { runRemoteScript } from '../connect/ssh/send-script.ts';
-import { inspectWorker } from '../inspect/inspect-workers.ts';
 import { askFirstCapableNode, issueClientCertificate } from './issue-client.ts';
 import { kubeletRenewalScript } from './worker-script.ts';
 

@@ -39,8 +39,8 @@ test('classifies tests on real clusters by their folder', () => {
 test('Windows runs the tests of its paths, and those of the planners unless they use files', () => {
   const onWindows = (file: string, text = '') => runsOn('win32', file, () => text);
   expect(filesOf('unit').filter((file) => runsOn('win32', file))).toContain('test/plugin/stores/windows-paths.test.ts');
-  expect(onWindows('test/plugin/plans/a.test.ts')).toBe(true);
-  expect(onWindows('test/plugin/plans/a.test.ts', "import { rm } from 'node:fs/promises';")).toBe(false);
+  expect(onWindows('test/plugin/repairs/a.test.ts')).toBe(true);
+  expect(onWindows('test/plugin/repairs/a.test.ts', "import { rm } from 'node:fs/promises';")).toBe(false);
   expect(onWindows('test/core/files/a.test.ts')).toBe(false);
 });
 

@@ -64,7 +64,8 @@ export function needsRecentKubernetes(file: string): boolean {
 /** The agents and the lab run only on Linux. */
 const withoutAgents = /^test\/(?:core|plugin|docs|rooms|environment)\//;
 /** Folders whose code has no local paths. What it plans for the nodes must not depend on the user's system. */
-const withoutLocalPaths = /^test\/(?:core\/(?:cluster-view|operation|protocol)|plugin\/plans)\//;
+const withoutLocalPaths =
+  /^test\/(?:core\/(?:cluster-view|operation|protocol)|plugin\/(?:repairs(?!\/rebuild)|safety|cluster\/survivors))\//;
 /** Tests that use files or sockets expect POSIX paths, modes and symlinks. */
 const needsPosix = /from '(?:node:(?:fs|net|os|path)\b|(?:\.\.\/)+agent\/)/;
 

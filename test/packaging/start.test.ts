@@ -20,7 +20,7 @@ test.each([
   'plugin/connect/agent/reach-directly.ts',
   'plugin/backups/save/run-save.ts',
   'plugin/commands/snapshot/run-verify.ts',
-  'plugin/workflows/restore/run-restore.ts',
+  'plugin/repairs/restore/run-restore.ts',
   'agent/main.ts',
   'agent/serve.ts',
   'agent/install/keep.ts',

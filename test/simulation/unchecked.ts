@@ -56,8 +56,8 @@ standIn<typeof kept>('../../agent/operation/kept.ts', {
 });
 
 // Disables the checks for a node whose data comes from a larger or newer cluster than the one it would join.
-const may = await import('../../plugin/plans/member/check-rejoin.ts');
-standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
+const may = await import('../../plugin/repairs/member/check-rejoin.ts');
+standIn<typeof may>('../../plugin/repairs/member/check-rejoin.ts', {
   ...may,
   givenUpClusterIds: unlessTrusted(may.givenUpClusterIds, (_, { nodeStates }) =>
     nodeStates.flatMap(({ raft }) => raft?.clusterId ?? []),
@@ -69,8 +69,8 @@ standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
 });
 
 // Disables two precautions: skipping revisions that clients may have seen, and clearing the alarms of removed members.
-const raise = await import('../../plugin/plans/recover/raise.ts');
-standIn<typeof raise>('../../plugin/plans/recover/raise.ts', {
+const raise = await import('../../plugin/repairs/recover/raise.ts');
+standIn<typeof raise>('../../plugin/repairs/recover/raise.ts', {
   chooseRecoveryRevisionBump: unlessTrusted(raise.chooseRecoveryRevisionBump, () => ({
     by: undefined,
     why: undefined,

@@ -9,7 +9,7 @@ import { serializeManifest } from '../../core/snapshot/manifest.ts';
 import type { StoreConnectionConfig } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';
 import type { Store } from '../../core/store/store.ts';
-import { manifestOf, prod } from '../plugin/plans/restore/facts.ts';
+import { manifestOf, prod } from '../plugin/repairs/restore/facts.ts';
 import { inPieces, listed, readAll, storeSuite, withUrl } from '../suites/store.ts';
 import { startHttpProxy, type Fault, type HttpProxy } from './fault-proxy.ts';
 import { killInMidWrite } from './killed.ts';

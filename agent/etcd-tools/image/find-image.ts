@@ -12,8 +12,6 @@ import { fullImageName } from './image-name.ts';
 import { imageDigestSchema, digestHexOf, type ImageConfig } from './image-store.ts';
 import type { ContainerFilesystem } from './layers.ts';
 
-export type { ContainerFilesystem } from './layers.ts';
-
 const usualStores = [
   '/var/lib/containerd',
   '/var/lib/containers/storage',

@@ -1,8 +1,8 @@
 import { isMemberDamaged } from '../../../core/database/member-damaged.ts';
 import { Failure } from '../../../core/failure.ts';
+import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { resolveSnapshotSourceNode } from '../../inspect/choose-member.ts';
 
 /**
  * Saves from the best member with an intact database, and warns about each damaged member. If the user named a member,

@@ -2,8 +2,8 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { whyMemberOutsideCluster } from '../../inspect/choose-member.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -14,9 +14,9 @@ import { parseBackupEncodingFlags } from '../seal-flags.ts';
 import { saveSnapshotFromDataDir } from './from-disk.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
 import { warnAboutSnapshotSource } from './outside.ts';
-import { saveSnapshot, type SaveResult } from './save.ts';
 import { saveSnapshotToStore } from './save-into-store.ts';
 import { resolveSaveTarget, wrongUsageFailure, type SaveTarget } from './save-target.ts';
+import { saveSnapshot, type SaveResult } from './save.ts';
 import { warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
 
 /** `snapshot save`: chooses a member and a destination, saves, and prints the result. */

@@ -4,13 +4,13 @@ import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../co
 import { openFile } from '../../../core/files/source.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
-import { whyMemberOutsideCluster } from '../../inspect/choose-member.ts';
 import { formatNames, formatValue } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
-import type { SaveFlags } from '../../snapshot-source/flags.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
+import type { SaveFlags } from '../../snapshot-source/flags.ts';
 import type { StoreLocation } from '../../stores/place.ts';
 import { findStore, openStoreDirectly, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
 import { resolveBackupEncodingOptions, type BackupEncodingSpec } from '../seal-flags.ts';

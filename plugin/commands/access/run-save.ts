@@ -3,12 +3,8 @@ import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { accessRoleOf, type AccessRole } from '../../../core/access/roles.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import {
-  accessDirectory,
-  defaultAccessPath,
-  defaultAccessFileOwner,
-  type NetworkAccessFile,
-} from '../../connect/agent/access-directory.ts';
+import { accessDirectory, defaultAccessPath, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { issueAccessFile, assertFileAbsent, writeAccessFile } from '../../deliver/enroll/issue-access.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';

@@ -1,11 +1,11 @@
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
+import { fetchAgentReports } from '../../cluster/ask-agent.ts';
+import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import type { LoadedAccessFile } from '../../connect/agent/access-directory.ts';
+import { reachByAccessFile } from '../../connect/agent/access-file.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { reachByAccessFile } from '../../connect/direct.ts';
-import { fetchAgentReports } from '../../inspect/ask-agent.ts';
-import { isAgentReport } from '../../inspect/inspect-cluster.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';

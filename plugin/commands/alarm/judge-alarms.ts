@@ -1,15 +1,15 @@
 /** Lists the raised alarms and whether their cause is gone. Pure. */
 import { parseAlarms, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import {
   deriveClusterFacts,
   isDatabaseNearQuota,
   memberDisplayName,
   type ClusterFacts,
-  type Inspection,
   type MemberObservation,
-} from '../../inspect/facts.ts';
+} from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
 import { formatSize } from '../../report/units.ts';
 
 /** Scripts rely on this format, so fields may be added but never changed or removed. */

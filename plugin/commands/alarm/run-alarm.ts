@@ -1,10 +1,11 @@
 import { exitCode, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { alarmsReply, maintenancePath } from '../../../core/protocol/maintenance.ts';
+import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
+import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { withEtcdFlag, findWritableMemberNode } from '../../inspect/inspect-cluster.ts';
-import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';

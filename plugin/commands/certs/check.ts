@@ -3,6 +3,7 @@ import type { AccessState } from '../../../core/access/messages.ts';
 import { agentServerName } from '../../../core/access/names.ts';
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import {
   allCertificates,
   daysLeft,
@@ -10,8 +11,7 @@ import {
   certificateProblems,
   expiryWarningDays,
   type CertificateProblemKind,
-} from '../../inspect/certificates.ts';
-import type { Inspection } from '../../inspect/facts.ts';
+} from '../../cluster/judge-certificates.ts';
 
 /** Scripts rely on this format, so fields may be added but never changed or removed. Unknown values are null. */
 export interface CertificateRow {

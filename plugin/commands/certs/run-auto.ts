@@ -4,7 +4,7 @@ import { accessApiPaths } from '../../../core/access/paths.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { askAnyAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { renewalDueDays, withoutKeyCopies } from '../../plans/certs/automatic.ts';
+import { renewalDueDays, withoutKeyCopies } from '../../repairs/certs/automatic.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { inspectForRenewal, prepareRenewal } from './run-renew.ts';

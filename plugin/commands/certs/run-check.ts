@@ -1,7 +1,7 @@
 import type { ExitCode } from '../../../core/failure.ts';
+import { inspectNodes } from '../../cluster/inspect-nodes.ts';
+import { minimalRenewalScope, renewCommand } from '../../cluster/renew-command.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { minimalRenewalScope, renewCommand } from '../../inspect/certificates.ts';
-import { inspectNodes } from '../../inspect/inspect-nodes.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { buildCertificatesDocument, exitCodeOfCertificates } from './check.ts';

@@ -5,12 +5,8 @@ import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { exitCode, Failure, messageOf, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import type { ClientCertificateReply } from '../../../core/protocol/certificates.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import {
-  accessDirectory,
-  createSecretFile,
-  hasSameCa,
-  replaceSecretFile,
-} from '../../connect/agent/access-directory.ts';
+import { accessDirectory, hasSameCa } from '../../connect/agent/access-directory.ts';
+import { createSecretFile, replaceSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, CommandInput, ConnectionFlags } from '../../connect/context.ts';
 import { apiServerFromUrl, apiServerOf } from '../../connect/kubeconfig/connection.ts';
 import { tryLoadKubeConfig } from '../../connect/kubeconfig/without-kubeconfig.ts';

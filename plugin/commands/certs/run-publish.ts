@@ -1,11 +1,11 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { clusterOf } from '../../cluster/cluster.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
-import { newOperationId } from '../../operation/planning.ts';
-import { planPublish } from '../../plans/certs/plan-publish.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { planPublish } from '../../repairs/certs/plan-publish.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

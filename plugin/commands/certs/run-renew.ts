@@ -2,27 +2,28 @@ import { autoRenewalRequesterName } from '../../../core/access/auto-renewal.ts';
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { caCertificateReply, certificatesPath } from '../../../core/protocol/certificates.ts';
+import { fetchNodeData } from '../../cluster/ask-data.ts';
+import { clusterOf } from '../../cluster/cluster.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import { inspectForOperation, type OperationInspection } from '../../cluster/inspect-for-operation.ts';
+import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import type { RenewScope } from '../../cluster/renew-command.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
-import { fetchNodeData } from '../../inspect/ask-data.ts';
-import type { RenewScope } from '../../inspect/certificates.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
-import { inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { inspectForOperation, type OperationInspection } from '../../operation/inspect-for-operation.ts';
-import { newOperationId } from '../../operation/planning.ts';
+import { newOperationId } from '../../operation/kinds.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
-import { assertClusterHealthy, isRenewalDue, withoutKeyCopies } from '../../plans/certs/automatic.ts';
+import { assertClusterHealthy, isRenewalDue, withoutKeyCopies } from '../../repairs/certs/automatic.ts';
 import {
   planCaValidityExtensions,
-  planRenew,
   type ExtendedCaCertificate,
   type CaValidityExtension,
-} from '../../plans/certs/plan-renew.ts';
+} from '../../repairs/certs/extended-authorities.ts';
+import { planRenew } from '../../repairs/certs/plan-renew.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renewAndCheckWorkerCerts } from './run-workers.ts';

@@ -1,7 +1,8 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { type Plan, allSteps } from '../../../core/operation/plan.ts';
-import { deriveClusterFacts, type Inspection } from '../../inspect/facts.ts';
-import { renderPhaseTable } from '../../operation/planning.ts';
+import { deriveClusterFacts } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, type OutputFormat } from '../../report/output.ts';
 import { renderTable, type Column } from '../../report/table.ts';

@@ -1,8 +1,9 @@
 /** Checks that the members hold the same data, and that disks, network and writes meet etcd's recommendations. Pure. */
 import { exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
 import type { MemberLoad, WriteBenchmarkResult } from '../../../core/protocol/maintenance.ts';
+import { deriveClusterFacts } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { dataHashMismatchRule } from '../../diagnosis/rules/same-data.ts';
-import { deriveClusterFacts, type Inspection } from '../../inspect/facts.ts';
 import { percentileMs } from '../../report/percentile.ts';
 import { formatMs } from '../../report/units.ts';
 

@@ -1,11 +1,13 @@
 import { Failure, catchFailure, type ExitCode } from '../../../core/failure.ts';
 import { maintenancePath, memberLoad, writeBenchmarkResult } from '../../../core/protocol/maintenance.ts';
+import { deriveClusterFacts, isDatabaseNearQuota } from '../../cluster/facts.ts';
+import { isUnknownEtcdFailure, findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
+import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { withEtcdFlag } from '../../cluster/other-etcd.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { deriveClusterFacts, isDatabaseNearQuota, type Inspection } from '../../inspect/facts.ts';
-import { withEtcdFlag, isUnknownEtcdFailure, findWritableMemberNode } from '../../inspect/inspect-cluster.ts';
-import { assertAnyMemberAnswers, inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';

@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
-import type { CompactFlags } from '../../workflows/run-compact.ts';
+import type { CompactFlags } from '../../repairs/defrag/run-compact.ts';
 
 export const compact = defineCommand({
   name: 'compact',
@@ -20,5 +20,5 @@ export const compact = defineCommand({
   },
   exits: { done: 'removed, or nothing to remove', refused: 'refused; nothing was changed' },
   run: async (given: CommandHandlerInput<CompactFlags>) =>
-    (await import('../../workflows/run-compact.ts')).runCompact(given),
+    (await import('../../repairs/defrag/run-compact.ts')).runCompact(given),
 });

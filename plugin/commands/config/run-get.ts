@@ -4,8 +4,8 @@ import { nodeDetailsPath, nodeDetails, type NodeDetails } from '../../../core/pr
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { agentTooOldRefusal } from '../../plans/config/configured-members.ts';
-import { resolveSettingName, formatSettingValue, valueInEffect } from '../../plans/config/settings.ts';
+import { agentTooOldRefusal } from '../../repairs/config/configured-members.ts';
+import { resolveSettingName, formatSettingValue, valueInEffect } from '../../repairs/config/settings.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';

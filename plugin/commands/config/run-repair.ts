@@ -8,25 +8,27 @@ import {
   type ControlPlaneReport,
 } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
-import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
+import { clusterOf } from '../../cluster/cluster.ts';
 import {
   fetchControlPlaneReport,
   rootCauseComponents,
   componentDisplayName,
   firstBrokenLinks,
-} from '../../inspect/control-plane.ts';
+} from '../../cluster/control-plane.ts';
+import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { newOperationId, openOperationRefusals, renderPhaseTable } from '../../operation/planning.ts';
-import { describeFailureCauses, describeConfigChanges } from '../../plans/repair/explain.ts';
-import { planRepair } from '../../plans/repair/plan-repair.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { describeFailureCauses, describeConfigChanges } from '../../repairs/config-repair/explain.ts';
+import { inspectForRepair } from '../../repairs/config-repair/inspect-for-repair.ts';
+import { planRepair } from '../../repairs/config-repair/plan-repair.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
-import { inspectForRepair } from './inspect-for-repair.ts';
+import { openOperationRefusals } from '../../safety/refusals.ts';
 
 export interface RepairFlags extends PlanFlags {
   readonly output?: string;

@@ -1,20 +1,17 @@
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
+import { clusterOf } from '../../cluster/cluster.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
-import { inspectNodes, busyAgentTimeoutMs } from '../../inspect/inspect-nodes.ts';
-import {
-  confirmAndRun,
-  rollBackAndCloseOperation,
-  type RunOperationOptions,
-  type PlanFlags,
-} from '../../operation/confirm-and-run.ts';
-import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
-import { newOperationId, renderPhaseTable } from '../../operation/planning.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { rollBackAndCloseOperation, type RunOperationOptions } from '../../operation/run-operation.ts';
 import { fetchOperationRecords, startRollback } from '../../operation/session.ts';
-import { planConfigChange, type ConfigPlan } from '../../plans/config/plan-config.ts';
-import { parseChanges, formatSettingValue, type SettingChanges } from '../../plans/config/settings.ts';
+import { planConfigChange, type ConfigPlan } from '../../repairs/config/plan-config.ts';
+import { parseChanges, formatSettingValue, type SettingChanges } from '../../repairs/config/settings.ts';
 import { validateConfirmationFlags } from '../../report/ask.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';

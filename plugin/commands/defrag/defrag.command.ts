@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { consentFlags, dryRunFlag, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
-import type { DefragFlags } from '../../workflows/run-defrag.ts';
+import type { DefragFlags } from '../../repairs/defrag/run-defrag.ts';
 
 export const defrag = defineCommand({
   name: 'defrag',
@@ -21,5 +21,5 @@ export const defrag = defineCommand({
     resumable: 'interrupted half-way; resume it',
   },
   run: async (given: CommandHandlerInput<DefragFlags>, nodes: string[]) =>
-    (await import('../../workflows/run-defrag.ts')).runDefrag({ ...given, nodes }),
+    (await import('../../repairs/defrag/run-defrag.ts')).runDefrag({ ...given, nodes }),
 });

@@ -2,8 +2,9 @@ import type { X509Certificate } from 'node:crypto';
 import { parseCertificates } from '../../../core/certificates/authority.ts';
 import { caIdentityOf } from '../../../core/certificates/identity.ts';
 import { Failure } from '../../../core/failure.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { ExpiredKubeconfigCredential, Inspection } from '../../cluster/inspection.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
-import { reachableNodes, type ExpiredKubeconfigCredential, type Inspection } from '../../inspect/facts.ts';
 
 /** Checks the certificate in the user's kubeconfig. Undefined if it is valid, or if the kubeconfig is for another cluster. */
 export async function findExpiredLogin(

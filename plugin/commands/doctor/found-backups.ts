@@ -6,10 +6,11 @@ import {
   scopeQueryParam,
   type SearchScope,
 } from '../../../core/protocol/found-backups.ts';
+import { fetchClusterIdentifiers } from '../../cluster/cluster-marks.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
-import { fetchClusterIdentifiers } from '../../inspect/cluster-marks.ts';
-import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
 
 /** An agent searches for 5 s, and verifies for 20 s. */
 const answersWithinMs = 35_000;

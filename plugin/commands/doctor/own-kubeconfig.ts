@@ -1,9 +1,9 @@
 import { Failure } from '../../../core/failure.ts';
 import { isLoopback } from '../../../core/url.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection, KubeconfigProblem } from '../../cluster/inspection.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
-import { hasReadyApiServer } from '../../inspect/control-plane.ts';
-import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
-import type { KubeconfigProblem } from '../../inspect/inspection.ts';
 import { isThisClustersCa } from './expired-login.ts';
 
 /**

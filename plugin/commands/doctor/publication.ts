@@ -1,8 +1,9 @@
 import { Failure, catchFailure } from '../../../core/failure.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
-import { hasReadyApiServer } from '../../inspect/control-plane.ts';
-import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
-import { lostControlPlaneNodes } from '../../plans/certs/plan-publish.ts';
+import { lostControlPlaneNodes } from '../../repairs/certs/plan-publish.ts';
 import { fetchPublicationReport } from '../../workers/reconnect.ts';
 
 /**

@@ -1,5 +1,5 @@
 /** Agents check for corrupt values only without a quorum, so doctor has to remember them across a remedy. Pure. */
-import type { Inspection } from '../../inspect/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 
 /** Copies the earlier findings to the members that still have the same data. A rejoin or a restore changes the IDs. */
 export function withEarlierCorruption(inspection: Inspection, earlier: Inspection | undefined): Inspection {

@@ -1,8 +1,9 @@
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { unreadableObjects, unreadableObjectsPath, type UnreadableObjects } from '../../../core/protocol/inspection.ts';
+import { deriveClusterFacts } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
-import { deriveClusterFacts, type Inspection } from '../../inspect/facts.ts';
 
 /**
  * The unreadable objects that one agent finds. Undefined if there is no quorum, or if the agent is too old or

@@ -1,6 +1,6 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { ageIdentityFlag, outputFlag, savedFileFlags, sourceStoreFlag } from '../../command-line/flags.ts';
-import type { SavedFileFlags } from '../../rebuild/without-bundle.ts';
+import type { SavedFileFlags } from '../../repairs/rebuild/without-bundle.ts';
 import type { DrillFlags } from './flags.ts';
 
 export const drill = defineCommand({

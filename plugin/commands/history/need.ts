@@ -1,5 +1,5 @@
 /** Decides which sources could still add something to a search. Pure. */
-import type { StoredBackupChainFile } from '../../stores/catalog/stored-snapshot.ts';
+import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import type { KeyHistoryTimeline } from './timeline.ts';
 
 /** The data that a search still needs: older changes, the full state at a revision, or both. */

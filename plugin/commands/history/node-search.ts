@@ -7,8 +7,9 @@ import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import { decodeHistoryItem, type HistoryItem } from '../../../core/snapshot/history/changes.ts';
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { getNodeByName, openSession } from '../../connect/agent/reach.ts';
-import type { StoredBackupChainFile } from '../../stores/catalog/stored-snapshot.ts';
-import type { StoreConnection, StoreConnections, StoreContext } from '../../stores/reach-store.ts';
+import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
+import type { StoreConnections, StoreContext } from '../../stores/reach-store.ts';
+import type { StoreConnection } from '../../stores/reached-store.ts';
 import { relayedTransferNote } from '../../transfer/checked-snapshot.ts';
 import { isUnusableBackupFailure, decryptBackupFileKeys } from '../../transfer/on-node.ts';
 

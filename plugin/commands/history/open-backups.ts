@@ -10,12 +10,12 @@ import { KeyIndex } from '../../../core/snapshot/increment/key-index.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { openDecodedChainFile } from '../../../core/unpack/join-links.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
 import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
-import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
-import type { StoredBackupChainFile } from '../../stores/catalog/stored-snapshot.ts';
+import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
 import { enforceSignatureVerdict, createSignatureChecker } from '../../stores/catalog/trust.ts';
-import type { StoreConnection, StoreReader } from '../../stores/reach-store.ts';
+import type { StoreConnection, StoreReader } from '../../stores/reached-store.ts';
 import type { RemoteBackupSearch } from './node-search.ts';
 
 export interface BackupHandle extends AsyncDisposable {

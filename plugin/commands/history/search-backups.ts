@@ -6,12 +6,9 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
-import {
-  tryGetClusterIdentity,
-  belongsToCluster,
-  readCatalog,
-  type StoredBackupChainFile,
-} from '../../stores/catalog/stored-snapshot.ts';
+import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
+import { belongsToCluster } from '../../stores/catalog/latest.ts';
+import { tryGetClusterIdentity, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
 import { findStore, toResolvedStore, connectToStore } from '../../stores/reach-store.ts';

@@ -12,14 +12,14 @@ import {
   type RevisionTime,
   decodeHistoryItem,
 } from '../../../core/snapshot/history/changes.ts';
+import { openMemberSession } from '../../cluster/choose-member.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { isForbidden } from '../../connect/agent/ask-agents.ts';
 import { nodesWithAgent, connectDirectlyIfAuthorized, openSession } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { openMemberSession } from '../../inspect/choose-member.ts';
 import { Progress } from '../../report/progress.ts';
-import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
+import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
 import { isHistorySufficient, gaplessHistoryStartRevision, type MissingHistory } from './need.ts';
 import { RemoteBackupSearch } from './node-search.ts';
 import { createBackupSearch } from './search-backups.ts';

@@ -14,8 +14,8 @@ export function confirmNewNodes(
 ): (nodes: readonly string[]) => Promise<void> {
   return async (nodes) => {
     const [are, them] = nodes.length === 1 ? ['is', 'it'] : ['are', 'them'];
-    const mind = `${nodes.join(', ')} ${are} new to ${cluster}. Enrolling ${them} hands over the key of the agents' CA, and with it every control-plane node.`;
-    if (flags.yes !== true) terminal.note(mind);
+    const warning = `${nodes.join(', ')} ${are} new to ${cluster}. Enrolling ${them} hands over the key of the agents' CA, and with it every control-plane node.`;
+    if (flags.yes !== true) terminal.note(warning);
     try {
       await confirmDestructiveAction(flags, { terminal, cluster, signal });
     } catch (thrown) {

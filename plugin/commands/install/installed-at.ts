@@ -1,5 +1,5 @@
 /** Installation timestamps. They stop an old DaemonSet, brought back by a restore, from replacing newer agents. */
-import type { InstalledSettings } from '../../connect/reach-through-api.ts';
+import type { InstalledSettings } from '../../connect/kubeconfig/cluster.ts';
 import { installationObjects, podTemplateLabelValue, type InstallationChoices } from './objects.ts';
 
 /** Keeps the existing timestamp if the choices are unchanged, so that reinstalling replaces no pods. */

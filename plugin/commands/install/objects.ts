@@ -7,14 +7,14 @@ import { programVersion } from '../../../core/version.ts';
 import daemonSetText from '../../../manifests/daemonset.yaml';
 import namespaceText from '../../../manifests/namespace.yaml';
 import rbacText from '../../../manifests/rbac.yaml';
-import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
 import {
   clusterNameAnnotation,
   agentBinaryLabelKey,
   podTemplateLabelKey,
   versionLabel,
   type NodePlatform,
-} from '../../connect/reach-through-api.ts';
+} from '../../connect/kubeconfig/cluster.ts';
+import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
 import fetchProgramText from './fetch-program.sh';
 import openShiftText from './openshift.yaml';
 import withoutImageText from './without-image.yaml';

@@ -1,10 +1,11 @@
 /** The final report of `install`, through the API server or over SSH. */
 import type { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
+import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import { formatAccessFileNotes } from '../../deliver/closed-ports.ts';
 import type { EnrollmentResult } from '../../deliver/enroll/enroll-and-save.ts';
-import { formatAccessFileNotes, type AgentRolloutStatus } from '../../deliver/through-pods.ts';
-import { isAgentReport } from '../../inspect/inspect-cluster.ts';
+import type { AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
 import { renderTable } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
 

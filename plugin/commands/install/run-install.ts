@@ -1,23 +1,21 @@
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { programVersion } from '../../../core/version.ts';
+import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { CommandContext } from '../../connect/context.ts';
+import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
+import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { withSshFallback } from '../../connect/reach.ts';
-import { KubernetesClusterClient, withExternalEtcdNodes } from '../../connect/reach-through-api.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from '../../deliver/agent-flags.ts';
+import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
-import {
-  probeClosedAgentPorts,
-  PodProgramUploader,
-  ProgramCache,
-  waitForAgents,
-  type AgentRolloutStatus,
-} from '../../deliver/through-pods.ts';
-import { fetchBackupStates, newestVerifiedRestorePoint } from '../../inspect/backup-states.ts';
-import { isAgentReport } from '../../inspect/inspect-cluster.ts';
+import { PodProgramUploader } from '../../deliver/program/pod-uploader.ts';
+import { ProgramCache } from '../../deliver/program/program-cache.ts';
+import { waitForAgents, type AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
 import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { showStatus } from '../../status/show.ts';

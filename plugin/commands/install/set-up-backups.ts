@@ -9,11 +9,12 @@ import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { runScheduledBackupNow } from '../../backups/schedule/run-run.ts';
 import { intervalToCron, runScheduleSet } from '../../backups/schedule/run-set.ts';
 import { runStoreAdd } from '../../backups/store/run-add.ts';
-import { accessDirectory, createSecretFile, keyFileExtension } from '../../connect/agent/access-directory.ts';
+import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { accessDirectory, keyFileExtension } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { fetchBackupStates, newestVerifiedRestorePoint } from '../../inspect/backup-states.ts';
 import { readIdentityFile } from '../../snapshot-source/identity-file.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 

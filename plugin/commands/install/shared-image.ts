@@ -1,5 +1,5 @@
 import { refusalFailure } from '../../../core/failure.ts';
-import type { NodePlatform } from '../../connect/reach-through-api.ts';
+import type { NodePlatform } from '../../connect/kubeconfig/cluster.ts';
 
 /**
  * Picks an image that the nodes already have; its content doesn't matter. Prefers one on all nodes, then the pause

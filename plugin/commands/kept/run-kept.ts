@@ -4,12 +4,11 @@ import { operationPath } from '../../../core/operation/paths.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { membersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
-import { combineRefusals } from '../../operation/planning.ts';
-import { ancestorClusterIds } from '../../plans/member/check-rejoin.ts';
+import { ancestorClusterIds } from '../../repairs/member/check-rejoin.ts';
 import { confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -17,6 +16,7 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
+import { combineRefusals } from '../../safety/refusals.ts';
 
 /** Generous, because the agent scans all past operations. */
 const withinMs = 60_000;

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { asFailure, systemErrorCode } from '../../../core/failure.ts';
-import { createSecretFile } from '../../connect/agent/access-directory.ts';
+import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 
 /** Leaves room for the rest of the name within the 255 bytes that file systems allow. */
 const longestStem = 220;

@@ -15,14 +15,15 @@ import { getNodeByName, openSession, type ClusterConnection } from '../../connec
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { connectToCluster } from '../../connect/reach.ts';
 import { SshLoginPool, type SshLogin } from '../../connect/ssh/agent-behind.ts';
-import { withResumeHintOnInterrupt, runRemoteScript } from '../../connect/ssh/send-script.ts';
+import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
+import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import type { PlanFlags } from '../../operation/confirm-and-run.ts';
-import { openOperationRefusals } from '../../operation/planning.ts';
-import { inspectMembers, filterMembersByNode, readMembership } from '../../plans/member/membership.ts';
+import { inspectMembers, filterMembersByNode, readMembership } from '../../repairs/member/membership.ts';
 import { assertCanConfirm } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
+import { openOperationRefusals } from '../../safety/refusals.ts';
 import script from './set-up-service.sh';
 import { waitForApi } from './wait-for-api.ts';
 

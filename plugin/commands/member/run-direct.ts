@@ -4,7 +4,7 @@ import { memberChangeReply, memberPath } from '../../../core/operation/member-re
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { filterMembersByNode, readMembership, type MemberOnNode } from '../../plans/member/membership.ts';
+import { filterMembersByNode, readMembership, type MemberOnNode } from '../../repairs/member/membership.ts';
 import { inspectAllMembers } from './run-join.ts';
 
 interface OfNode extends Pick<CommandInput, 'context' | 'open'> {

@@ -2,32 +2,30 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { clusterOf } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { handOverToInstaller, type HandoverRequest } from '../../distributions/hand-over.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/planning.ts';
+import { newOperationId } from '../../operation/kinds.ts';
 import { fetchOperationRecords } from '../../operation/session.ts';
-import { checkRejoin, type RejoinCheckResult, givenUpClusterIds } from '../../plans/member/check-rejoin.ts';
+import { checkRejoin, type RejoinCheckResult, givenUpClusterIds } from '../../repairs/member/check-rejoin.ts';
+import { inspectJoiningNode, type JoiningNode } from '../../repairs/member/inspect-joining-node.ts';
+import { inspectMembers, type MembersInspection } from '../../repairs/member/membership.ts';
+import { planJoin, type JoinSpec } from '../../repairs/member/plan-join.ts';
+import { findLeavingMember } from '../../repairs/member/plan-replace.ts';
+import { formatMemberPlan } from '../../repairs/member/show-plan.ts';
 import {
   assertFencedDataIsKept,
-  inspectJoiningNode,
-  findLeavingMember,
-  planJoin,
   findDivergedWrites,
   describeDivergedWrites,
-  type JoinSpec,
-  type JoiningNode,
-} from '../../plans/member/join.ts';
-import { inspectMembers, type MembersInspection } from '../../plans/member/membership.ts';
+} from '../../repairs/member/writes-without-others.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { setUpEtcdService } from './bring-service.ts';
 import { clusterApiPauseAdvice } from './cluster-api.ts';
-import { formatMemberPlan } from './show-plan.ts';
 
 export interface MemberFlags extends PlanFlags {
   readonly output?: string;
@@ -122,7 +120,7 @@ async function planned(
   const warnings = [...may.warnings, ...apart];
   const lines = formatMemberPlan(plan, { says: titleOf(joins, node, name), may: { ...may, warnings } });
   const { fetch } = host.furnishing;
-  const mind =
+  const warning =
     fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
   const givenUp = givenUpClusterIds(may.membership, inspection);
   const consent = {
@@ -132,7 +130,7 @@ async function planned(
     givenUp,
   };
   const advice = await clusterApiPauseAdvice(reach, context.signal);
-  return { reach, plan, cluster: clusterOf(host.inspection), consent, lines: lines + advice, mind };
+  return { reach, plan, cluster: clusterOf(host.inspection), consent, lines: lines + advice, warning };
 }
 
 async function inspectAllNodes(

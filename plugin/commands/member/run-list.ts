@@ -11,7 +11,7 @@ import {
   memberListsByNode,
   type MembersInspection,
   type MemberOnNode,
-} from '../../plans/member/membership.ts';
+} from '../../repairs/member/membership.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

@@ -2,14 +2,15 @@ import { Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { clusterOf } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { clusterOf } from '../../inspect/cluster.ts';
 import { confirmAndRun } from '../../operation/confirm-and-run.ts';
-import { newOperationId, renderPhaseTable } from '../../operation/planning.ts';
-import { planStart } from '../../plans/member/plan-start.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { planStart } from '../../repairs/member/plan-start.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { inspectAllMembers, type MemberFlags } from './run-join.ts';

@@ -5,19 +5,19 @@ import { Readable } from 'node:stream';
 import { Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
-import type { InspectedWorker } from '../../inspect/inspect-workers.ts';
+import { completedReaddressPlans } from '../../repairs/readdress/earlier-moves.ts';
 import {
   mapOldAddressesToNew,
   describeWorkerAddressChanges,
-  completedReaddressPlans,
   workerAddressChanges,
   workerReaddressScript,
   type WorkerAddressChanges,
-} from '../../plans/readdress/worker-moves.ts';
+} from '../../repairs/readdress/worker-moves.ts';
 
 export interface WorkerChange {
   readonly worker: InspectedWorker;

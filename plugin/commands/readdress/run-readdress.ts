@@ -2,24 +2,28 @@ import * as v from 'valibot';
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
+import { isOperationIdOfKind } from '../../../core/operation/kinds.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { loadAccessFiles, replaceAccessFile, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import { inspectWorkers } from '../../cluster/inspect-workers.ts';
+import { loadAccessFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
-import { inspectWorkers } from '../../inspect/inspect-workers.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
-import { isOperationIdOfKind, newOperationId, renderPhaseTable } from '../../operation/planning.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
-import { parseAddresses, type NodeAddressChange } from '../../plans/readdress/moves.ts';
-import { inspectAddressChanges, planReaddress, type ReaddressInspection } from '../../plans/readdress/readdress.ts';
-import { fetchNewestBackupPerStore } from '../../plans/recover/stored-backups.ts';
-import { recoveryLossWarnings } from '../../plans/recover/survivors.ts';
-import { hasUnusableData } from '../../plans/unusable-data.ts';
+import { inspectAddressChanges, type ReaddressInspection } from '../../repairs/readdress/inspect-moves.ts';
+import { parseAddresses, type NodeAddressChange } from '../../repairs/readdress/moves.ts';
+import { planReaddress } from '../../repairs/readdress/plan-readdress.ts';
+import { recoveryLossWarnings } from '../../repairs/recover/losses.ts';
+import { hasUnusableData } from '../../repairs/unusable-data.ts';
 import { validateConfirmationFlags, confirmDestructiveAction } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import {
   readdressWorkers,
   workerDisplayName,

@@ -1,16 +1,13 @@
+import { chooseSurvivor } from '../../cluster/survivors/choose-survivor.ts';
+import { newerSnapshotRefusals } from '../../cluster/survivors/newer-snapshot.ts';
+import { dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { handOverToInstaller } from '../../distributions/hand-over.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
-import { combineRefusals } from '../../operation/planning.ts';
-import {
-  newerSnapshotRefusals,
-  quorumExistsRefusals,
-  type RecoveryRequest,
-  type RecoveryInspection,
-} from '../../plans/recover/recover.ts';
-import { chooseSurvivor, dataBeingWrittenRefusals } from '../../plans/recover/survivors.ts';
-import { selectNodes } from '../../plans/restore/refusals.ts';
+import { quorumExistsRefusals, type RecoveryRequest, type RecoveryInspection } from '../../repairs/recover/refusals.ts';
+import { selectNodes } from '../../repairs/restore/left-out.ts';
+import { combineRefusals } from '../../safety/refusals.ts';
 
 /**
  * If an installer manages etcd, shows the installer's recovery commands. Does so only if quorum is lost, because they

@@ -1,6 +1,9 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import { saveSnapshot } from '../../backups/take-snapshot.ts';
+import { saveSnapshot } from '../../backups/save/save.ts';
+import { safetySnapshots, type KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
+import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
+import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import {
@@ -9,36 +12,29 @@ import {
   type CommandInput,
   type ClusterAccessFlags,
 } from '../../connect/context.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { buildPreflightRequests, assertPreflightPasses } from '../../operation/needs.ts';
+import { inspectMembers } from '../../repairs/member/membership.ts';
+import { recoveryLossWarnings } from '../../repairs/recover/losses.ts';
+import { dropsWrites, needsRestoreMethod, parseMethod } from '../../repairs/recover/method.ts';
+import { assertNoPartialReaddress } from '../../repairs/recover/moved-members.ts';
+import { estimateRestorePlan, excludeUnreadyNodes } from '../../repairs/recover/needs.ts';
+import { noQuorumAssumptions, planRecover } from '../../repairs/recover/plan-recover.ts';
 import {
-  confirmAndRun,
-  buildPreflightRequests,
-  assertPreflightPasses,
-  type PlanFlags,
-} from '../../operation/confirm-and-run.ts';
-import { newOperationId } from '../../operation/planning.ts';
-import { inspectMembers } from '../../plans/member/membership.ts';
-import {
-  estimateRestorePlan,
   adjustForRestoreMethod,
-  dropsWrites,
-  excludeUnreadyNodes,
-  needsRestoreMethod,
-  noQuorumAssumptions,
-  parseMethod,
-  planRecover,
   checkRecoverable,
-  assertNoPartialReaddress,
-  safetySnapshots,
-  type KnownSnapshot,
   type RecoveryInput,
   type RecoveryInspection,
-} from '../../plans/recover/recover.ts';
-import { fetchNewestBackupPerStore } from '../../plans/recover/stored-backups.ts';
+} from '../../repairs/recover/refusals.ts';
 import {
-  inspectUntilDataReadable,
-  findLogNewerThanBackup,
-  recoveryLossWarnings,
-} from '../../plans/recover/survivors.ts';
+  uncommittedEntryLines,
+  formatRecoveryPlan,
+  buildRestorePreviewDocument,
+  formatRestorePreview,
+} from '../../repairs/recover/show-plan.ts';
+import { runRestore } from '../../repairs/restore/run-restore.ts';
+import { runSalvage } from '../../repairs/salvage/run-salvage.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -46,15 +42,8 @@ import { formatFileTimestamp } from '../../report/units.ts';
 import { expectedEffects } from '../../safety/effects.ts';
 import { reviewEffects } from '../../safety/review.ts';
 import type { DecryptionKeyFlags } from '../../snapshot-source/flags.ts';
-import { runRestore } from '../../workflows/restore/run-restore.ts';
-import { runSalvage } from '../../workflows/run-salvage.ts';
+import { fetchNewestBackupPerStore } from '../../snapshot-source/stored-backups.ts';
 import { showInstallerRecoveryGuide } from './by-installer.ts';
-import {
-  uncommittedEntryLines,
-  formatRecoveryPlan,
-  buildRestorePreviewDocument,
-  formatRestorePreview,
-} from './show-plan.ts';
 
 export interface RecoverFlags extends PlanFlags, ClusterAccessFlags, DecryptionKeyFlags {
   readonly from?: string;

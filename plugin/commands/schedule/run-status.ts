@@ -1,8 +1,8 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { unknownScheduleFailure } from '../../backups/schedule/run-run.ts';
+import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { assessSchedules } from '../../diagnosis/judge-backups.ts';
-import { fetchBackupStates, newestVerifiedRestorePoint } from '../../inspect/backup-states.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

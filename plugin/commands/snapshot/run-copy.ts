@@ -15,20 +15,12 @@ import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts'
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
-import {
-  tryGetClusterIdentity,
-  findStoredSnapshot,
-  type StoredBackupChainFile,
-} from '../../stores/catalog/stored-snapshot.ts';
+import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
+import { tryGetClusterIdentity, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
-import {
-  findStore,
-  connectToStore,
-  chooseStoreForWriting,
-  type StoreFiles,
-  type StoreContext,
-} from '../../stores/reach-store.ts';
+import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/reach-store.ts';
+import type { StoreFiles } from '../../stores/reached-store.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';
 
 /** A snapshot to copy, in its stored form. */

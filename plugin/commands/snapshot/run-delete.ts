@@ -10,13 +10,11 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatSize } from '../../report/units.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';
-import {
-  belongsToCluster,
-  countOrphanedIncrementals,
-  readCatalog,
-  renderSnapshotList,
-  type Catalog,
-} from '../../stores/catalog/stored-snapshot.ts';
+import type { Catalog } from '../../stores/catalog/catalog.ts';
+import { belongsToCluster } from '../../stores/catalog/latest.ts';
+import { countOrphanedIncrementals } from '../../stores/catalog/links.ts';
+import { renderSnapshotList } from '../../stores/catalog/listed.ts';
+import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { hasPathSeparator, parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';

@@ -11,17 +11,11 @@ import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { surveyOnNode } from '../../snapshot-source/choose/from-node.ts';
 import { listForeignBackups } from '../../snapshot-source/choose/list-foreign.ts';
-import {
-  tryGetClusterIdentity,
-  belongsToCluster,
-  createBackupChainLookup,
-  readCatalog,
-  renderSnapshotList,
-  type Catalog,
-  type BackupChainLookup,
-  type ListedSnapshot,
-  type ClusterSelector,
-} from '../../stores/catalog/stored-snapshot.ts';
+import type { Catalog, ClusterSelector } from '../../stores/catalog/catalog.ts';
+import { belongsToCluster } from '../../stores/catalog/latest.ts';
+import { createBackupChainLookup, type BackupChainLookup } from '../../stores/catalog/links.ts';
+import { renderSnapshotList, type ListedSnapshot } from '../../stores/catalog/listed.ts';
+import { tryGetClusterIdentity, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseNodeLocation, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';

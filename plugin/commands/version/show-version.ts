@@ -1,11 +1,11 @@
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
 import { programVersion } from '../../../core/version.ts';
+import { fetchAgentReports } from '../../cluster/ask-agent.ts';
+import { inspectCluster, localMemberOfAgent, memberListOf } from '../../cluster/inspect-cluster.ts';
+import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
 import { nodesWithAgent } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { fetchAgentReports } from '../../inspect/ask-agent.ts';
-import { inspectCluster, localMemberOfAgent, memberListOf } from '../../inspect/inspect-cluster.ts';
-import { mapMembersToNodes } from '../../inspect/join-nodes.ts';
 import { formatCount } from '../../report/counted.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

@@ -4,13 +4,8 @@ import { join } from 'node:path';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { readAccessFile } from './access-file.ts';
 import type { NetworkAccessFile } from './access-file-format.ts';
-
-export { isCurrentUser, isReadableByOthers } from './file-owner.ts';
-export { createSecretFile, replaceAccessFile, replaceSecretFile } from './replace-access-file.ts';
-
-export { accessFileVersion, type NetworkAccessFile } from './access-file-format.ts';
+import { readAccessFile } from './access-file.ts';
 
 export interface LoadedAccessFile {
   readonly path: string;

@@ -7,8 +7,6 @@ import type { KubeConfig, KubernetesObject } from './client-node.ts';
 import { clearCachedLogins } from './logins.ts';
 import { ApiStatusError, requestJson, type ApiRequestBody } from './request-json.ts';
 
-export { isConflict, dryRunCreate } from './try-creation.ts';
-
 /** The fields that identify an object. */
 type NamedObject = Pick<KubernetesObject, 'apiVersion' | 'kind'> & {
   readonly metadata?: { readonly name?: string; readonly namespace?: string };

@@ -3,8 +3,6 @@ import { pipeline } from 'node:stream/promises';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import type { SshLogin } from './logins.ts';
 
-export { withResumeHintOnInterrupt } from './resumable.ts';
-
 /**
  * Runs a script as root on a machine, with `input` on its standard input.
  * @throws {Failure} `machine-not-set-up`, with the last lines of the script's error output.

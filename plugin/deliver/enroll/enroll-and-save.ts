@@ -12,10 +12,10 @@ import {
   loadAccessFiles,
   defaultAccessFileOwner,
   type LoadedAccessFile,
-  type NetworkAccessFile,
 } from '../../connect/agent/access-directory.ts';
+import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
+import { mergeReportedNodes } from '../../connect/agent/follow-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
-import { mergeReportedNodes } from '../../connect/direct.ts';
 import { enrol } from './enroll.ts';
 import { issueAccessFile, agentAddressesOf, writeAccessFile } from './issue-access.ts';
 

@@ -7,14 +7,11 @@ import type { ApiServerRecord, NodeRecord } from '../../../core/access/register.
 import { certificateRoleNames, type AccessRole } from '../../../core/access/roles.ts';
 import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import {
-  accessFileVersion,
-  replaceAccessFile,
-  defaultAccessFileOwner,
-  type NetworkAccessFile,
-} from '../../connect/agent/access-directory.ts';
+import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { accessFileVersion, type NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 
 export interface IssuedAccessFile {
   readonly access: NetworkAccessFile;

@@ -1,6 +1,6 @@
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { defaultSocketPath } from '../../../core/protocol/paths.ts';
-import { openSocketStream } from '../../connect/direct.ts';
+import { openSocketStream } from '../../connect/agent/socket-stream.ts';
 import {
   agentBinaryPath,
   identifyAgent,

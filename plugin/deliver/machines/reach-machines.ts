@@ -1,9 +1,9 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import { connectThroughAgent } from '../../connect/agent/from-node.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
-import { connectThroughAgent } from '../../connect/direct.ts';
 import { defaultClusterName } from '../agent-flags.ts';
 import { chooseApiServerToRecord } from '../node-api-server.ts';
 import { findMachines, type FoundMachines } from './find-machines.ts';

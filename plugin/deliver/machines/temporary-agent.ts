@@ -3,7 +3,7 @@ import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import { raceAbort } from '../../../core/store/until-aborted.ts';
-import { openSocketStream } from '../../connect/direct.ts';
+import { openSocketStream } from '../../connect/agent/socket-stream.ts';
 import type { SshLogin } from '../../connect/ssh/agent-behind.ts';
 import {
   programReceiverCommand,

@@ -2,8 +2,8 @@
 import { withCondition } from '../../../core/advice.ts';
 import { staleAdvertisedUrls, whyUnsafeToStart } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
-import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../inspect/facts.ts';
-import { hasAddressChanged, isSameUrls, proposeAddressChange, wantedPeerUrls } from '../../plans/readdress/moves.ts';
+import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../cluster/facts.ts';
+import { hasAddressChanged, isSameUrls, proposeAddressChange, wantedPeerUrls } from '../../repairs/readdress/moves.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { repairStep } from '../repair.ts';
 

@@ -2,8 +2,9 @@
 import type { Advice } from '../../../core/advice.ts';
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import { formatFailureSummary } from '../../../core/failure.ts';
-import { newestScheduleRecords, newestVerifiedRestorePoint } from '../../inspect/backup-states.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { newestScheduleRecords, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { assessSchedules, type ScheduleAssessment } from '../judge-backups.ts';

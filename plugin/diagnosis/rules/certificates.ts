@@ -1,19 +1,20 @@
-/** Rules for the certificates of etcd and the control plane. The checks are in plugin/inspect/judge-certificates.ts. */
+/** Rules for the certificates of etcd and the control plane. The checks are in plugin/cluster/judge-certificates.ts. */
 import type { Advice } from '../../../core/advice.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import {
   allCertificates,
   isCaRole,
-  isFixedByRenewal,
   isEtcdCertificate,
   certificateProblems,
   type CertificateProblem,
   type CertificateProblemKind,
-} from '../../inspect/certificates.ts';
-import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
-import { findLostKeys, planKeyCopy, withCopiedKeys } from '../../plans/certs/lost-keys.ts';
-import { chooseRenewalScopes, wouldChooseSide } from '../../plans/certs/renew-advice.ts';
+} from '../../cluster/judge-certificates.ts';
+import { isFixedByRenewal } from '../../cluster/renew-command.ts';
+import { findLostKeys, planKeyCopy, withCopiedKeys } from '../../repairs/certs/lost-keys.ts';
+import { chooseRenewalScopes, wouldChooseSide } from '../../repairs/certs/renew-advice.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 import { repairStep } from '../repair.ts';
 

@@ -2,7 +2,8 @@
 import { describeAlteredValues } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { repairStep } from '../repair.ts';
 

@@ -3,15 +3,15 @@ import type { Advice } from '../../../core/advice.ts';
 import { parseAlarms } from '../../../core/protocol/alarm-text.ts';
 import { describeLeftover, leftoverRemovalCommand } from '../../../core/protocol/defrag-leftovers.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { defragDoubleApplyWarnings } from '../../cluster/applied-twice.ts';
 import {
-  defragDoubleApplyWarnings,
   deriveClusterFacts,
   memberDisplayName,
   reachableNodes,
   snapshotSourceNodes,
   type ClusterFacts,
   type ReachableNode,
-} from '../../inspect/facts.ts';
+} from '../../cluster/facts.ts';
 import { formatPercent, formatSize } from '../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice } from '../first-steps.ts';

@@ -1,4 +1,4 @@
-import { reachableNodes } from '../../inspect/facts.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 import { repairStep } from '../repair.ts';
 

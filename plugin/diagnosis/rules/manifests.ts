@@ -1,7 +1,7 @@
 /** Rules for static pod manifests. */
 import { posix } from 'node:path';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes, deriveClusterFacts } from '../../inspect/facts.ts';
+import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import type { Remedy } from '../remedy.ts';
 import { repairStep } from '../repair.ts';

@@ -1,5 +1,5 @@
 /** A member whose database failed the page check. Its etcd looks healthy until it reads the bad page. */
-import { deriveClusterFacts, snapshotSourceNodes } from '../../inspect/facts.ts';
+import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 

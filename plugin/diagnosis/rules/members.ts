@@ -10,9 +10,9 @@ import {
   reachableNodes,
   snapshotSourceNodes,
   type ClusterFacts,
-  type Inspection,
   type MemberObservation,
-} from '../../inspect/facts.ts';
+} from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice } from '../first-steps.ts';

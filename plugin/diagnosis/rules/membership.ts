@@ -9,10 +9,10 @@ import {
   memberDisplayName,
   type ReachableNode,
   type ClusterFacts,
-} from '../../inspect/facts.ts';
+} from '../../cluster/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
-import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
+import { checkUnknownPeersAdvice, unknownPeersOf } from '../unknown-peers.ts';
 
 /**
  * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).

@@ -9,8 +9,8 @@ import {
 } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { newestVerifiedRestorePoint } from '../../inspect/backup-states.ts';
-import { type ReachableNode, snapshotSourceNodes, reachableNodes, deriveClusterFacts } from '../../inspect/facts.ts';
+import { newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { type ReachableNode, snapshotSourceNodes, reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands, findMovedMemberDirectories } from '../keep-copy.ts';

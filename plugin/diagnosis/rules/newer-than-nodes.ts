@@ -1,7 +1,7 @@
 /** The rule for a cluster that may have replaced an older one without leaving any other sign. */
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { dataOfServingMembers } from '../../../core/cluster-view/hazards.ts';
-import { deriveClusterFacts, reachableNodes } from '../../inspect/facts.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Rule } from '../finding.ts';
 import { deadNodeArguments } from '../first-steps.ts';

@@ -2,13 +2,8 @@
 import { Failure } from '../../../core/failure.ts';
 import { parseAlarm } from '../../../core/protocol/alarm-text.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import {
-  deriveClusterFacts,
-  memberDisplayName,
-  faultToleranceText,
-  reachableNodes,
-  stuckMembers,
-} from '../../inspect/facts.ts';
+import { deriveClusterFacts, memberDisplayName, faultToleranceText, reachableNodes } from '../../cluster/facts.ts';
+import { stuckMembers } from '../../cluster/lag.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { rejoinIfStuckAdvice, votersDownAdvice } from '../first-steps.ts';
 

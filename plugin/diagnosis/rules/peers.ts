@@ -1,6 +1,6 @@
 /** Rules for the URLs at which the members reach each other. */
 import { unreachablePeerUrls, findNodeObservation, staleAdvertisedUrls } from '../../../core/cluster-view/hazards.ts';
-import { deriveClusterFacts, reachableNodes } from '../../inspect/facts.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
 import { fixAdvertisedUrlsAdvice } from '../../safety/peer-urls.ts';
 import type { Findings, Rule } from '../finding.ts';
 

@@ -1,9 +1,10 @@
 /** Checks that the schedules save everything needed to rebuild on new machines. */
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { newestScheduleRecords } from '../../cluster/backup-states.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
-import { newestScheduleRecords } from '../../inspect/backup-states.ts';
-import { reachableNodes, type Inspection } from '../../inspect/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 
 const lostForGood =

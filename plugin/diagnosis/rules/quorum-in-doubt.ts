@@ -3,15 +3,10 @@ import { type Advice, withCondition } from '../../../core/advice.ts';
 import { unreachablePeerUrls } from '../../../core/cluster-view/hazards.ts';
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { Failure } from '../../../core/failure.ts';
+import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../../cluster/facts.ts';
+import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
-import {
-  deriveClusterFacts,
-  memberDisplayName,
-  snapshotSourceNodes,
-  type InspectedNode,
-  type Inspection,
-} from '../../inspect/facts.ts';
 import { findNoAgentRunningProblems } from '../access.ts';
 import type { Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnOrMarkDeadAdvice } from '../first-steps.ts';

@@ -1,7 +1,8 @@
 /** The rule for a lost quorum, which decides whether to recover, restore or do neither. */
 import { withCondition, type AdviceStep, type Advice } from '../../../core/advice.ts';
-import { deriveClusterFacts, reachableNodes, snapshotSourceNodes, type Inspection } from '../../inspect/facts.ts';
-import { chooseSurvivor, intactDatabaseAdvice } from '../../plans/recover/survivors.ts';
+import { deriveClusterFacts, reachableNodes, snapshotSourceNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/choose-survivor.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands } from '../keep-copy.ts';

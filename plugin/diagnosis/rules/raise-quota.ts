@@ -1,5 +1,5 @@
-import type { ClusterFacts } from '../../inspect/facts.ts';
-import { largestQuotaBytes } from '../../plans/config/plan-config.ts';
+import type { ClusterFacts } from '../../cluster/facts.ts';
+import { largestQuotaBytes } from '../../repairs/config/plan-config.ts';
 import type { Remedy } from '../remedy.ts';
 
 const mib = 1024 ** 2;

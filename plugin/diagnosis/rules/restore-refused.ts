@@ -1,10 +1,13 @@
 /** Asks the planner of `restore` whether it would refuse, while there is still time to do something about it. */
 import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { clusterOfInspection } from '../../cluster/cluster.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
-import { clusterOfInspection } from '../../inspect/cluster.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection } from '../../inspect/facts.ts';
-import { selectNodes, nodesByRole, nodeRefusals } from '../../plans/restore/refusals.ts';
+import { nodesByRole } from '../../repairs/restore/api-server-nodes.ts';
+import { selectNodes } from '../../repairs/restore/left-out.ts';
+import { nodeRefusals } from '../../repairs/restore/refusals.ts';
 import { objectionsTo } from '../../safety/review.ts';
 import type { Rule } from '../finding.ts';
 import { effectsOfRepair } from '../weigh-remedy.ts';

@@ -1,6 +1,6 @@
 /** The last resort when no member can start on its files. */
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
-import { reachableNodes, deriveClusterFacts, unreachableNodesNotMarkedDead } from '../../inspect/facts.ts';
+import { reachableNodes, deriveClusterFacts, unreachableNodesNotMarkedDead } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 import { inexactSalvageLoss as loses } from '../new-cluster.ts';
 import { repairStep } from '../repair.ts';

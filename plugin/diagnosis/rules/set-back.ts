@@ -2,7 +2,7 @@
 import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import type { MemberDataRegression } from '../../../core/protocol/messages.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { reachableNodes, deriveClusterFacts, snapshotSourceNodes } from '../../inspect/facts.ts';
+import { reachableNodes, deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';

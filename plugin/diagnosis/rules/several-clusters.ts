@@ -1,18 +1,18 @@
 /** Rules for nodes that have come apart into several clusters. */
 import type { Advice } from '../../../core/advice.ts';
-import type { KnownMember } from '../../../core/cluster-view/account.ts';
 import { hasRemovedMember } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
+import type { MemberGroup } from '../../../core/cluster-view/member-groups.ts';
+import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
-import type { MemberGroup } from '../../../core/cluster-view/sides.ts';
 import { isClusterAmbiguous, type ClusterView } from '../../../core/cluster-view/view.ts';
 import {
   deriveClusterFacts,
   faultToleranceText,
   reachableNodes,
   unreachableNodesNotMarkedDead,
-  type Inspection,
-} from '../../inspect/facts.ts';
+} from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
 import type { Rule } from '../finding.ts';
 import { powerOnOrMarkDeadAdvice, safetySnapshotAdvice } from '../first-steps.ts';
 import { recoverFromDataCopyCommands } from '../keep-copy.ts';
@@ -50,19 +50,19 @@ export const accidentalNewClusterRule: Rule = (inspection) => {
 export const ambiguousClusterRule: Rule = (inspection) => {
   const { view } = deriveClusterFacts(inspection);
   if (!isClusterAmbiguous(view)) return [];
-  const sides = [...view.others, ...view.stopped].sort((one, other) => other.revision - one.revision);
+  const groups = [...view.others, ...view.stopped].sort((one, other) => other.revision - one.revision);
   const running = view.others.flatMap(({ nodes }) => nodes);
   const unknown = view.unknown.map(({ node }) => node);
   const silent = unreachableNodesNotMarkedDead(inspection);
   const choices =
-    unknown.length > 0 || view.verdict !== 'divided' ? [] : sides.flatMap((side) => keepSide(side, inspection));
+    unknown.length > 0 || view.verdict !== 'divided' ? [] : groups.flatMap((group) => keepSide(group, inspection));
   return {
     severity: 'critical',
     rule: 'cluster-unclear',
     what: whyOutsideCluster(view, running.join(', ')) ?? '',
-    where: sides.flatMap(({ holders }) => holders).sort(),
+    where: groups.flatMap(({ holders }) => holders).sort(),
     evidence: [
-      ...sides.map((side) => describeSide(side, view)),
+      ...groups.map((group) => describeSide(group, view)),
       ...reachableNodes(inspection).flatMap((node) => {
         const down = diagnoseDownMember(node, inspection);
         return down === undefined ? [] : `${node.name}: ${down.text}`;

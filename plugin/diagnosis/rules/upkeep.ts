@@ -2,8 +2,8 @@
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, formatFailureSummary } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
-import { reachableNodes, deriveClusterFacts } from '../../inspect/facts.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { resumeOrRollbackAdvice } from '../why-stopped.ts';

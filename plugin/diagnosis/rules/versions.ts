@@ -1,6 +1,6 @@
 /** Known bugs in the running etcd versions that affect member changes, restarts or upgrades. */
 import { etcdVersionHasBehavior, type EtcdVersionBehavior } from '../../../core/etcd-versions.ts';
-import { deriveClusterFacts, type ClusterFacts } from '../../inspect/facts.ts';
+import { deriveClusterFacts, type ClusterFacts } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 
 function versionsOf({ answering }: ClusterFacts): { readonly name: string; readonly version: string }[] {

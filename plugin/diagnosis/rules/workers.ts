@@ -1,7 +1,7 @@
 /**
  * Rules for the workers named in --ssh. Workers have no agent, so a worker can be inspected only if it is named there.
  */
-import { describeWorkerAddressChanges, workerAddressChanges } from '../../plans/readdress/worker-moves.ts';
+import { describeWorkerAddressChanges, workerAddressChanges } from '../../repairs/readdress/worker-moves.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { type Repair, repairStep } from '../repair.ts';
 

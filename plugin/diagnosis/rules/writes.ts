@@ -1,5 +1,5 @@
 /** Rules for members that serve reads, but don't apply writes. */
-import { deriveClusterFacts } from '../../inspect/facts.ts';
+import { deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule } from '../finding.ts';
 import { rejoinIfStuckAdvice } from '../first-steps.ts';
 import type { Remedy } from '../remedy.ts';

@@ -2,7 +2,7 @@
 import { clusterViewFromStates, hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import type { OperationInspection } from '../inspect-for-operation.ts';
+import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
 import type { MergedOperation } from './gather.ts';
 
 /** Long enough for an election. */

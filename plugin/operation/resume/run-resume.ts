@@ -66,10 +66,10 @@ export async function runResume(
       `${id} continues without ${dead.join(', ')}: fenced, and not in the new cluster. The others: ${plan.nodes.join(', ')}.`,
     );
   }
-  const mind = isPrepared ? undefined : writesWarning(found, plan);
-  if (mind !== undefined) terminal.note(mind);
+  const warning = isPrepared ? undefined : writesWarning(found, plan);
+  if (warning !== undefined) terminal.note(warning);
   if (flags.dryRun === true) return printResumable(plan, format, terminal);
-  if (mind !== undefined) await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
+  if (warning !== undefined) await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
   const silent = skippableUnreachableNodes(found, needed, dead);
   for (const node of silent)
     terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);

@@ -1,10 +1,10 @@
 import { exitCode, refusalFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
-import { fetchCoordinatorCandidates, chooseCoordinator } from '../coordination/candidates.ts';
 import type { PlanFlags } from '../confirm-and-run.ts';
-import { inspectForOperation } from '../inspect-for-operation.ts';
+import { fetchCoordinatorCandidates, chooseCoordinator } from '../coordination/candidates.ts';
 import { getOperationKindMessages } from '../kinds.ts';
 import { rollBackAndCloseOperation } from '../run-operation.ts';
 import { openOperationOnAgents, startRollback } from '../session.ts';

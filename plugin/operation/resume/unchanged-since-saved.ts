@@ -1,6 +1,6 @@
 import * as v from 'valibot';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
-import { inspectForOperation } from '../inspect-for-operation.ts';
 import type { MergedOperation } from './gather.ts';
 
 /**

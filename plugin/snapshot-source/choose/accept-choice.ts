@@ -3,7 +3,7 @@ import { refusalFailure } from '../../../core/failure.ts';
 import type { SurveyedBackup } from '../../../core/protocol/found-backups.ts';
 import { anyCluster, type BackupChoice, type WantedCluster } from '../../../core/survey/choose.ts';
 import { backupName, describeBackup, describeSkipped } from '../../../core/survey/describe.ts';
-import { fetchClusterIdentifiers } from '../../inspect/cluster-marks.ts';
+import { fetchClusterIdentifiers } from '../../cluster/cluster-marks.ts';
 import { tryGetClusterIdentity } from '../../stores/catalog/stored-snapshot.ts';
 import type { Opening } from '../opening.ts';
 

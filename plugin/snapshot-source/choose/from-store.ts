@@ -2,9 +2,10 @@
 import { refusalFailure } from '../../../core/failure.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { describeDeltasAfter, isNamedLikeSnapshot } from '../../../core/survey/names.ts';
-import { readCatalog, type StoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
-import type { StoreConnections } from '../../stores/reach-store.ts';
 import { unpackSnapshotStream } from '../../snapshot-files/unpack.ts';
+import type { StoredSnapshot } from '../../stores/catalog/catalog.ts';
+import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
+import type { StoreConnections } from '../../stores/reach-store.ts';
 import type { LocalSnapshot, Opening } from '../opening.ts';
 import { chooseSnapshot, openOrChooseInArchive, streamedFile, surveyFiles } from './choose-snapshot.ts';
 import { listFolder } from './folder-files.ts';

@@ -4,8 +4,9 @@ import type { RandomAccessSource } from '../../../core/files/source.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import type { BackupFile } from '../../../core/survey/examine-file.ts';
 import { isCompanionFile } from '../../../core/survey/names.ts';
-import type { Catalog } from '../../stores/catalog/stored-snapshot.ts';
-import type { StoreConnection, StoreConnections } from '../../stores/reach-store.ts';
+import type { Catalog } from '../../stores/catalog/catalog.ts';
+import type { StoreConnections } from '../../stores/reach-store.ts';
+import type { StoreConnection } from '../../stores/reached-store.ts';
 
 export interface StoredBackupFile extends BackupFile {
   readonly store: StoreConnection;

@@ -9,11 +9,6 @@ import { createLatestFoundPredicate, latestSnapshotOf } from './latest.ts';
 import { findBackupWithChain } from './links.ts';
 import type { SignatureChecker } from './trust.ts';
 
-export type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
-export { createLatestFoundPredicate, belongsToCluster, latestSnapshotOf } from './latest.ts';
-export { createBackupChainLookup, countOrphanedIncrementals, type BackupChainLookup } from './links.ts';
-export { renderSnapshotList, type ListedSnapshot } from './listed.ts';
-
 /**
  * The cluster's identity, or undefined if it is unreachable. Reading a store must work even when the cluster is gone.
  */

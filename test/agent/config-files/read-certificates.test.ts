@@ -7,7 +7,7 @@ import { readMemberConfiguration } from '../../../agent/config-files/options.ts'
 import { certificateLocations, inspectCertificateFile } from '../../../agent/config-files/read-certificates.ts';
 import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import type { CertificateRole } from '../../../core/protocol/inspection.ts';
-import { certificateProblems } from '../../../plugin/inspect/judge-certificates.ts';
+import { certificateProblems } from '../../../plugin/cluster/judge-certificates.ts';
 import { makeEtcdPki } from '../../local/etcd-pki.ts';
 
 let work = '';

@@ -13,7 +13,7 @@ import { Failure } from '../../../core/failure.ts';
 import { clientProfile } from '../../../core/operation/certificate-profile.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { createPhase } from '../../../plugin/operation/plan-parts.ts';
-import { nodeStateOf } from '../../plugin/plans/restore/facts.ts';
+import { nodeStateOf } from '../../plugin/repairs/restore/facts.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const pki = '/etc/kubernetes/pki/etcd';

@@ -13,7 +13,7 @@ import type { StoredOperation } from '../../../core/operation/messages.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { createPhase, withOperationStashPath } from '../../../plugin/operation/plan-parts.ts';
-import { podOf } from '../../plugin/plans/restore/facts.ts';
+import { podOf } from '../../plugin/repairs/restore/facts.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const etcd = podOf('etcd', 'cp3');

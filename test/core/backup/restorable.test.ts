@@ -8,7 +8,7 @@ import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { assessSchedules } from '../../../plugin/diagnosis/judge-backups.ts';
-import { newestVerifiedRestorePoint } from '../../../plugin/inspect/backup-states.ts';
+import { newestVerifiedRestorePoint } from '../../../plugin/cluster/backup-states.ts';
 import { summarizeBackups } from '../../../plugin/status/backups.ts';
 import { inspected } from '../../plugin/diagnosis/inspections.ts';
 

@@ -1,6 +1,6 @@
 /** Tests what the model concludes from the data on the nodes' disks. */
 import { expect, test } from '@jest/globals';
-import type { NodeObservation } from '../../../core/cluster-view/account.ts';
+import type { NodeObservation } from '../../../core/cluster-view/observation.ts';
 import { haveParted, isDataSubset } from '../../../core/cluster-view/compare-data.ts';
 import {
   findUnreplicatedWrites,

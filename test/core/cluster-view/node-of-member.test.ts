@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import type { KnownMember } from '../../../core/cluster-view/account.ts';
+import type { KnownMember } from '../../../core/cluster-view/observation.ts';
 import { findCloneSourceNode, nodeOfMember, type NodeIdentity } from '../../../core/cluster-view/node-of-member.ts';
 
 const url = (host: number, port = 2380) => `https://10.0.0.${host}:${port}`;
@@ -20,7 +20,7 @@ const atSecondAddress = { addresses: ['10.0.0.2'], peerUrls: [url(2)] };
 /** The list after a copy of a2 has started on cp3. */
 const withCopy = [member('cp3'), { id: 'a3', name: 'cp3', peerUrls: [url(3)] }];
 
-type Row = [what: string, member: KnownMember, accounts: NodeIdentity[], node: string | undefined];
+type Row = [what: string, member: KnownMember, observations: NodeIdentity[], node: string | undefined];
 
 test.each<Row>([
   [
@@ -95,9 +95,9 @@ test.each<Row>([
     undefined,
   ],
   ['ignores an ID that is on two nodes', member(''), [node(1, holding('a2')), node(3, holding('a2'))], undefined],
-])('%s', (_, listed, accounts, expected) => {
-  expect(nodeOfMember(listed, accounts)).toBe(expected);
-  expect(nodeOfMember(listed, accounts, { mayGuess: false })).toBe(expected);
+])('%s', (_, listed, observations, expected) => {
+  expect(nodeOfMember(listed, observations)).toBe(expected);
+  expect(nodeOfMember(listed, observations, { mayGuess: false })).toBe(expected);
 });
 
 test.each<Row>([
@@ -126,9 +126,9 @@ test.each<Row>([
     [node(3, { etcd: { state: 'answering', members: withCopy } })],
     'cp3',
   ],
-])('only guesses the node of %s', (_, listed, accounts, expected) => {
-  expect(nodeOfMember(listed, accounts)).toBe(expected);
-  expect(nodeOfMember(listed, accounts, { mayGuess: false })).toBeUndefined();
+])('only guesses the node of %s', (_, listed, observations, expected) => {
+  expect(nodeOfMember(listed, observations)).toBe(expected);
+  expect(nodeOfMember(listed, observations, { mayGuess: false })).toBeUndefined();
 });
 
 test('finds the source of a running copy that has published its own name', () => {
@@ -142,12 +142,12 @@ test('finds the source of a copy by its peer URL if the member list has no names
 });
 
 test('only guesses that a nameless member has moved if two nodes have swapped addresses', () => {
-  const accounts = [
+  const observations = [
     node(1, { addresses: ['10.0.0.2'], ...holding('a1') }),
     node(2, { addresses: ['10.0.0.1'], ...holding('a2') }),
   ];
-  expect(nodeOfMember(member(''), accounts)).toBe('cp2');
-  expect(nodeOfMember(member(''), accounts, { mayGuess: false })).toBe('cp1');
+  expect(nodeOfMember(member(''), observations)).toBe('cp2');
+  expect(nodeOfMember(member(''), observations, { mayGuess: false })).toBe('cp1');
 });
 
 test('does not match an unstarted member to a node that already holds another member', () => {

@@ -1,9 +1,9 @@
 /** Tests how we decide which members form the cluster. Each table row describes one cluster. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import type { EtcdObservation, NodeObservation } from '../../../core/cluster-view/account.ts';
+import type { EtcdObservation, NodeObservation } from '../../../core/cluster-view/observation.ts';
 import { buildClusterView, isNodeInCluster, type ClusterView } from '../../../core/cluster-view/view.ts';
-import { accounts } from './accounts.ts';
+import { observations } from './observations.ts';
 
 /** Summarizes a view in one line, such as `found cp2,cp3 kept; apart cp1; unknown cp4`. */
 function inShort(view: ClusterView): string {
@@ -90,23 +90,23 @@ describe('deciding which members form the cluster', () => {
     ["doesn't decide if no agent responds", 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
   ];
   test.each(cases)('%s', (_, nodes, then) => {
-    expect(inShort(buildClusterView(accounts(nodes)))).toBe(then);
+    expect(inShort(buildClusterView(observations(nodes)))).toBe(then);
   });
 
   test("takes the leader's member list, even if a follower has applied more", () => {
-    const { cluster } = buildClusterView(accounts('abc:leader@50 abc:follower@50 abcD:follower@60'));
+    const { cluster } = buildClusterView(observations('abc:leader@50 abc:follower@50 abcD:follower@60'));
     expect(cluster?.members.map(({ id }) => id)).toEqual(['a', 'b', 'c']);
   });
 
   test("does not take a copy that was forced for its original's peer", () => {
-    const [original, ...rest] = accounts('abc:no-leader stopped stopped');
-    const copy = accounts('a=:leader@2000').map((each) => ({ ...each, node: 'cp2', name: 'b' }));
+    const [original, ...rest] = observations('abc:no-leader stopped stopped');
+    const copy = observations('a=:leader@2000').map((each) => ({ ...each, node: 'cp2', name: 'b' }));
     const view = buildClusterView([original ?? [], copy, rest.slice(1)].flat());
     expect(view.verdict).toBe('divided');
   });
 
   test('classifies a node as inside the cluster, outside the cluster or unknown', () => {
-    const view = buildClusterView(accounts('a:leader@3 abc:leader abc:follower silent-agent'));
+    const view = buildClusterView(observations('a:leader@3 abc:leader abc:follower silent-agent'));
     expect(['cp1', 'cp2', 'cp4'].map((node) => isNodeInCluster(view, node))).toEqual([false, true, undefined]);
   });
 });
@@ -138,7 +138,7 @@ describe('quorum', () => {
     ],
   ];
   test.each(cases)('%s', (_, nodes, then) => {
-    expect(buildClusterView(accounts(nodes)).quorum?.state).toBe(then);
+    expect(buildClusterView(observations(nodes)).quorum?.state).toBe(then);
   });
 });
 
@@ -148,7 +148,7 @@ test("never reports lost quorum because of nodes that can't be read", () => {
     { state: 'silent', holds: 'unread' },
     { state: 'not-found' },
   );
-  const [well] = accounts('abcde:leader');
+  const [well] = observations('abcde:leader');
   fc.assert(
     fc.property(fc.array(unreadable, { minLength: 1, maxLength: 6 }), fc.boolean(), (all, one) => {
       const nodes = all.map((etcd, at): NodeObservation => ({ node: `cp${at + 2}`, etcd }));

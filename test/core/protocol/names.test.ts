@@ -4,7 +4,7 @@ import { clusterRecord } from '../../../core/access/register.ts';
 import { clusterName, clusterUid, fileName, nodeName } from '../../../core/protocol/names.ts';
 import { serializeManifest, parseManifest } from '../../../core/snapshot/manifest.ts';
 import { networkAccessFileSchema } from '../../../plugin/connect/agent/access-file-format.ts';
-import { manifestOf, prod } from '../../plugin/plans/restore/facts.ts';
+import { manifestOf, prod } from '../../plugin/repairs/restore/facts.ts';
 
 /** Names that would escape a directory, control a terminal or inject a command. */
 const harmful = ['../../etc/cron.d/x', '/etc/x', '..', '.ssh', '', 'a/b', 'a\nb', 'a\u001b[2Jb', 'a\u009b2Jb'];

@@ -4,7 +4,7 @@ import { CommanderError, type Command } from 'commander';
 import { exitCode, Failure } from '../../../core/failure.ts';
 import { reorderArguments } from '../../../plugin/command-line/word-order.ts';
 import { kubectlEtcd } from '../../../plugin/commands/program.ts';
-import { commandsWithEtcdFlag } from '../../../plugin/inspect/other-etcd.ts';
+import { commandsWithEtcdFlag } from '../../../plugin/cluster/other-etcd.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 import { everything } from '../../local/tier.ts';
 

@@ -2,7 +2,7 @@
 import { expect, test } from '@jest/globals';
 import { withEarlierCorruption } from '../../../plugin/commands/doctor/remember-corruption.ts';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
-import { copy, inspectionOf, members, node, remediesFor, type Node } from '../plans/nodes-with-data.ts';
+import { copy, inspectionOf, members, node, remediesFor, type Node } from '../repairs/nodes-with-data.ts';
 import { found, member, rulesIn } from './inspections.ts';
 
 type How = Parameters<typeof node>[1];

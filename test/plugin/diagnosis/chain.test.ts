@@ -2,8 +2,8 @@ import { expect, test } from '@jest/globals';
 import { emptyManifest, type ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
-import { copy, node } from '../plans/nodes-with-data.ts';
-import { chainOf, edited } from '../plans/repair/chains.ts';
+import { copy, node } from '../repairs/nodes-with-data.ts';
+import { chainOf, edited } from '../repairs/config-repair/chains.ts';
 import { exits, found, inspected, rulesIn, type Change } from './inspections.ts';
 
 const apiDown: Change = { apiServer: { url: 'https://cp:6443', etcdServers: [], state: 'silent' } };

@@ -8,7 +8,7 @@ import type {
 } from '../../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../../core/protocol/messages.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import type { Inspection, InspectedNode } from '../../../plugin/inspect/inspection.ts';
+import type { Inspection, InspectedNode } from '../../../plugin/cluster/inspection.ts';
 
 const gib = 1024 ** 3;
 export const now = Date.parse('2026-11-21T10:00:00Z');

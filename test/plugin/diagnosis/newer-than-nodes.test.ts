@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import type { MemberDataCopy } from '../../../core/protocol/node-data.ts';
-import { copy, inspectionOf, node } from '../plans/nodes-with-data.ts';
+import { copy, inspectionOf, node } from '../repairs/nodes-with-data.ts';
 import { inDays, rulesIn } from './inspections.ts';
 
 const created = (days: number) => ({ createdAt: inDays(days) });

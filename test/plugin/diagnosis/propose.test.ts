@@ -8,7 +8,7 @@ import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { isConfigRejectedByEtcd } from '../../../plugin/diagnosis/log-hints.ts';
 import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
 import { sortByDataLoss, reportRemedy } from '../../../plugin/diagnosis/remedy.ts';
-import { reachableNodes } from '../../../plugin/inspect/facts.ts';
+import { reachableNodes } from '../../../plugin/cluster/facts.ts';
 import {
   agentSilent,
   certificate,

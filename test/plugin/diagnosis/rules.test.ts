@@ -2,7 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import type { Inspection } from '../../../plugin/inspect/inspection.ts';
+import type { Inspection } from '../../../plugin/cluster/inspection.ts';
 import {
   agentSilent,
   certificate,

@@ -5,8 +5,8 @@ import { preflightRequestFor } from '../../../core/operation/needs-of.ts';
 import { preflightRequest } from '../../../core/operation/needs.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { preflightFromNodeState } from '../../../plugin/operation/needs.ts';
-import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, snapshotWith, nodeStateOf } from '../plans/restore/facts.ts';
+import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
+import { factsOf, snapshotWith, nodeStateOf } from '../repairs/restore/facts.ts';
 
 const mib = 1024 ** 2;
 const gib = 1024 * mib;

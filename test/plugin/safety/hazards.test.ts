@@ -5,11 +5,11 @@ import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { NodeData } from '../../../core/protocol/node-data.ts';
 import { effectsOfRepair } from '../../../plugin/diagnosis/weigh-remedy.ts';
-import { clusterOf, clusterOfInspection } from '../../../plugin/inspect/cluster.ts';
+import { clusterOf, clusterOfInspection } from '../../../plugin/cluster/cluster.ts';
 import { effectsOf } from '../../../plugin/safety/effects.ts';
 import { type Consent, objectionsTo } from '../../../plugin/safety/review.ts';
-import { truthful } from '../plans/member/join-plans.ts';
-import { copy, inspectionOf, members, node, statesOf, withCaKey, type Node } from '../plans/nodes-with-data.ts';
+import { truthful } from '../repairs/member/join-plans.ts';
+import { copy, inspectionOf, members, node, statesOf, withCaKey, type Node } from '../repairs/nodes-with-data.ts';
 import { operations, type Operation } from './operations.ts';
 import { reviewJoin, reviewOn } from './reviewed.ts';
 

@@ -1,29 +1,29 @@
 /** Every operation, planned by its real planner for three nodes. cp1 leads, and cp3 is the node to repair. */
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Repair } from '../../../plugin/diagnosis/repair.ts';
-import { clusterOf } from '../../../plugin/inspect/cluster.ts';
-import { planRenew } from '../../../plugin/plans/certs/plan-renew.ts';
-import { planConfigChange } from '../../../plugin/plans/config/plan-config.ts';
-import { checkRejoin } from '../../../plugin/plans/member/check-rejoin.ts';
-import { checkRemove } from '../../../plugin/plans/member/check-remove.ts';
-import { type JoinSpec, planJoin } from '../../../plugin/plans/member/plan-join.ts';
-import { planRemove } from '../../../plugin/plans/member/plan-remove.ts';
-import { planStart } from '../../../plugin/plans/member/plan-start.ts';
-import { planDefrag } from '../../../plugin/plans/plan-defrag.ts';
-import { inspectAddressChanges } from '../../../plugin/plans/readdress/inspect-moves.ts';
-import { planReaddress } from '../../../plugin/plans/readdress/plan-readdress.ts';
-import { planRecover } from '../../../plugin/plans/recover/plan-recover.ts';
-import { checkRecoverable } from '../../../plugin/plans/recover/refusals.ts';
-import { planRepair } from '../../../plugin/plans/repair/plan-repair.ts';
-import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
-import { inspectionOf as membersOf, type Standing } from '../plans/member/inspections.ts';
-import { facts, inspectionOf, statesOf, type Node } from '../plans/nodes-with-data.ts';
-import { connectTo } from '../plans/readdress/agents.ts';
-import { known } from '../plans/recover/facts.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
+import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
+import { planConfigChange } from '../../../plugin/repairs/config/plan-config.ts';
+import { checkRejoin } from '../../../plugin/repairs/member/check-rejoin.ts';
+import { checkRemove } from '../../../plugin/repairs/member/check-remove.ts';
+import { type JoinSpec, planJoin } from '../../../plugin/repairs/member/plan-join.ts';
+import { planRemove } from '../../../plugin/repairs/member/plan-remove.ts';
+import { planStart } from '../../../plugin/repairs/member/plan-start.ts';
+import { planDefrag } from '../../../plugin/repairs/defrag/plan-defrag.ts';
+import { inspectAddressChanges } from '../../../plugin/repairs/readdress/inspect-moves.ts';
+import { planReaddress } from '../../../plugin/repairs/readdress/plan-readdress.ts';
+import { planRecover } from '../../../plugin/repairs/recover/plan-recover.ts';
+import { checkRecoverable } from '../../../plugin/repairs/recover/refusals.ts';
+import { planRepair } from '../../../plugin/repairs/config-repair/plan-repair.ts';
+import { planRestore } from '../../../plugin/repairs/restore/plan-restore.ts';
+import { inspectionOf as membersOf, type Standing } from '../repairs/member/inspections.ts';
+import { facts, inspectionOf, statesOf, type Node } from '../repairs/nodes-with-data.ts';
+import { connectTo } from '../repairs/readdress/agents.ts';
+import { known } from '../repairs/recover/facts.ts';
 import { hostOf } from '../../../core/url.ts';
 import { details } from '../diagnosis/inspections.ts';
-import { chainOf, componentOf, edited } from '../plans/repair/chains.ts';
-import { factsOf, nodeStateOf } from '../plans/restore/facts.ts';
+import { chainOf, componentOf, edited } from '../repairs/config-repair/chains.ts';
+import { factsOf, nodeStateOf } from '../repairs/restore/facts.ts';
 
 export interface Operation {
   /** How many of the members are stopped, counted from cp3. */

@@ -1,12 +1,12 @@
 /** Reviews plans as the commands do. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { clusterOf } from '../../../plugin/inspect/cluster.ts';
-import { checkRejoin } from '../../../plugin/plans/member/check-rejoin.ts';
-import type { MembersInspection } from '../../../plugin/plans/member/membership.ts';
-import { planJoin } from '../../../plugin/plans/member/plan-join.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
+import { checkRejoin } from '../../../plugin/repairs/member/check-rejoin.ts';
+import type { MembersInspection } from '../../../plugin/repairs/member/membership.ts';
+import { planJoin } from '../../../plugin/repairs/member/plan-join.ts';
 import { type Consent, review } from '../../../plugin/safety/review.ts';
-import { common } from '../plans/member/join-plans.ts';
+import { common } from '../repairs/member/join-plans.ts';
 
 export function reviewOn(nodeStates: readonly NodeState[], plan: Plan, consent?: Consent) {
   return review(plan, clusterOf({ nodeStates, unreached: new Map() }), consent);

@@ -1,11 +1,11 @@
 /** Which member is salvaged, and when a salvage must not replace the cluster's data. */
 import { expect, test } from '@jest/globals';
 import { sortByDataLoss } from '../../../plugin/diagnosis/remedy.ts';
-import { clusterOf } from '../../../plugin/inspect/cluster.ts';
-import { bestNodeToSalvage } from '../../../plugin/plans/recover/surviving-log.ts';
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
+import { bestNodeToSalvage } from '../../../plugin/cluster/survivors/surviving-log.ts';
 import { refuseIfServing } from '../../../plugin/salvage/salvage-node.ts';
-import { copy, node, remediesFor, statesOf, type Node } from '../plans/nodes-with-data.ts';
-import { without, nodeStateOf } from '../plans/restore/facts.ts';
+import { copy, node, remediesFor, statesOf, type Node } from '../repairs/nodes-with-data.ts';
+import { without, nodeStateOf } from '../repairs/restore/facts.ts';
 
 /** A member with a sound database and an unreadable log. */
 function withoutLog(at: number, appliedIndex: number): Node {

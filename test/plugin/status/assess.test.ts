@@ -5,7 +5,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import { assessStatus, type InspectedCluster } from '../../../plugin/status/assess.ts';
 import { renderStatus } from '../../../plugin/status/view.ts';
-import { accounts } from '../../core/cluster-view/accounts.ts';
+import { observations } from '../../core/cluster-view/observations.ts';
 import { membersOf, nodesNamed, inspected, pluginVersion, reportOf } from './cluster.ts';
 
 interface Case {
@@ -383,7 +383,7 @@ test('when the leader has just gone silent, first reports that no member can con
 
 describe('when it is unclear which members form the cluster', () => {
   const shown = (nodes: string, silent: readonly string[] = []) => {
-    const view = buildClusterView(accounts(nodes));
+    const view = buildClusterView(observations(nodes));
     const failure = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
     const reports = silent.map((node) => [node, failure] as const);
     return assessStatus({ ...inspected(membersOf(['cp1 leader']), three, reports), view });

@@ -6,7 +6,7 @@ import { emptyRegistry } from '../../../core/access/register.ts';
 import { Failure, wrongUsageFailure } from '../../../core/failure.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
 import type { ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
-import { inspectCluster, findWritableMemberNode } from '../../../plugin/inspect/inspect-cluster.ts';
+import { inspectCluster, findWritableMemberNode } from '../../../plugin/cluster/inspect-cluster.ts';
 import { inspectStatus } from '../../../plugin/status/inspect-status.ts';
 import { listed, member } from '../diagnosis/inspections.ts';
 

@@ -3,7 +3,7 @@ import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts'
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
 import { assessSchedules } from '../../../plugin/diagnosis/judge-backups.ts';
-import { newestVerifiedRestorePoint } from '../../../plugin/inspect/backup-states.ts';
+import { newestVerifiedRestorePoint } from '../../../plugin/cluster/backup-states.ts';
 import { backupProblems, summarizeBackups } from '../../../plugin/status/backups.ts';
 
 /** Returns the timestamp for a time of day on 2026-11-20. */

@@ -9,6 +9,7 @@ import { once as onlyOnce } from '../../../../core/once.ts';
 import { failureFromRecord } from '../../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../../core/protocol/json-lines.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import { resolveSnapshotSourceNode } from '../../../cluster/choose-member.ts';
 import {
   nodesWithAgent,
   getNodeByName,
@@ -16,7 +17,6 @@ import {
   type ClusterConnection,
 } from '../../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../../connect/context.ts';
-import { resolveSnapshotSourceNode } from '../../../inspect/choose-member.ts';
 import { formatValue, parseOutputFormat } from '../../../report/output.ts';
 import { Progress } from '../../../report/progress.ts';
 import { parseDurationFlag } from '../../../report/time-flag.ts';

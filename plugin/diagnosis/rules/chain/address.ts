@@ -1,8 +1,8 @@
 /** Rules for the way from `kubectl` to API servers that work: a load balancer, and the user's kubeconfig. */
 import { quotedCommand } from '../../../../core/shell.ts';
 import { hostAndPort } from '../../../../core/url.ts';
-import { hasReadyApiServer } from '../../../inspect/control-plane.ts';
-import { reachableNodes } from '../../../inspect/facts.ts';
+import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
+import { reachableNodes } from '../../../cluster/facts.ts';
 import type { Rule } from '../../finding.ts';
 import { findBrokenComponents } from './links.ts';
 

@@ -2,18 +2,23 @@
 import { isHeldPod } from '../../../../core/operation/workload.ts';
 import { isComponentHealthy, type Component, isMisconfigured } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
-import { allCertificates } from '../../../inspect/certificates.ts';
 import {
   rootCauseComponents,
   hasReadyApiServer,
   isStarting,
   componentDisplayName,
-} from '../../../inspect/control-plane.ts';
-import { deriveClusterFacts, reachableNodes, type Inspection, type ReachableNode } from '../../../inspect/facts.ts';
-import { keyCopyFor } from '../../../plans/certs/lost-keys.ts';
-import { revertBlockerTexts, describeFailureCauses, describeConfigChanges } from '../../../plans/repair/explain.ts';
-import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
-import { hasDamagedData } from '../../../plans/unusable-data.ts';
+} from '../../../cluster/control-plane.ts';
+import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../../cluster/facts.ts';
+import type { Inspection } from '../../../cluster/inspection.ts';
+import { allCertificates } from '../../../cluster/judge-certificates.ts';
+import { keyCopyFor } from '../../../repairs/certs/lost-keys.ts';
+import {
+  revertBlockerTexts,
+  describeFailureCauses,
+  describeConfigChanges,
+} from '../../../repairs/config-repair/explain.ts';
+import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
+import { hasDamagedData } from '../../../repairs/unusable-data.ts';
 import type { Finding, Findings, Rule } from '../../finding.ts';
 import { componentRepairAdvice, componentRepair } from './steps.ts';
 

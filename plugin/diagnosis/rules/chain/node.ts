@@ -1,8 +1,8 @@
 /** Rules for a node that is no longer the one that joined the cluster. */
 import type { Advice } from '../../../../core/advice.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
-import { hasReadyApiServer } from '../../../inspect/control-plane.ts';
-import { deriveClusterFacts, reachableNodes } from '../../../inspect/facts.ts';
+import { hasReadyApiServer } from '../../../cluster/control-plane.ts';
+import { deriveClusterFacts, reachableNodes } from '../../../cluster/facts.ts';
 import type { Findings, Rule } from '../../finding.ts';
 
 export const nodeRenamedRule: Rule = (inspection) =>

@@ -3,8 +3,8 @@ import { posix } from 'node:path';
 import type { Advice } from '../../../../core/advice.ts';
 import { emptyManifest, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
-import { isStarting } from '../../../inspect/control-plane.ts';
-import { whyNotRepairable } from '../../../plans/repair/plan-repair.ts';
+import { isStarting } from '../../../cluster/control-plane.ts';
+import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
 import { type Repair, repairStep } from '../../repair.ts';
 
 export function componentRepair(node: string, { name }: Component): Repair {

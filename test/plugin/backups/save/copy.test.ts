@@ -10,7 +10,7 @@ import type { ReadRange, WriteOptions, WriteResult } from '../../../../core/stor
 import { uploadSnapshotToStore } from '../../../../plugin/backups/save/put-into-store.ts';
 import { copySnapshotToStore } from '../../../../plugin/commands/snapshot/run-copy.ts';
 import { MemoryStore } from '../../../suites/memory-store.ts';
-import { manifestOf, prod } from '../../plans/restore/facts.ts';
+import { manifestOf, prod } from '../../repairs/restore/facts.ts';
 
 const name = 'prod-eu1-20261120T080000Z.db';
 const bundleName = recoveryBundleFileName(name);

@@ -3,7 +3,7 @@ import { describe, expect, test } from '@jest/globals';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import { reusableManifestFields } from '../../../../plugin/backups/save/run-import.ts';
 import type { SignatureVerdict } from '../../../../plugin/stores/catalog/trust.ts';
-import { manifestOf, prod } from '../../plans/restore/facts.ts';
+import { manifestOf, prod } from '../../repairs/restore/facts.ts';
 
 const manifest: SnapshotManifest = {
   ...manifestOf(prod),

@@ -3,9 +3,9 @@ import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
 import { recoverByRestore } from '../../../../plugin/commands/recover/run-recover.ts';
 import type { ClusterConnection } from '../../../../plugin/connect/agent/reach.ts';
-import { checkRecoverable } from '../../../../plugin/plans/recover/refusals.ts';
-import { known, leftOver, unread, wiped } from '../../plans/recover/facts.ts';
-import { prod } from '../../plans/restore/facts.ts';
+import { checkRecoverable } from '../../../../plugin/repairs/recover/refusals.ts';
+import { known, leftOver, unread, wiped } from '../../repairs/recover/facts.ts';
+import { prod } from '../../repairs/restore/facts.ts';
 import { openScreen } from '../../report/screen.ts';
 
 /** Fails any attempt to contact an agent. */

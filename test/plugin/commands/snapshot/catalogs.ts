@@ -5,7 +5,7 @@ import type { Catalog } from '../../../../plugin/stores/catalog/catalog.ts';
 import type { SignatureChecker, SignatureVerdict } from '../../../../plugin/stores/catalog/trust.ts';
 import type { CatalogEntry, StoreConnection } from '../../../../plugin/stores/reached-store.ts';
 import { MemoryStore } from '../../../suites/memory-store.ts';
-import { manifestOf, prod } from '../../plans/restore/facts.ts';
+import { manifestOf, prod } from '../../repairs/restore/facts.ts';
 
 export const store: StoreConnection = {
   url: 's3://b',

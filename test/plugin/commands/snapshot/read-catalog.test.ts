@@ -5,7 +5,7 @@ import type { SignatureChecker } from '../../../../plugin/stores/catalog/trust.t
 import { StoreConnections } from '../../../../plugin/stores/reach-store.ts';
 import type { CatalogEntry, StoreConnection } from '../../../../plugin/stores/reached-store.ts';
 import { MemoryStore } from '../../../suites/memory-store.ts';
-import { manifestOf, prod } from '../../plans/restore/facts.ts';
+import { manifestOf, prod } from '../../repairs/restore/facts.ts';
 
 const { signal } = new AbortController();
 const store: StoreConnection = {

@@ -32,7 +32,7 @@ import {
 import { StoreConnections } from '../../../../plugin/stores/reach-store.ts';
 import type { CatalogEntry, StoreConnection } from '../../../../plugin/stores/reached-store.ts';
 import { testAll } from '../../../local/tier.ts';
-import { manifestOf, prod, test7 } from '../../plans/restore/facts.ts';
+import { manifestOf, prod, test7 } from '../../repairs/restore/facts.ts';
 import { catalogOf, each, of, signal, snapshot, store, told, trust } from './catalogs.ts';
 
 describe('resolving "latest"', () => {

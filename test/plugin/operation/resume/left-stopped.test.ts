@@ -2,8 +2,8 @@ import { expect, test } from '@jest/globals';
 import { allSteps } from '../../../../core/operation/plan.ts';
 import type { StepState } from '../../../../core/operation/state.ts';
 import { nodesLeftStopped } from '../../../../plugin/operation/resume/left-stopped.ts';
-import { planRestore } from '../../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, nodeStateOf } from '../../plans/restore/facts.ts';
+import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { factsOf, nodeStateOf } from '../../repairs/restore/facts.ts';
 
 const { places } = nodeStateOf('cp3');
 if (places === undefined) throw new Error('no places');

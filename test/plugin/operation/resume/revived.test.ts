@@ -2,9 +2,9 @@ import { expect, test } from '@jest/globals';
 import { catchFailure } from '../../../../core/failure.ts';
 import { operationStateOf } from '../../../../core/operation/state.ts';
 import { assertRollbackKeepsQuorum } from '../../../../plugin/operation/resume/revived.ts';
-import { planRestore } from '../../../../plugin/plans/restore/plan-restore.ts';
-import { leftOver, raftOf } from '../../plans/recover/facts.ts';
-import { factsOf, nodeStateOf } from '../../plans/restore/facts.ts';
+import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { leftOver, raftOf } from '../../repairs/recover/facts.ts';
+import { factsOf, nodeStateOf } from '../../repairs/restore/facts.ts';
 
 const up = ['cp1', 'cp2', 'cp3'].map((node) =>
   nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) }),

@@ -11,8 +11,8 @@ import {
   restrictPlanToNodes,
   planWithoutDeadNodes,
 } from '../../../../plugin/operation/resume/without-dead.ts';
-import { planRestore } from '../../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, snapshotWith, nodeStateOf } from '../../plans/restore/facts.ts';
+import { planRestore } from '../../../../plugin/repairs/restore/plan-restore.ts';
+import { factsOf, snapshotWith, nodeStateOf } from '../../repairs/restore/facts.ts';
 
 const cluster = (...nodes: string[]) => nodes.map((node) => nodeStateOf(node));
 const three = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3')));

@@ -1,0 +1,162 @@
+/** Groups members by the cluster that they claim to belong to. Pure. */
+import type { MemberStatus } from '../protocol/messages.ts';
+import type { MemberDataCopy } from '../protocol/node-data.ts';
+import { quorumSize } from '../quorum.ts';
+import { mayShareRaftHistory } from './compare-data.ts';
+import { nodeOfMember } from './node-of-member.ts';
+import type { KnownMember, Membership, NodeObservation } from './observation.ts';
+
+/** A group of members that all claim to belong to the same cluster. */
+export interface MemberGroup {
+  readonly clusterId: string;
+  /** The nodes whose etcd responds as a member of this group. */
+  readonly nodes: readonly string[];
+  /** The nodes that have this group's data, whether or not their etcd responds. */
+  readonly holders: readonly string[];
+  /** The holders' data, newest first. Empty if the disks weren't read. */
+  readonly copies: readonly NodeDataCopy[];
+  /** The member list of the most up-to-date member, with each member's status as reported by any agent. */
+  readonly members: readonly KnownMember[];
+  /** The highest revision among the members. */
+  readonly revision: number;
+  /**
+   * How many voters support this member list: the voters that respond as members of this group, or the quorum that
+   * confirmed a read.
+   */
+  readonly backedBy: number;
+}
+
+export type NodeDataCopy = MemberDataCopy & { readonly node: string };
+
+/** What a member says about its cluster, or else what its files say. */
+interface Claim extends Omit<Membership, 'clusterId'> {
+  readonly node: string;
+  readonly clusterId: string | undefined;
+  readonly status?: MemberStatus;
+  /** Set if the member runs on another machine, so that several nodes may report on it. */
+  readonly isRemote?: boolean | undefined;
+  readonly copy: MemberDataCopy | undefined;
+}
+
+export function memberGroupsOf(observations: readonly NodeObservation[]): MemberGroup[] {
+  const answers = observations.flatMap(({ node, etcd, data, isRemote }): Claim[] =>
+    etcd.state === 'answering' ? [{ ...etcd, node, isRemote, copy: data?.own }] : [],
+  );
+  const groups = together(answers);
+  // Files may be old or incomplete, so they join one group and never link two.
+  for (const claim of observations.flatMap((observation) => claimOfFiles(observation, observations)).sort(byProgress)) {
+    const group = groups.find(
+      (each) => each.some((other) => listEachOther(claim, other)) && each.every((other) => isSameCluster(claim, other)),
+    );
+    if (group === undefined) groups.push([claim]);
+    else group.push(claim);
+  }
+  return groups.map((group) =>
+    groupOf(
+      group,
+      answers.filter(({ clusterId }) => clusterId === group[0]?.clusterId),
+    ),
+  );
+}
+
+function claimOfFiles({ node, etcd, data }: NodeObservation, observations: readonly NodeObservation[]): Claim[] {
+  const copy = data?.own;
+  if (copy === undefined || !('holds' in etcd)) return [];
+  const members = (copy.members ?? [])
+    .filter(({ id }) => !copy.removed.includes(id))
+    // An empty name means that the member has never started. But some names are only in the log.
+    .map((member) => ({
+      ...member,
+      name: member.name || (nodeOfMember(member, observations) ?? (copy.log === undefined ? member.id : '')),
+    }));
+  const memberId = copy.memberId ?? members.find((member) => nodeOfMember(member, observations) === node)?.id;
+  return memberId === undefined ? [] : [{ node, clusterId: copy.clusterId, memberId, members, copy }];
+}
+
+/** Sorts the member that has applied the most first. Any answer beats any files. */
+function byProgress(one: Claim, other: Claim): number {
+  const rank = ({ status, copy }: Claim) =>
+    status === undefined ? Number(copy?.lastEntry !== undefined) : status.leader === '0' ? 2 : 3;
+  const index = ({ status, copy }: Claim) =>
+    status?.raftAppliedIndex ?? copy?.lastEntry?.index ?? copy?.appliedIndex ?? 0;
+  return rank(other) - rank(one) || index(other) - index(one);
+}
+
+function isSameCluster(one: Claim, other: Claim): boolean {
+  if (one.status !== undefined && other.status !== undefined) return one.clusterId === other.clusterId;
+  if (one.copy !== undefined && other.copy !== undefined) return mayShareRaftHistory(one.copy, other.copy);
+  return (one.clusterId ?? other.clusterId) === (other.clusterId ?? one.clusterId);
+}
+
+export function votersOf({ members }: Pick<MemberGroup, 'members'>): readonly KnownMember[] {
+  return members.filter(({ learner }) => learner !== true);
+}
+
+export function hasMajority(group: MemberGroup): boolean {
+  return group.backedBy >= quorumSize(votersOf(group).length);
+}
+
+/**
+ * Groups members that list each other. Cluster IDs aren't enough: kubeadm's first node gets the same ID again after a
+ * wipe, and --force-new-cluster keeps the ID.
+ */
+function together(claims: readonly Claim[]): Claim[][] {
+  let groups: Claim[][] = [];
+  for (const claim of claims) {
+    const joined = groups.filter((group) =>
+      group.some((other) => isSameCluster(claim, other) && listEachOther(claim, other)),
+    );
+    groups = [...groups.filter((group) => !joined.includes(group)), [...joined.flat(), claim]];
+  }
+  return groups;
+}
+
+function listEachOther(one: Claim, other: Claim): boolean {
+  // A member that lists only itself is a cluster of its own, even if another node has its ID. That happens with a copy,
+  // and when a snapshot is restored with etcdutl's default flags on several nodes.
+  const isAlone = one.members.length === 1 || other.members.length === 1;
+  const isSameProcess = one.isRemote === true && other.isRemote === true && one.members.length === other.members.length;
+  if (one.memberId === other.memberId && isAlone && !isSameProcess) return false;
+  // A learner returns no member list, so it only has to appear in the other member's list.
+  const lists = ({ members }: Claim, { memberId }: Claim) =>
+    members.length === 0 || members.some(({ id }) => id === memberId);
+  return one.members.length + other.members.length > 0 && lists(one, other) && lists(other, one);
+}
+
+function groupOf(claims: readonly Claim[], ofOneId: readonly Claim[]): MemberGroup {
+  // A member's own response overrides what others report about it.
+  const speaks = (id: string) => ofOneId.some(({ memberId }) => memberId === id);
+  const seen = claims.flatMap(({ members }) => members).filter(({ id }) => !speaks(id));
+  const statusOf = (id: string) =>
+    claims.find(({ memberId }) => memberId === id)?.status ??
+    seen.find((member) => member.id === id && member.status !== undefined)?.status;
+  const members = (newest(claims)?.members ?? []).map((member) => ({ ...member, status: statusOf(member.id) }));
+  const voters = votersOf({ members });
+  const answered = voters.flatMap(({ status }) => status ?? []);
+  // A confirmed read proves that a quorum exists, but voters that claim to belong to another cluster can't be part of
+  // it.
+  const maybe = voters.filter(({ id, status }) => status !== undefined || !speaks(id)).length;
+  const confirmed = answered.some(({ readMs }) => readMs !== undefined)
+    ? Math.min(maybe, quorumSize(voters.length))
+    : 0;
+  const copies = claims.flatMap(({ node, copy }) => (copy === undefined ? [] : { ...copy, node }));
+  return {
+    clusterId: claims[0]?.clusterId ?? '',
+    nodes: claims.flatMap(({ node, status }) => (status === undefined ? [] : node)),
+    holders: claims.map(({ node }) => node).sort(),
+    copies: copies.sort((one, other) => other.newestRevision - one.newestRevision),
+    members,
+    revision: Math.max(0, ...claims.map(({ status, copy }) => status?.revision ?? copy?.newestRevision ?? 0)),
+    backedBy: Math.max(answered.length, confirmed),
+  };
+}
+
+/**
+ * Picks the authoritative member list: that of a leader whose quorum has confirmed a read. A follower may have applied
+ * more if the others' disks were reset. Without such a leader, the member that has applied the most has the latest list.
+ */
+function newest(claims: readonly Claim[]): Claim | undefined {
+  const listing = claims.filter(({ members }) => members.length > 0).sort(byProgress);
+  const leads = ({ status, memberId }: Claim) => status?.leader === memberId && status.readMs !== undefined;
+  return listing.find(leads) ?? listing[0];
+}

@@ -1,0 +1,161 @@
+import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
+import type { ClusterView } from '../../core/cluster-view/view.ts';
+import { exitCode, Failure, refusalFailure } from '../../core/failure.ts';
+import type { MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import { openFirstRespondingSession } from '../connect/agent/first-answer.ts';
+import {
+  getNodeByName,
+  openSession,
+  preferDirectConnection,
+  type ClusterNodeInfo,
+  type ClusterConnection,
+} from '../connect/agent/reach.ts';
+import { queryNodeAgent, fetchMembers } from './ask-agent.ts';
+import { isMemberListConclusive, inspectCluster, memberListOf } from './inspect-cluster.ts';
+import { mapMembersToNodes } from './join-nodes.ts';
+
+/** Don't hold up the save just because the other members are slow to confirm the cluster. */
+const outsideWithinMs = 5_000;
+
+/**
+ * The node named by `--node`, or else the best node to save from. A member that has split off is used only if named.
+ * @param without nodes that must not be chosen.
+ * @param withPki prefer a node that has the control plane's PKI and encryption keys, which the machines of an external etcd lack.
+ * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `pickBestSnapshotNode` and `inspectCluster`.
+ */
+export async function resolveSnapshotSourceNode(
+  reach: ClusterConnection,
+  from: string | undefined,
+  signal: AbortSignal,
+  without: ReadonlySet<string> = new Set(),
+  withPki = false,
+): Promise<ClusterNodeInfo> {
+  if (from !== undefined) return getNodeByName(reach, from);
+  const inspection = await inspectCluster(preferDirectConnection(reach), signal);
+  const memberList = memberListOf(inspection);
+  if (memberList === undefined) throw unclear(inspection.view);
+  const client = withPki ? await apiServerNode(reach, memberList, without, signal) : undefined;
+  return client ?? pickBestSnapshotNode(memberList, reach.nodes, without);
+}
+
+/** Finds a node that runs no member itself but is connected to the external etcd, if there is one. */
+async function apiServerNode(
+  reach: ClusterConnection,
+  list: MembersReply,
+  without: ReadonlySet<string>,
+  signal: AbortSignal,
+) {
+  const placed = new Set(mapMembersToNodes(list, reach.nodes, new Map()).values());
+  for (const node of reach.nodes.filter(({ name }) => !placed.has(name) && !without.has(name))) {
+    const reply = await queryNodeAgent(reach, node, signal, fetchMembers);
+    if (!(reply instanceof Failure) && reply.isRemote === true && reply.etcdClusterId === list.etcdClusterId)
+      return node;
+  }
+  return undefined;
+}
+
+/**
+ * Opens a session with the agent of the node that `resolveSnapshotSourceNode` would choose. In a healthy cluster it uses the first
+ * agent to answer, which saves an exec. Dispose of the session when done.
+ * @throws as `resolveSnapshotSourceNode`.
+ */
+export async function openMemberSession(
+  reach: ClusterConnection,
+  from: string | undefined,
+  signal: AbortSignal,
+  withPki = false,
+): Promise<AgentSession> {
+  if (from === undefined) {
+    const { session, answer } = await openFirstRespondingSession(reach, signal, fetchMembers);
+    const own = answer.members.find(({ id }) => id === answer.memberId);
+    const mayBeExternal = withPki && reach.nodes.length > answer.members.length;
+    if (!mayBeExternal && isMemberListConclusive(answer, reach) && own?.status?.readMs !== undefined) return session;
+    session[Symbol.dispose]();
+  }
+  return await openSession(reach, await resolveSnapshotSourceNode(reach, from, signal, new Set(), withPki), signal);
+}
+
+/**
+ * Explains why a named member may not belong to the cluster; undefined if it does. Never throws, because the member is
+ * saved either way.
+ */
+export async function whyMemberOutsideCluster(
+  reach: ClusterConnection,
+  node: ClusterNodeInfo,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const within = AbortSignal.any([signal, AbortSignal.timeout(outsideWithinMs)]);
+  try {
+    return whyOutsideCluster((await inspectCluster(preferDirectConnection(reach), within, node)).view, node.name);
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * The refusal for when it is unclear which members form the cluster. The user must decide, because saving an empty
+ * cluster by mistake would make retention delete the good backups.
+ */
+function unclear(view: ClusterView): Failure {
+  const nodes = view.others.flatMap((group) => group.nodes);
+  return refusalFailure({
+    reason: 'cluster-unclear',
+    what: 'cannot tell which members form the cluster',
+    why: nodes.length === 0 ? undefined : whyOutsideCluster(view, nodes.join(', ')),
+    next: `choose one: ${nodes.map((node) => quotedCommand`kubectl etcd snapshot save --node ${node}`).join('; ')}`,
+  });
+}
+
+/**
+ * Picks the node to save from: an up-to-date follower, to spare the leader; else the leader; without quorum, the member
+ * with the highest applied index. Learners come last, because they may be far behind.
+ * @throws {Failure} `no-member-answers`, with the reason for each member.
+ */
+export function pickBestSnapshotNode(
+  memberList: MembersReply,
+  nodes: readonly ClusterNodeInfo[],
+  without: ReadonlySet<string> = new Set(),
+): ClusterNodeInfo {
+  const nodeOf = mapMembersToNodes(memberList, nodes, new Map());
+  const candidates = memberList.members
+    .flatMap((member) => {
+      const node = nodes.find((one) => one.agent !== undefined && one.name === nodeOf.get(member.id));
+      return member.status === undefined || node === undefined ? [] : [{ member, status: member.status, node }];
+    })
+    .filter(({ node }) => !without.has(node.name))
+    .sort(
+      (one, other) =>
+        preference(one) - preference(other) || other.status.raftAppliedIndex - one.status.raftAppliedIndex,
+    );
+  const [best] = candidates;
+  if (best !== undefined) return best.node;
+  const client = nodes.find(
+    ({ name }) => memberList.isRemote === true && name === memberList.node && !without.has(name),
+  );
+  if (client !== undefined) return client;
+  throw new Failure({
+    reason: 'no-member-answers',
+    what: 'no member can provide a snapshot',
+    why: memberList.members
+      .map((member) => `${member.name === '' ? member.id : member.name}: ${member.error ?? 'no agent on its node'}`)
+      .join('; '),
+    next: 'kubectl etcd status; kubectl etcd logs NODE',
+    exit: exitCode.failed,
+  });
+}
+
+function preference({
+  member,
+  status,
+}: {
+  readonly member: MemberWithStatus;
+  readonly status: NonNullable<MemberWithStatus['status']>;
+}): number {
+  if (status.learner) return 4;
+  if (status.leader === '0') return 3;
+  const ill = status.errors.length > 0 || status.readMs === undefined;
+  if (ill) return 2;
+  return status.leader === member.id ? 1 : 0;
+}

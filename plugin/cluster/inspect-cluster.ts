@@ -1,0 +1,146 @@
+/** Asks as many agents as needed to tell which members form the cluster. In a healthy cluster, one is enough. */
+import type { AccessState } from '../../core/access/messages.ts';
+import { hasMajority } from '../../core/cluster-view/member-groups.ts';
+import type { NodeObservation } from '../../core/cluster-view/observation.ts';
+import { observationFromMembers, observationFromReport } from '../../core/cluster-view/read-observation.ts';
+import { buildClusterView, type ClusterView } from '../../core/cluster-view/view.ts';
+import { Failure, refusalFailure } from '../../core/failure.ts';
+import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
+import { queryFirstRespondingAgent } from '../connect/agent/first-answer.ts';
+import { getNodeByName, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/reach.ts';
+import { fetchAccessState, queryNodeAgent, fetchMembers, noAnswerFailure, fetchAgentReport } from './ask-agent.ts';
+import { markFencedNodes } from './left-out.ts';
+
+/** One agent's answers: the member list, the access state (which has the fences), and the report on its node. */
+export interface AgentResponses {
+  readonly reply: MembersReply | Failure;
+  readonly access?: AccessState | undefined;
+  readonly report?: AgentReport | Failure | undefined;
+}
+
+export interface ClusterResponses {
+  readonly view: ClusterView;
+  /** Answers by node, starting with the first to answer. */
+  readonly told: ReadonlyMap<string, AgentResponses>;
+}
+
+/**
+ * Asks the agents about the cluster.
+ * @param about a node that is always asked.
+ * @throws {Failure} if no agent can list the members; `no-agents`.
+ */
+export async function inspectCluster(
+  reach: ClusterConnection,
+  signal: AbortSignal,
+  about?: ClusterNodeInfo,
+): Promise<ClusterResponses> {
+  const { node, ...first } = await queryFirstRespondingAgent(reach, signal, async (session, either) => {
+    const reply = await fetchMembers(session, either);
+    const access = isMemberListConclusive(reply, reach) ? undefined : await fetchAccessState(session, either);
+    return { node: session.node, reply, access };
+  });
+  return await queryOtherAgentsIfNeeded(reach, [node, first], signal, about);
+}
+
+/**
+ * Asks the other agents if the first answer is inconclusive. A wiped node, for example, looks healthy but lists only
+ * itself.
+ */
+export async function queryOtherAgentsIfNeeded(
+  reach: ClusterConnection,
+  [first, told]: readonly [node: string, AgentResponses & { readonly reply: MembersReply }],
+  signal: AbortSignal,
+  about?: ClusterNodeInfo,
+): Promise<ClusterResponses> {
+  const wanted = isMemberListConclusive(told.reply, reach) ? reach.nodes.filter((node) => node === about) : reach.nodes;
+  const others = wanted.filter(({ name }) => name !== first);
+  const answers = await Promise.all(
+    others.map(async (node) => [node.name, await askForEverything(reach, node, signal)] as const),
+  );
+  signal.throwIfAborted();
+  const all = new Map<string, AgentResponses>([[first, told], ...answers]);
+  return { view: buildClusterView(observationsOf(reach, all)), told: all };
+}
+
+/**
+ * The member list from a member of the cluster, preferably one that confirms reads. Undefined if the cluster is
+ * unclear.
+ */
+export function memberListOf({ view, told }: ClusterResponses): MembersReply | undefined {
+  const ofCluster = [...told].flatMap(([node, each]) => (view.cluster?.nodes.includes(node) === true ? [each] : []));
+  const first = ofCluster.find((each) => localMemberOfAgent(each)?.status?.readMs !== undefined) ?? ofCluster[0];
+  return first?.reply instanceof Failure ? undefined : first?.reply;
+}
+
+/** The member of the agent's own node. */
+export function localMemberOfAgent(told: AgentResponses | undefined): MemberWithStatus | undefined {
+  if (told === undefined || told.reply instanceof Failure) return undefined;
+  const { members, memberId } = told.reply;
+  return members.find(({ id }) => id === memberId);
+}
+
+/** Whether this reply is conclusive, so that no answers from the remaining nodes could outweigh it. */
+export function isMemberListConclusive(reply: MembersReply, { nodes }: ClusterConnection): boolean {
+  // This reply is from a node without a member. Another node may run one, and would be a better source.
+  if (reply.isRemote === true && nodes.length > 1) return false;
+  const { cluster } = buildClusterView([observationFromMembers(reply.node, reply)]);
+  if (cluster === undefined || !hasMajority(cluster)) return false;
+  const answering = cluster.members.filter(({ status }) => status !== undefined).length;
+  return answering > nodes.length - answering;
+}
+
+/** With `--etcd`: whether the node reported that it doesn't run that etcd. */
+export function isUnknownEtcdFailure(answer: unknown): boolean {
+  return answer instanceof Failure && answer.reason === 'unknown-etcd';
+}
+
+function observationsOf({ nodes }: ClusterConnection, told: ReadonlyMap<string, AgentResponses>): NodeObservation[] {
+  const observations = nodes.flatMap(({ name: node, addresses }): NodeObservation[] => {
+    const { reply, report } = told.get(node) ?? {};
+    // Nodes that weren't asked could not have changed the result.
+    if (reply === undefined || isUnknownEtcdFailure(reply)) return [];
+    const observation =
+      reply instanceof Failure && report !== undefined && !(report instanceof Failure)
+        ? observationFromReport(node, report, reply)
+        : observationFromMembers(node, reply);
+    return [{ ...observation, addresses }];
+  });
+  const states = [...told.values()].map(({ access }) => access);
+  return markFencedNodes(observations, states);
+}
+
+async function askForEverything(
+  reach: ClusterConnection,
+  node: ClusterNodeInfo,
+  signal: AbortSignal,
+): Promise<AgentResponses> {
+  const silent = (thrown: unknown) => noAnswerFailure(thrown, node.name);
+  const told = await queryNodeAgent(reach, node, signal, async (session, either) => {
+    const [reply, access, report] = await Promise.all([
+      fetchMembers(session, either).catch(silent),
+      fetchAccessState(session, either),
+      fetchAgentReport(session, either).catch(silent),
+    ]);
+    return { reply, access, report };
+  });
+  return told instanceof Failure ? { reply: told, report: told } : told;
+}
+
+export function isAgentReport(report: AgentReport | Failure | undefined): report is AgentReport {
+  return report !== undefined && !(report instanceof Failure);
+}
+
+/**
+ * Finds a node whose member belongs to the cluster and can write, for cluster-wide changes.
+ * @throws {Failure} `no-member-writes`.
+ */
+export async function findWritableMemberNode(reach: ClusterConnection, signal: AbortSignal): Promise<ClusterNodeInfo> {
+  const memberList = memberListOf(await inspectCluster(reach, signal));
+  const own = memberList?.members.find(({ id }) => id === memberList.memberId);
+  if (memberList !== undefined && own?.status?.readMs !== undefined) return getNodeByName(reach, memberList.node);
+  throw refusalFailure({
+    reason: 'no-member-writes',
+    what: 'found no member of the cluster that accepts writes now',
+    next: 'kubectl etcd doctor',
+  });
+}

@@ -1,0 +1,92 @@
+/** Chooses the CAs to extend, and the node that supplies each one's new certificate. Pure. */
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { allCertificates, isCaRole, isEtcdCertificate } from '../../cluster/judge-certificates.ts';
+import type { RenewScope } from '../../cluster/renew-command.ts';
+import { withCopiedKeys } from './lost-keys.ts';
+
+/**
+ * The extension of one CA. Its new certificate is signed on a single node and copied from there, so that all nodes get
+ * the same one.
+ */
+export interface CaValidityExtension {
+  /**
+   * The node that supplies the new certificate. `extend` is false if an earlier renewal already extended the CA there.
+   */
+  readonly source: { readonly node: string; readonly file: string; readonly extend: boolean };
+  readonly files: readonly { readonly node: string; readonly file: string }[];
+}
+
+/** An extension, together with the certificate that its source node returned. */
+export interface ExtendedCaCertificate extends CaValidityExtension {
+  readonly certificate: string;
+}
+
+type Copy = CertificateReport & { readonly node: string; readonly facts: NonNullable<CertificateReport['facts']> };
+
+/** An extension lasts ten years, so a CA with nine left was created or extended recently. */
+const recentMs = 9 * 365 * 24 * 3_600_000;
+
+/**
+ * The CAs to extend. Always includes expired CAs, since they can't sign anything, and includes unexpired ones only with
+ * `extendCa`.
+ * @throws {Failure} `authority-unusable`, `protocol-mismatch`; exit code 5.
+ */
+export function planCaValidityExtensions(
+  inspection: Inspection,
+  { all, extendCa, only }: RenewScope,
+): CaValidityExtension[] {
+  const nodes = reachableNodes(inspection);
+  // The nodes that have their own keys come first, because only they can sign before the plan runs.
+  const restored = nodes.map((node) => withCopiedKeys(node, inspection, all === true));
+  const copies = [...new Set([...nodes, ...restored])].flatMap(({ name: node, details }) =>
+    allCertificates(details).flatMap(({ facts, ...report }): Copy[] =>
+      facts !== undefined && isCaRole(report.role) && (all === true || isEtcdCertificate(report.role))
+        ? [{ ...report, facts, node }]
+        : [],
+    ),
+  );
+  const leftMs = ({ facts }: Copy) => Date.parse(facts.notAfter) - inspection.nowMs;
+  const byIdentity = Map.groupBy(copies, ({ facts }) => facts.identity ?? facts.fingerprint);
+  return [...byIdentity.values()].flatMap((same): CaValidityExtension[] => {
+    const older = same.filter((each) => (only ?? each.node) === each.node && leftMs(each) < recentMs);
+    const due = older.find((each) => extendCa === true || leftMs(each) < 0);
+    if (due === undefined) return [];
+    const recent = same.find((each) => leftMs(each) >= recentMs);
+    const signer = same.find(({ facts }) => facts.key === 'matches' && facts.subject === facts.issuer);
+    const source = recent ?? signer;
+    const outdated = older.find(({ facts }) => facts.identity === undefined);
+    if (outdated !== undefined) throw agentTooOldRefusal(outdated.node);
+    if (source === undefined) throw cannotExtend(due);
+    const files = new Map(older.map(({ node, file }) => [`${node} ${file}`, { node, file }]));
+    return [
+      { source: { node: source.node, file: source.file, extend: recent === undefined }, files: [...files.values()] },
+    ];
+  });
+}
+
+function cannotExtend({ node, file, facts }: Copy): Failure {
+  const isRoot = facts.subject === facts.issuer;
+  return refusalFailure({
+    reason: 'authority-unusable',
+    what: `cannot extend the validity of the CA ${file}`,
+    node,
+    why: isRoot ? 'none of the nodes that answer has its key' : `it was signed by another CA, ${facts.issuer}`,
+    next: isRoot
+      ? `on the machine that has the CA's key: openssl x509 -in ca.crt -signkey ca.key -days 3650 -out extended.crt; on every node: ${quotedCommand`cp extended.crt ${file}`}; then restart etcd and the API server`
+      : `have that CA sign it again with the same key and subject, and put the result in ${file} on every node; then restart etcd and the API server`,
+  });
+}
+
+export function agentTooOldRefusal(node: string): Failure {
+  return refusalFailure({
+    reason: 'protocol-mismatch',
+    what: "its agent can only renew etcd's own certificates",
+    node,
+    why: 'its version is too old',
+    next: 'update the agents: kubectl etcd install; while the API server is down, add --ssh root@NODE,root@NODE',
+  });
+}

@@ -1,0 +1,39 @@
+/**
+ * Helpers for renewing certificates with an external etcd, where some nodes run only an API server and the key of
+ * etcd's CA is often on a single machine. Pure.
+ */
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { findCaForRole, type KeyPairToIssue } from '../new-pair.ts';
+
+/** The nodes that run only the API server of an external etcd. */
+export function apiServerNodes(inspection: Inspection): string[] {
+  const { members } = deriveClusterFacts(inspection);
+  return reachableNodes(inspection)
+    .filter(({ details }) => details.noEtcd?.reason === 'etcd-external')
+    .flatMap(({ name }) => (members.some(({ node }) => node === name) ? [] : [name]));
+}
+
+/**
+ * Finds the etcd machine that can issue a certificate of this role for another node. Undefined with stacked etcd, where
+ * every node should have the CA's key.
+ * @param trusted the node's copy of the CA. Undefined for an API server node, whose certificate must come from the CA
+ * that etcd trusts for clients.
+ */
+export function findIssuingEtcdNode(
+  role: CertificateReport['role'],
+  trusted: CertificateReport | undefined,
+  inspection: Inspection,
+): Pick<KeyPairToIssue, 'authority' | 'issuedOn'> | undefined {
+  if (apiServerNodes(inspection).length === 0) return undefined;
+  const isClient = role === 'apiserver-etcd-client' && trusted === undefined;
+  for (const { name, details } of reachableNodes(inspection)) {
+    const { file, keyFile, facts } = findCaForRole(role, details.certificates) ?? {};
+    if (file === undefined || keyFile === undefined || facts?.key !== 'matches' || details.fencedBy !== undefined)
+      continue;
+    if (isClient || (facts.identity !== undefined && facts.identity === trusted?.facts?.identity))
+      return { authority: { certFile: file, keyFile }, issuedOn: name };
+  }
+  return undefined;
+}

@@ -1,0 +1,78 @@
+/** Plans `certs publish`. Pure. */
+import { omitUndefined } from '../../../core/defined.ts';
+import { refusalFailure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { PublicationReport } from '../../../core/protocol/certificates.ts';
+import { createPhase } from '../../operation/plan-parts.ts';
+import { combineRefusals, openOperationRefusals } from '../../safety/refusals.ts';
+import { newTokensEffect, planPublication, publishPhase } from '../restore/new-control-plane.ts';
+
+export interface PublishInput {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+  readonly report: PublicationReport;
+  readonly nodeStates: readonly NodeState[];
+  /** The workers in --ssh. */
+  readonly workers: readonly string[];
+}
+
+/** The silent control-plane Nodes that came with another CA's data, and that have no member here. */
+export function lostControlPlaneNodes(report: PublicationReport, nodeStates: readonly NodeState[]): string[] {
+  const members = nodeStates.flatMap((each) => each.members ?? []);
+  // With external etcd, nothing tells a lost machine from one that is switched off.
+  const isStacked = members.length > 0 && nodeStates.every(({ etcd }) => etcd !== undefined);
+  if (!report.outdated.includes('ca') || !isStacked) return [];
+  const known = new Set([...nodeStates.map(({ node }) => node), ...members.map(({ name }) => name)]);
+  return report.cutOff.filter((node) => node.isControlPlane && !known.has(node.name)).map(({ name }) => name);
+}
+
+/** @returns the plan, and its text. @throws {Failure} a refusal. */
+export function planPublish(facts: PublishInput): { readonly plan: Plan; readonly lines: string } {
+  const { id, now, by, cluster, report, nodeStates, workers } = facts;
+  const refusals = nodeStates.flatMap(openOperationRefusals);
+  if (refusals.length > 0) throw combineRefusals('the objects cannot be updated now', refusals);
+  const lost = lostControlPlaneNodes(report, nodeStates);
+  const publication = planPublication(
+    nodeStates,
+    report.controlPlane.filter((name) => !lost.includes(name)),
+  );
+  if (publication === undefined)
+    throw refusalFailure({
+      reason: 'protocol-mismatch',
+      what: 'this needs current agents, and an API server that runs as a static pod',
+      next: 'to update the agents: kubectl etcd install',
+    });
+  const { outdated, endpoint } = report;
+  const changes = [
+    ...(outdated.includes('ca') ? ["cluster-info gets this control plane's CA"] : []),
+    ...(outdated.includes('endpoint')
+      ? [`kubeadm and kube-proxy get the new address${endpoint ? ` ${endpoint.to} instead of ${endpoint.from}` : ''}`]
+      : []),
+    ...(outdated.includes('tokens') ? [newTokensEffect] : []),
+    ...(lost.length > 0 ? [`these Nodes are removed, with their pods: ${lost.join(', ')}`] : []),
+    ...(workers.length > 0 ? [`${workers.join(', ')} will get new credentials`] : []),
+  ];
+  const phase = publishPhase(publication);
+  // A kubelet registers only when it starts.
+  const restarts = publication.step.nodes
+    .filter((node) => !report.controlPlane.includes(node))
+    .map((node) => ({ node, does: { kind: 'restart-kubelet' } as const }));
+  const register = createPhase('restart-kubelets', 'register the new nodes', restarts, { touches: true });
+  return {
+    lines: [`Update ${cluster.name} for its new control plane`, ...changes.map((each) => `  ${each}`), ''].join('\n'),
+    plan: {
+      format: 1,
+      id,
+      kind: 'certs-publish',
+      title: 'publish the new control plane',
+      cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
+      createdAt: now.toISOString(),
+      by,
+      nodes: nodeStates.map(({ node }) => node).sort(),
+      phases: restarts.length === 0 ? [phase] : [register, phase],
+    },
+  };
+}

@@ -1,0 +1,297 @@
+/** Plans a certificate renewal from the inspection, or explains why it is refused. Pure. */
+import { omitUndefined } from '../../../core/defined.ts';
+import type { Phase, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
+import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
+import { deriveClusterFacts, type ClusterFacts } from '../../cluster/facts.ts';
+import { withPreconditions, votersServingAssumptions } from '../../operation/assumptions.ts';
+import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
+import { electionWaitPhases } from '../member/settle-first.ts';
+import { participatingNodes } from '../participating-nodes.ts';
+import { apiServerNodes } from './external-etcd.ts';
+import { findLeftStopped } from './left-stopped.ts';
+import { extendedKubernetesCa, renewalFollowUps } from './renew-aftermath.ts';
+import {
+  isController,
+  certificateStagingSteps,
+  kubeletRenewalSteps,
+  workloadStartSteps,
+  workloadStopSteps,
+  stopAndReplaceCertsSteps,
+} from './renew-steps.ts';
+import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPlanInput } from './renewed-nodes.ts';
+import { assertSafeToRestart, findSecondCluster } from './second-cluster.ts';
+
+/**
+ * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with
+ * expired certificates reject each other.
+ * @throws {Failure} exit code 5; nothing was touched.
+ */
+export function planRenew(facts: RenewPlanInput): Plan {
+  const { id, now, by, inspection, all } = facts;
+  const seen = deriveClusterFacts(inspection);
+  const takesPart = participatingNodes(inspection);
+  const chosen = planNodeRenewals(facts, seen);
+  const names = chosen.map(({ node }) => node.name);
+  const rolling = seen.quorum === 'kept';
+  if (rolling) assertSafeToRestart(chosen, facts);
+  if (rolling) assertFaultTolerance(chosen, seen);
+  const second = rolling ? undefined : findSecondCluster(facts);
+  const leftStopped = rolling ? [] : findLeftStopped(chosen, facts, second);
+  const leftOf = ({ node }: NodeRenewal) => leftStopped.find((each) => each.node === node.name);
+  // An etcd that is unsafe to start must be stopped, whatever else is wrong with it.
+  const nodes = chosen.map((each) => (leftOf(each) === undefined ? each : { ...each, alsoNeeds: undefined }));
+  const started = nodes.filter((each) => leftOf(each) === undefined);
+  const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
+  const restart = { started, keptDown, needed: second?.needed ?? votersNeeded(facts, seen) };
+  const { name, uid } = inspection.cluster;
+  return {
+    format: 1,
+    id,
+    kind: 'certs-renew',
+    title: `renew ${all === true ? 'all' : 'the etcd'} certificates on ${names.toSorted().join(', ')}`,
+    cluster: { name, ...omitUndefined({ uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: takesPart,
+    ...(rolling ? {} : { beganWithoutQuorum: true }),
+    phases: [
+      ...preparePhases(nodes),
+      ...(rolling ? stillSpare(nodes, seen) : []),
+      createPhase(
+        'keep-stopped',
+        'etcd, where it is not safe to start',
+        onEach(keptDown, (renewed) => workloadStopSteps(id, renewed, isEtcd, false)),
+        mutatingPhaseOptions,
+      ),
+      createPhase(
+        'kubelets',
+        "replace the kubelets' certificates and restart them; pods keep running",
+        onEach(nodes, kubeletRenewalSteps),
+        mutatingPhaseOptions,
+      ),
+      ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen, restart)),
+      ...(rolling || willServe(restart) ? publish(started.filter(mayServe), rolling) : []),
+    ].filter(({ steps }) => steps.length > 0),
+    aftermath: [
+      ...leftStopped.map(({ note }) => note),
+      ...nodes.flatMap(({ node, alsoNeeds }) =>
+        alsoNeeds === undefined
+          ? []
+          : {
+              what: `etcd on ${node.name} cannot start until its ${alsoNeeds} is repaired too`,
+              next: 'kubectl etcd doctor --fix',
+            },
+      ),
+      ...renewalFollowUps(facts, nodes),
+      ...nodes
+        .filter((each) => !hasEtcd(each) && each.pairs.length === 0 && each.node.details.certificates.length > 0)
+        .map(({ node: { name: node } }) => ({
+          what: `the API server's client certificate for etcd on ${node} was not renewed: no etcd machine that answers has the CA's key`,
+        })),
+    ],
+  };
+}
+
+function mayServe({ alsoNeeds }: NodeRenewal): boolean {
+  return alsoNeeds === undefined;
+}
+
+function hasEtcd({ node }: NodeRenewal): boolean {
+  return node.details.etcd !== undefined;
+}
+
+/**
+ * The phases that stage the new files. If a node issues certificates for other nodes, the extended CAs are staged in an
+ * earlier phase, before those nodes send their requests.
+ */
+function preparePhases(nodes: readonly NodeRenewal[]): Phase[] {
+  const steps = onEach(nodes, certificateStagingSteps);
+  const issuers = [...new Set(nodes.flatMap(({ pairs }) => pairs.flatMap(({ issuedOn }) => issuedOn ?? [])))];
+  const early = issuers.length === 0 ? [] : steps.filter(({ does }) => does.kind === 'stage-authorities');
+  const where = issuers.length === 0 ? 'the node' : `the node or on ${issuers.join(', ')}`;
+  return [
+    createPhase(
+      'copy-keys',
+      'the lost keys, from another node',
+      onEach(nodes, ({ keyCopy }) => (keyCopy ? [keyCopy] : [])),
+    ),
+    createPhase('extend', 'the extended CAs, beside the old ones', early),
+    createPhase(
+      'prepare',
+      `new keys and certificates, signed by the CA on ${where}, beside the old ones`,
+      steps.filter((step) => !early.includes(step)),
+    ),
+  ];
+}
+
+function onEach(nodes: readonly NodeRenewal[], stepsOf: (renewed: NodeRenewal) => readonly Step[]) {
+  return nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
+}
+
+/** Uses the first API server. If the cluster was down, any node's member may stay out, so every node tries. */
+function publish(nodes: readonly NodeRenewal[], rolling: boolean): Phase[] {
+  const certificate = extendedKubernetesCa(nodes);
+  if (certificate === undefined) return [];
+  const steps = onEach(nodes, (renewed) => {
+    const { apiServer } = renewed.nodeState;
+    const mayBeOut = !rolling && hasEtcd(renewed) ? { unlessMemberIsOut: true } : {};
+    return apiServer === undefined ? [] : [{ kind: 'publish-authority', apiServer, certificate, ...mayBeOut }];
+  });
+  const options = { ...mutatingPhaseOptions, ...(rolling ? {} : { inTurn: true }) };
+  return [
+    createPhase('publish', 'put the extended CA into cluster-info', rolling ? steps.slice(0, 1) : steps, options),
+  ];
+}
+
+/** The nodes that a renewal without a quorum starts again, and the number of voters that make a quorum. */
+interface Restart {
+  readonly started: readonly NodeRenewal[];
+  /** The nodes whose etcd is stopped first, so that neither a revived kubelet nor a rollback starts it. */
+  readonly keptDown: readonly NodeRenewal[];
+  readonly needed: number;
+}
+
+/** Whether enough members with usable data are renewed to form a quorum. If not, the plan must not wait for etcd to serve. */
+function willServe({ started, needed }: Restart): boolean {
+  const hasUsableData = ({ nodeState: { noRaft } }: NodeRenewal) =>
+    noRaft === undefined || noRaft.reason === 'data-in-use';
+  return started.filter(hasEtcd).filter(mayServe).filter(hasUsableData).length >= needed;
+}
+
+function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {
+  const withEtcd = inspection.nodes.length - apiServerNodes(inspection).length;
+  return seen.main === undefined ? Math.floor(withEtcd / 2) + 1 : seen.needed;
+}
+
+/**
+ * Checks the other members before the first voter is stopped, unless that voter is already down. Runs on another node,
+ * since the voter's own certificates may be broken.
+ */
+function stillSpare([first]: readonly NodeRenewal[], { members, answering }: ClusterFacts): Phase[] {
+  const own = members.find(({ node }) => node === first?.node.name);
+  const through = answering.find(({ name }) => name !== own?.node) ?? answering[0];
+  if (own?.status === undefined || own.learner || through === undefined) return [];
+  const others = members.filter((member) => member !== own);
+  return electionWaitPhases(
+    through.name,
+    others.map((member) => ({ ...member, isWell: member.status !== undefined })),
+  );
+}
+
+/**
+ * Assumes that the other voters keep serving while this node's voter is stopped, unless it is already down. Checked
+ * from another node, since this node's certificates may be broken.
+ */
+function othersKeepServing(own: string, { members, answering }: ClusterFacts) {
+  const stopped = members.find(({ node }) => node === own);
+  if (stopped?.status === undefined || stopped.learner) return [];
+  const through = answering.find(({ name }) => name !== own)?.name;
+  return votersServingAssumptions(
+    through,
+    members.filter((member) => member !== stopped && !member.learner && member.status !== undefined),
+  );
+}
+
+function oneByOne({ id, all, inspection }: RenewPlanInput, nodes: readonly NodeRenewal[], seen: ClusterFacts): Phase[] {
+  const others = all === true ? 'the control plane' : 'the API server';
+  const phases = nodes.map((renewed, at) => {
+    const { node } = renewed;
+    // Check the previously renewed nodes first; this also covers a rollback or a resume days later. Skip it if this
+    // node's member is down: it can't query the others, and stopping it costs nothing.
+    const asks = at > 0 && hasEtcd(renewed) && seen.answering.some(({ name }) => name === node.name);
+    const before: Step[] = asks
+      ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), seen), whenUndone: true }]
+      : [];
+    return createPhase(
+      `renew-${at + 1}`,
+      renewed.nodeState.workloads.some(isApiServer) || apiServerNodes(inspection).length === 0
+        ? hasEtcd(renewed)
+          ? `stop etcd and ${others}, replace the certificates; start both and wait for them`
+          : `stop ${others}, replace the certificates; start it and wait for it`
+        : 'stop etcd, replace the certificates; start it and wait for it',
+      [
+        ...before,
+        ...stopAndReplaceCertsSteps(id, renewed),
+        ...workloadStartSteps(id, renewed, isEtcd),
+        ...(hasEtcd(renewed) && mayServe(renewed)
+          ? [{ kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) }]
+          : []),
+        ...workloadStartSteps(id, renewed, isApiServer, 'wait'),
+        ...workloadStartSteps(id, renewed, isController),
+      ].map((does) => ({ node: node.name, does })),
+      mutatingPhaseOptions,
+    );
+  });
+  return withPreconditions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
+}
+
+function allAtOnce(
+  facts: RenewPlanInput,
+  nodes: readonly NodeRenewal[],
+  seen: ClusterFacts,
+  restart: Restart,
+): Phase[] {
+  const { id, all } = facts;
+  const { started, keptDown, needed } = restart;
+  const each = (stepsOf: (renewed: NodeRenewal) => readonly Step[]) => onEach(started, stepsOf);
+  const serves = willServe(restart);
+  // A member may be down for another reason too. That must not fail a renewal that brings the cluster back.
+  const including = seen.members.filter(({ standing }) => standing === 'voting').map(({ name }) => name);
+  const quorum = { size: needed, including };
+  const settle: Step = { kind: 'settle', endpoints: endpointsOf(started, seen), quorum };
+  return [
+    createPhase(
+      'exchange',
+      nodes.some(mayServe)
+        ? `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates`
+        : 'replace the certificates',
+      onEach(nodes, (renewed) => stopAndReplaceCertsSteps(id, renewed, keptDown.includes(renewed))),
+      mutatingPhaseOptions,
+    ),
+    createPhase(
+      'start-etcd',
+      started.length === nodes.length ? 'etcd, on all of them' : 'etcd, except where that is not safe',
+      each((renewed) => workloadStartSteps(id, renewed, isEtcd, 'wait unless its member is out')),
+      mutatingPhaseOptions,
+    ),
+    ...(serves
+      ? [
+          createPhase(
+            'settle',
+            'wait until a quorum is ready, and briefly for the other members',
+            started.slice(0, 1).map(({ node }) => ({ node: node.name, does: settle })),
+            mutatingPhaseOptions,
+          ),
+        ]
+      : []),
+    createPhase(
+      'start-api-server',
+      'API servers',
+      each((renewed) =>
+        workloadStartSteps(id, renewed, isApiServer, serves ? 'wait unless its member is out' : undefined),
+      ),
+      mutatingPhaseOptions,
+    ),
+    createPhase(
+      'start-controllers',
+      'controller-managers and schedulers',
+      each((renewed) => workloadStartSteps(id, renewed, isController)),
+      mutatingPhaseOptions,
+    ),
+  ];
+}
+
+/** The members that serve now, plus those already renewed at this point of the plan. */
+function endpointsOf(renewed: readonly NodeRenewal[], { members }: ClusterFacts): StepOfKind<'settle'>['endpoints'] {
+  const done = renewed.filter(mayServe);
+  const listed = members
+    .filter(
+      ({ learner, node, status }) => !learner && (status !== undefined || done.some((each) => each.node.name === node)),
+    )
+    .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
+  if (listed.length > 0) return listed;
+  // No member list is available, so use the manifests.
+  return done.flatMap(({ nodeState: { etcd } }) =>
+    etcd === undefined ? [] : [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }],
+  );
+}

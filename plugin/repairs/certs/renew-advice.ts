@@ -1,0 +1,65 @@
+/** Recommends a renewal, but only if the planner would be able to renew the certificates involved. Pure. */
+import type { Advice } from '../../../core/advice.ts';
+import { Failure } from '../../../core/failure.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { minimalRenewalScope, type RenewScope, renewArguments } from '../../cluster/renew-command.ts';
+import { planCaValidityExtensions } from './extended-authorities.ts';
+import { findLostKeys, isKeyOfEtcd, keyCopyFor } from './lost-keys.ts';
+import { controlPlaneRenewalFiles } from './renewed-control-plane.ts';
+
+/**
+ * The commands for a cluster that needs more than new etcd certificates: one renewal that covers everything, or what
+ * has to be done by hand first. Undefined if a plain `certs renew` is enough.
+ */
+export function broaderRenewalAdvice(inspection: Inspection): Advice[] | undefined {
+  const scope = neededRenewalScope(inspection);
+  if (scope === undefined) return undefined;
+  const nodes = reachableNodes(inspection).filter(
+    ({ name, details }) => details.fencedBy === undefined && name === (scope.only ?? name),
+  );
+  try {
+    if (planCaValidityExtensions(inspection, scope).length === 0 && scope.all !== true) return undefined;
+    if (scope.all === true) for (const node of nodes) controlPlaneRenewalFiles(node, inspection);
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return [`${thrown.message}; ${thrown.next ?? ''}`];
+  }
+  return chooseRenewalScopes(
+    inspection,
+    nodes.map(({ name }) => name),
+  ).map((each) => ({ args: renewArguments(each) }));
+}
+
+/**
+ * The single renewal that the cluster needs or, if the planner would refuse that, a separate renewal for each of these
+ * nodes.
+ */
+export function chooseRenewalScopes(inspection: Inspection, nodes: readonly string[]): RenewScope[] {
+  const scope = neededRenewalScope(inspection);
+  if (scope === undefined) return [];
+  const isChoice = scope.only !== undefined && wouldChooseSide(scope.only, inspection);
+  if (takesAllNodes(inspection)) return [isChoice ? { ...scope, only: undefined } : scope];
+  return nodes.filter((node) => !wouldChooseSide(node, inspection)).map((only) => ({ ...scope, only }));
+}
+
+/** Whether renewing only this node would start one of several clusters. That choice is the user's. */
+export function wouldChooseSide(node: string, inspection: Inspection): boolean {
+  const details = reachableNodes(inspection).find(({ name }) => name === node)?.details;
+  const isStopped = details?.etcd !== undefined && details.member === undefined && details.process?.state !== 'running';
+  return isStopped && deriveClusterFacts(inspection).view.verdict === 'divided';
+}
+
+/** Renewing all nodes is refused if a node is fenced, or if a node is unreachable while the cluster has a quorum. */
+function takesAllNodes(inspection: Inspection): boolean {
+  const reached = reachableNodes(inspection);
+  if (reached.some(({ details }) => details.fencedBy !== undefined)) return false;
+  return reached.length === inspection.nodes.length || deriveClusterFacts(inspection).quorum !== 'kept';
+}
+
+function neededRenewalScope(inspection: Inspection): RenewScope | undefined {
+  const copied = reachableNodes(inspection)
+    .filter((node) => node.details.fencedBy === undefined && keyCopyFor(node, inspection, true) !== undefined)
+    .map((node) => ({ node: node.name, isOfEtcd: findLostKeys(node, inspection).every(isKeyOfEtcd) }));
+  return minimalRenewalScope(inspection, copied);
+}

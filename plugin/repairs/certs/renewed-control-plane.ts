@@ -1,0 +1,96 @@
+/** Chooses which of a node's API server certificates and kubeconfigs to renew, and the CA that signs each. */
+import { refusalFailure } from '../../../core/failure.ts';
+import { clientProfile, kubeletProfile, type CertificateProfile } from '../../../core/operation/certificate-profile.ts';
+import type { StepOfKind } from '../../../core/operation/plan.ts';
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { ReachableNode } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { isCaRole, isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
+import { keyPairReplacement, type KeyPairToIssue } from '../new-pair.ts';
+import { agentTooOldRefusal } from './extended-authorities.ts';
+import { profileFromOtherNode, withCopiedKeys } from './lost-keys.ts';
+
+export type FileReplacement = StepOfKind<'exchange-files'>['files'][number];
+
+export interface ControlPlaneRenewalFiles {
+  readonly pairs: KeyPairToIssue[];
+  readonly kubeconfigs: StepOfKind<'issue-kubeconfigs'>['kubeconfigs'];
+  /** The kubelet's files are exchanged first, because it has to run before anything else can restart. */
+  readonly kubeletFiles: FileReplacement[];
+  readonly otherFiles: FileReplacement[];
+  /** Certificates that work, but can't be renewed here. */
+  readonly left: { readonly file: string; readonly why: string }[];
+}
+
+/** @throws {Failure} `certificate-not-renewable` if one is broken and can't be renewed; `protocol-mismatch`. */
+export function controlPlaneRenewalFiles(node: ReachableNode, inspection: Inspection): ControlPlaneRenewalFiles {
+  const { name, details } = withCopiedKeys(node, inspection, true);
+  const reports = details.controlPlane;
+  if (reports === undefined) throw agentTooOldRefusal(name);
+  const renewed: ControlPlaneRenewalFiles = { pairs: [], kubeconfigs: [], kubeletFiles: [], otherFiles: [], left: [] };
+  for (const report of reports.filter(({ role }) => !isCaRole(role))) {
+    const { role, file, keyFile, kubeconfig } = report;
+    // A pair that serves several roles is renewed only once.
+    if (renewed.pairs.some(({ certFile }) => certFile === file)) continue;
+    // A certificate that can't be read is issued from a profile.
+    const profile = role === 'kubelet-client' ? kubeletProfile(name) : profileFromOtherNode(report, node, inspection);
+    const authority = findRenewalCa(report, reports, profile);
+    if (typeof authority === 'string') {
+      const broken = certificateProblems(report, inspection.nowMs).find(({ trouble }) =>
+        isFatalCertificateProblem(trouble),
+      );
+      if (broken !== undefined) throw notRenewable(name, report, `it ${broken.text}, and ${authority}`);
+      renewed.left.push({ file, why: authority });
+      continue;
+    }
+    const files = role === 'kubelet-client' ? renewed.kubeletFiles : renewed.otherFiles;
+    if (keyFile !== undefined) {
+      const { hadCert, hadKey } = keyPairReplacement(report);
+      renewed.pairs.push({ certFile: file, keyFile, authority, profile: profile ?? clientProfile(role) });
+      files.push(...(keyFile === file ? [] : [{ file: keyFile, had: hadKey }]), { file, had: hadCert });
+    }
+    if (kubeconfig !== undefined) {
+      const signed = keyFile === undefined ? { signedBy: authority } : {};
+      renewed.kubeconfigs.push({ file: kubeconfig.file, caFile: authority.certFile, ...signed });
+      files.push({ file: kubeconfig.file, had: true });
+    }
+  }
+  return renewed;
+}
+
+/** The CA that can renew this certificate, or why there is none. */
+export function findRenewalCa(
+  report: CertificateReport,
+  all: readonly CertificateReport[],
+  profile?: CertificateProfile,
+): KeyPairToIssue['authority'] | string {
+  const { role, file, keyFile, facts } = report;
+  const ca = all.find((each) => each.role === (role === 'front-proxy-client' ? 'front-proxy-ca' : 'kubernetes-ca'));
+  if (ca?.facts === undefined) return `its CA ${ca === undefined ? 'is not configured' : `${ca.file} cannot be read`}`;
+  if (ca.keyFile === undefined || ca.facts.key !== 'matches') return `the key of ${ca.file} is not on the node`;
+  if (facts === undefined && (profile === undefined || keyFile === undefined)) return 'there is nothing to copy';
+  if (
+    role.startsWith('apiserver') &&
+    facts !== undefined &&
+    (facts.signed === false || facts.issuer !== ca.facts.subject)
+  )
+    return `it comes from another CA, ${facts.issuer}`;
+  const sharing = all.find((each) => keyFile !== undefined && each.keyFile === keyFile && each.file !== file);
+  if (sharing !== undefined) return `it shares its key with ${sharing.file}`;
+  return { certFile: ca.file, keyFile: ca.keyFile };
+}
+
+function notRenewable(node: string, { role, file, keyFile, facts }: CertificateReport, why: string) {
+  const phase = keyFile === undefined ? ['kubeconfig', role.replace(/\.conf$|-client$/, '')] : ['certs', role];
+  return refusalFailure({
+    reason: 'certificate-not-renewable',
+    what: `cannot renew ${file}`,
+    node,
+    why,
+    next:
+      facts === undefined
+        ? `on the node, move away what is left of ${[file, keyFile].filter(Boolean).join(' and ')}; recreate it from your cluster's configuration: ${quotedCommand`kubeadm init phase ${phase}`} --config FILE; then: kubectl etcd doctor`
+        : "renew it on the machine that has its CA's key, and put it on the node; then: kubectl etcd doctor",
+  });
+}

@@ -1,0 +1,47 @@
+import { Failure, catchFailure } from '../../../core/failure.ts';
+import { type NodeState, nodeStateReply } from '../../../core/operation/messages.ts';
+import { controlPlanePath } from '../../../core/protocol/control-plane.ts';
+import { nodeData } from '../../../core/protocol/node-data.ts';
+import { fetchNodeData } from '../../cluster/ask-data.ts';
+import { inspectForOperation, type OperationInspection } from '../../cluster/inspect-for-operation.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { type ClusterConnection, getNodeByName } from '../../connect/agent/reach.ts';
+
+const answersWithinMs = 60_000;
+
+/**
+ * Inspects all nodes for `config repair`. A node whose etcd manifest was moved away still has its data, so it is
+ * inspected with the manifest that a repair would put back.
+ * @throws {Failure} if the node to repair doesn't answer.
+ */
+export async function inspectForRepair(
+  reach: ClusterConnection,
+  node: string,
+  signal: AbortSignal,
+): Promise<OperationInspection & { readonly own: NodeState }> {
+  const earlierState = (name: string) =>
+    askAgent(
+      reach,
+      getNodeByName(reach, name),
+      { target: controlPlanePath.earlierState, schema: nodeStateReply, withinMs: answersWithinMs },
+      signal,
+    );
+  const earlierData = async (name: string) => {
+    const request = { target: controlPlanePath.earlierData, schema: nodeData, withinMs: answersWithinMs };
+    const data = await catchFailure(askAgent(reach, getNodeByName(reach, name), request, signal));
+    return data instanceof Failure ? undefined : data;
+  };
+  const withManifest = async (now: NodeState): Promise<NodeState> => {
+    if (now.noEtcd?.reason !== 'etcd-not-found') return now;
+    const [state, data] = await Promise.all([catchFailure(earlierState(now.node)), earlierData(now.node)]);
+    return state instanceof Failure ? now : { ...state, data };
+  };
+  const [ownState, { nodeStates, unreached }, data] = await Promise.all([
+    earlierState(node),
+    inspectForOperation({ ...reach, nodes: reach.nodes.filter(({ name }) => name !== node) }, signal),
+    fetchNodeData(reach, signal),
+  ]);
+  const others = await Promise.all(nodeStates.map((state) => withManifest({ ...state, data: data.get(state.node) })));
+  const own = { ...ownState, data: data.get(node) ?? (await earlierData(node)) };
+  return { own, nodeStates: [own, ...others], unreached };
+}

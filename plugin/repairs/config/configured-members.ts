@@ -1,0 +1,148 @@
+/** Checks that every member can take the new settings, or refuses. Pure. */
+import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
+import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
+import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../../cluster/facts.ts';
+import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
+import { formatSize } from '../../report/units.ts';
+import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
+
+export interface MemberToConfigure {
+  readonly node: string;
+  readonly member: MemberObservation;
+  readonly status: MemberStatus;
+  readonly nodeState: NodeState;
+  readonly places: NonNullable<NodeState['places']>;
+  readonly before: MemberSettings['values'];
+  /** The settings that this member doesn't have yet. */
+  readonly differing: readonly SettingName[];
+}
+
+/** Where each distribution takes etcd's options from. */
+const ownPlace: Readonly<Record<Installer, string>> = {
+  k3s: 'add etcd-arg: ["NAME=VALUE"] to /etc/rancher/k3s/config.yaml, and restart k3s, on one server at a time',
+  rke2: 'add etcd-arg: ["NAME=VALUE"] to /etc/rancher/rke2/config.yaml, and restart rke2-server, on one server at a time',
+  rke1: 'set services.etcd.extra_args in cluster.yml, then: rke up',
+  k0s: 'set spec.storage.etcd.extraArgs in k0s.yaml, and restart k0scontroller, on one controller at a time',
+  kops: 'set spec.etcdClusters[].manager.env with kops edit cluster, then update the cluster',
+  openshift: 'see what its operator offers: oc explain etcd.spec',
+};
+
+/** All members, the leader last. @throws {Failure} exit code 5. */
+export function listMembersToConfigure(
+  changes: SettingChanges,
+  seen: ClusterFacts,
+  found: OperationInspection,
+): MemberToConfigure[] {
+  const installer = found.nodeStates.find(({ etcd }) => etcd?.managedBy !== undefined)?.etcd?.managedBy;
+  if (installer !== undefined)
+    throw refusalFailure({
+      reason: 'managed-elsewhere',
+      what: `${installer} writes etcd's configuration at every start, so a change would not last`,
+      next: ownPlace[installer],
+    });
+  if (seen.quorum !== 'kept')
+    throw refusalFailure({
+      reason: 'quorum-lost',
+      what: `${seen.quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, and a change needs quorum to check each member after its restart`,
+      next: 'kubectl etcd doctor',
+    });
+  const members = seen.members.map((member) => configuredMember(member, changes, seen, found));
+  const leads = ({ member, status }: MemberToConfigure) => Number(status.leader === member.id);
+  return members.sort((one, other) => leads(one) - leads(other));
+}
+
+function configuredMember(
+  member: MemberObservation,
+  changes: SettingChanges,
+  { answering }: ClusterFacts,
+  { nodeStates, unreached }: OperationInspection,
+): MemberToConfigure {
+  const { status, learner } = member;
+  const node = memberDisplayName(member);
+  const details = answering.find(({ name }) => name === member.node)?.details;
+  const nodeState = nodeStates.find((each) => each.node === member.node);
+  if (status === undefined || learner)
+    throw refusalFailure({
+      reason: 'members-not-healthy',
+      what: `${node} ${learner ? 'is still a learner' : 'does not answer'}, and settings can be changed only while all members are healthy voting members`,
+      next: 'kubectl etcd doctor',
+    });
+  if (details === undefined || nodeState?.places === undefined)
+    throw refusalFailure({
+      reason: 'node-not-reached',
+      what: "the node's agent does not answer, or finds no etcd",
+      node,
+      why: unreached.get(node)?.message ?? nodeState?.noEtcd?.what,
+      next: 'kubectl etcd doctor',
+    });
+  const { settings } = details;
+  if (settings === undefined) throw agentTooOldRefusal(node);
+  const names = settingNames.filter((name) => name in changes);
+  const differing = names.filter((name) => settings.values[name] !== (changes[name] ?? undefined));
+  const configured = { node, member, status, nodeState, places: nodeState.places, before: settings.values, differing };
+  assertValid(configured, changes);
+  if (differing.length > 0) assertEditable(configured, changes, settings);
+  return configured;
+}
+
+export function agentTooOldRefusal(node: string): Failure {
+  return refusalFailure({
+    reason: 'unknown-request',
+    what: "its agent is too old to read etcd's settings",
+    node,
+    next: 'update the agents: kubectl etcd install',
+  });
+}
+
+/** A quota must be at least this multiple of the database's size, or a NOSPACE alarm would follow within minutes. */
+const leastHeadroom = 1.1;
+
+function assertValid({ node, before, status }: MemberToConfigure, changes: SettingChanges): void {
+  const after = (name: SettingName) =>
+    Number(valueInEffect(name, name in changes ? changes[name] : before[name], status.version));
+  const [heartbeatMs, electionMs] = [after('heartbeat-interval'), after('election-timeout')];
+  if (electionMs < 5 * heartbeatMs) {
+    const together = { ...changes, 'heartbeat-interval': String(heartbeatMs) };
+    const words = configSetArguments({ ...together, 'election-timeout': String(Math.min(10 * heartbeatMs, 50_000)) });
+    throw refusalFailure({
+      reason: 'bad-setting',
+      what: 'etcd would not start: election-timeout must be at least five times heartbeat-interval',
+      node,
+      why: `they would be ${electionMs} ms and ${heartbeatMs} ms`,
+      next: `for example: kubectl etcd ${words.join(' ')}`,
+    });
+  }
+  const quotaBytes = after('quota-backend-bytes');
+  if ('quota-backend-bytes' in changes && quotaBytes < leastHeadroom * status.dbSizeBytes)
+    throw refusalFailure({
+      reason: 'quota-too-small',
+      what: 'the database would fill this quota, and the cluster would refuse all writes',
+      node,
+      why: `the database is ${formatSize(status.dbSizeBytes)}, and the quota would be ${formatSize(quotaBytes)}`,
+      next: `choose at least ${Math.ceil((leastHeadroom * status.dbSizeBytes) / 1024 ** 2)}MiB, or shrink the database first: kubectl etcd defrag`,
+    });
+}
+
+function assertEditable(
+  { node, nodeState, differing }: MemberToConfigure,
+  changes: SettingChanges,
+  { fixed }: MemberSettings,
+) {
+  const [obstacle] = nodeState.obstacles;
+  if (obstacle !== undefined) throw failureFromRecord({ ...obstacle, exit: exitCode.refused }, node);
+  const why = nodeState.etcdFlagsFixed ?? differing.map((name) => fixed[name]).find((each) => each !== undefined);
+  if (why === undefined) return;
+  const edits = differing.map((name) =>
+    changes[name] === null ? `remove --${name}` : `set --${name}=${changes[name]}`,
+  );
+  throw refusalFailure({
+    reason: 'setting-not-editable',
+    what: "cannot edit etcd's configuration",
+    node,
+    why,
+    next: `on ${node}: ${edits.join(', ')}, and restart etcd; then run this again for the other members`,
+  });
+}

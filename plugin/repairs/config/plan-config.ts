@@ -1,0 +1,178 @@
+/** Plans a change of etcd's settings, or explains why it is refused. Pure. */
+import { omitUndefined } from '../../../core/defined.ts';
+import type { EtcdFlags, Phase, Plan, Step } from '../../../core/operation/plan.ts';
+import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
+import { deriveClusterFacts } from '../../cluster/facts.ts';
+import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import { endpointsOf, votersServingAssumptions } from '../../operation/assumptions.ts';
+import {
+  stopGracePeriodSeconds,
+  createPhase,
+  operationDirectories,
+  withOperationStashPath,
+} from '../../operation/plan-parts.ts';
+import { formatSize } from '../../report/units.ts';
+import { participatingNodes } from '../participating-nodes.ts';
+import { listMembersToConfigure, type MemberToConfigure } from './configured-members.ts';
+import { configSetArguments, type SettingChanges } from './settings.ts';
+
+export interface ConfigPlanInput extends OperationInspection {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly inspection: Inspection;
+  readonly changes: SettingChanges;
+}
+
+export interface ConfigPlan {
+  /** Has no phases if there is nothing to do. */
+  readonly plan: Plan;
+  /** All members, in the order of their restarts. */
+  readonly members: readonly MemberToConfigure[];
+  /** Shown before the confirmation prompt. */
+  readonly warnings: readonly string[];
+}
+
+/** etcd warns about a larger quota (server/storage/quota.go, MaxQuotaBytes). */
+export const largestQuotaBytes = 8 * 1024 ** 3;
+
+/**
+ * Saves a snapshot, then restarts the members that lack a setting, one at a time and the leader last.
+ * @throws {Failure} exit code 5; nothing was touched.
+ */
+export function planConfigChange(facts: ConfigPlanInput): ConfigPlan {
+  const { id, now, by, inspection, changes } = facts;
+  const nodes = participatingNodes(inspection);
+  const members = listMembersToConfigure(changes, deriveClusterFacts(inspection), facts);
+  const changed = members.filter(({ differing }) => differing.length > 0);
+  const isFull = members.some(({ status }) => status.errors.some((error) => error.includes('NOSPACE')));
+  const disarming = isFull && 'quota-backend-bytes' in changes ? members.slice(0, 1) : [];
+  const { name, uid } = inspection.cluster;
+  const phases = [
+    createPhase('prepare', "save a snapshot, and try the edit of etcd's configuration", [
+      ...changed.flatMap((each) => rehearsal(facts, each)),
+      ...changed
+        .slice(0, 1)
+        .map(({ node, places }) => ({
+          node,
+          does: { kind: 'safeguard', file: 'before.db', places: operationDirectories(id, places) } as const,
+        })),
+    ]),
+    ...changed.map((each) => restart(facts, each, { members, isFull })),
+    createPhase(
+      'disarm',
+      'clear the NOSPACE alarm',
+      disarming.map(({ node }) => ({ node, does: { kind: 'disarm' } })),
+    ),
+    record(changes, members),
+  ];
+  const plan: Plan = {
+    format: 1,
+    id,
+    kind: 'config-set',
+    title: configSetArguments(changes).slice(1).join(' '),
+    cluster: { name, ...omitUndefined({ uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes,
+    phases: phases.filter(({ steps }) => steps.length > 0),
+    aftermath: toolsMayRevert(changed),
+  };
+  return { plan, members, warnings: warningsOf(changes, members, changed) };
+}
+
+function flagsFor(changes: SettingChanges, { differing }: MemberToConfigure): EtcdFlags {
+  return Object.fromEntries(differing.map((name) => [name, changes[name] ?? null]));
+}
+
+/** The workloads to stop on a node. They include the API server, because it uses only that node's etcd. */
+function stoppedOn(id: string, { nodeState }: MemberToConfigure) {
+  return nodeState.workloads
+    .filter((each) => isEtcd(each) || isApiServer(each))
+    .map((each) => withOperationStashPath(id, each));
+}
+
+function rehearsal({ id, changes }: ConfigPlanInput, member: MemberToConfigure) {
+  const [places, workloads] = [operationDirectories(id, member.places), stoppedOn(id, member)];
+  const does: Step = { kind: 'rehearse', places, workloads, etcdFlags: flagsFor(changes, member) };
+  return [{ node: member.node, does }];
+}
+
+function restart(
+  { id, changes }: ConfigPlanInput,
+  own: MemberToConfigure,
+  { members, isFull }: { readonly members: readonly MemberToConfigure[]; readonly isFull: boolean },
+): Phase {
+  const { node, nodeState } = own;
+  const workloads = stoppedOn(id, own);
+  const apiServers = workloads.filter(isApiServer);
+  const etcdFlags = flagsFor(changes, own);
+  const others = members.filter((each) => each !== own);
+  const endpoints = endpointsOf(members.map(({ member }) => member));
+  // An API server may not become ready while etcd refuses writes.
+  const apiServer = isFull ? undefined : nodeState.apiServer;
+  const steps: Step[] = [
+    { kind: 'settle', endpoints, whenUndone: true },
+    { kind: 'stop', workloads, graceSeconds: stopGracePeriodSeconds, startsAgain: true },
+    { kind: 'start', workloads: workloads.filter(isEtcd), etcdFlags },
+    { kind: 'await-settings', etcdFlags },
+    ...(apiServers.length === 0
+      ? []
+      : [{ kind: 'start', workloads: apiServers, ...omitUndefined({ apiServer }) } as const]),
+    { kind: 'settle', endpoints, neededToUndo: endpointsOf(others.map(({ member }) => member)) },
+  ];
+  const phase = createPhase(
+    `restart-${node}`,
+    `restart etcd with the new settings${apiServers.length === 0 ? '' : ', and the API server'}`,
+    steps.map((does) => ({ node, does })),
+    { touches: true },
+  );
+  const files = nodeState.configuration ?? [];
+  const serving = votersServingAssumptions(
+    others[0]?.node,
+    others.map(({ member }) => member),
+  );
+  return { ...phase, assumes: [...serving, { node, assumes: { that: 'configuration', files } }] };
+}
+
+/**
+ * The phase that records the settings in kubeadm-config. It runs even if all members already have them, since someone
+ * may have edited only the manifests.
+ */
+function record(changes: SettingChanges, members: readonly MemberToConfigure[]): Phase {
+  const again = `kubectl etcd ${configSetArguments(changes).join(' ')}`;
+  const steps = members.flatMap(({ node, nodeState: { etcd, apiServer } }) =>
+    etcd?.host === 'static-pod' && apiServer !== undefined
+      ? [{ node, does: { kind: 'record-settings', apiServer, etcdFlags: { ...changes }, again } as const }]
+      : [],
+  );
+  return createPhase('record', 'update kubeadm-config, so that upgrades keep the settings', steps.slice(0, 1));
+}
+
+function toolsMayRevert(changed: readonly MemberToConfigure[]): NonNullable<Plan['aftermath']> {
+  const files = changed.flatMap(({ nodeState: { etcd } }) => etcd?.configFile ?? etcd?.environmentFile ?? []);
+  return [...new Set(files)].map((file) => ({
+    what: `if a tool such as kubespray writes ${file}, its next run reverts this change`,
+    next: "change the tool's variables too",
+  }));
+}
+
+function warningsOf(
+  changes: SettingChanges,
+  members: readonly MemberToConfigure[],
+  changed: readonly MemberToConfigure[],
+) {
+  const quotaBytes = Number(changes['quota-backend-bytes'] ?? 0);
+  const cramped = members.filter(({ places, status }) => quotaBytes - status.dbSizeBytes > places.freeBytes);
+  return [
+    ...(members.length < 3 && changed.length > 0
+      ? ['with fewer than three members, etcd is down during each restart']
+      : []),
+    ...(quotaBytes > largestQuotaBytes ? ['etcd recommends a quota of at most 8 GiB'] : []),
+    ...cramped.map(
+      ({ node, places }) =>
+        `${node} has ${formatSize(places.freeBytes)} free, so its disk would be full before the quota is reached`,
+    ),
+  ];
+}

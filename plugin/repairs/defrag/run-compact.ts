@@ -1,0 +1,81 @@
+import { omitUndefined } from '../../../core/defined.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { PreflightRequest } from '../../../core/operation/needs.ts';
+import { revisionHistory, maintenancePath, type RevisionHistory } from '../../../core/protocol/maintenance.ts';
+import { findWritableMemberNode } from '../../cluster/inspect-cluster.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { runPreflightAndWarn } from '../../operation/needs.ts';
+import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { adviceAfterCompaction } from './defrag-advice.ts';
+import { planCompact, type CompactPlan } from './plan-compact.ts';
+
+export interface CompactFlags extends ConfirmationFlags {
+  readonly revision?: string;
+  readonly dryRun?: boolean;
+  readonly output?: string;
+}
+
+/** Generous, because etcd compacts gigabytes of history in small batches. */
+const compactedWithinMs = 30 * 60_000;
+
+/** `compact`: shows how much history will be removed, asks for confirmation, and compacts all members. */
+export async function runCompact({ flags, context, open }: CommandInput<CompactFlags>): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  validateConfirmationFlags(flags);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await open();
+  const node = await findWritableMemberNode(reach, signal);
+  const before = await askAgent(reach, node, { target: maintenancePath.history, schema: revisionHistory }, signal);
+  progress.end();
+  const { name } = reach.cluster;
+  const plan = planCompact(before, flags.revision);
+  const print = (outcome: string, now: RevisionHistory, text: string) =>
+    terminal.printAdvice(
+      format === 'table' ? `${text}\n` : formatValue({ cluster: name, outcome, ...now }, format),
+      format,
+    );
+  if (plan === undefined) {
+    const text = `Nothing to do: history before revision ${before.oldestRevision} is already gone. To remove all of it: kubectl etcd compact --revision latest`;
+    print('nothing-to-do', before, text);
+    return exitCode.done;
+  }
+  const needs: PreflightRequest = {
+    purpose: 'the compaction',
+    ...omitUndefined({ etcd: reach.etcd }),
+    needs: [{ need: 'space-to-compact' }],
+  };
+  await runPreflightAndWarn(reach, new Map(reach.nodes.map((each) => [each.name, needs])), context);
+  const lines = planLines(plan, before, name);
+  if (flags.dryRun === true) {
+    print('dry-run', { ...before, nextRevision: plan.revision }, lines);
+    return exitCode.done;
+  }
+  terminal.note(`${lines}\n`);
+  await confirmDestructiveAction(flags, { terminal, cluster: name, signal });
+  using working = new Progress(terminal, `removing history up to revision ${plan.revision}`);
+  const send = { method: 'POST', json: { revision: plan.revision } } as const;
+  const request = { target: maintenancePath.compact, schema: revisionHistory, send, withinMs: compactedWithinMs };
+  const after = await askAgent(reach, node, request, signal);
+  working.end();
+  const nodes = reach.nodes.map((each) => each.name);
+  print(
+    'compacted',
+    after,
+    `Removed the history of ${name} up to revision ${plan.revision}. ${adviceAfterCompaction(after, nodes)}`,
+  );
+  return exitCode.done;
+}
+
+function planLines({ revision, isMore }: CompactPlan, { oldestRevision }: RevisionHistory, cluster: string): string {
+  return [
+    `Remove the history of ${cluster} from revision ${oldestRevision} to ${revision}`,
+    '  only overwritten and deleted versions are removed; no object is lost',
+    isMore
+      ? '  this is more than the API servers remove: clients that watch or list from an older revision have to start again'
+      : '  the API servers would do the same at their next compaction',
+  ].join('\n');
+}

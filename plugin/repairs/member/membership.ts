@@ -1,0 +1,214 @@
+/**
+ * Reads the member list from the healthy members, and maps each member to its node. Pure, except for the requests to
+ * the agents.
+ */
+import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import { omitUndefined } from '../../../core/defined.ts';
+import { Failure, refusalFailure, type FailureDetails } from '../../../core/failure.ts';
+import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
+import { agentApiPath } from '../../../core/protocol/paths.ts';
+import { type OperationInspection, inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
+import { mapMembersToNodes, type NodeAddresses } from '../../cluster/join-nodes.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
+import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { etcdAuthRefusal } from '../../safety/refusals.ts';
+import type { MembershipApiNode } from './plan-rejoin.ts';
+
+export interface MemberOnNode extends MemberWithStatus {
+  /** Absent if no node of the installation matches the member. */
+  readonly node?: string;
+  /** True for a voter that confirms reads, or a learner that answers. */
+  readonly isWell: boolean;
+}
+
+export interface Membership {
+  readonly clusterId: string;
+  readonly members: readonly MemberOnNode[];
+  /** '0' if there is currently no leader. */
+  readonly leader: string;
+  /** The node that supplied this member list. Membership changes go through it. */
+  readonly through: MembershipApiNode;
+}
+
+export interface MembersInspection extends OperationInspection {
+  readonly nodes: readonly NodeAddresses[];
+  /** Each answering member's member list, by node. */
+  readonly views: ReadonlyMap<string, MembersReply>;
+  /** IDs of larger clusters whose members may join another cluster anyway (`--drop-cluster`). */
+  readonly dropped?: readonly string[];
+}
+
+/**
+ * Asks every member for its member list, since the lists may differ.
+ * @param wiped nodes to ignore, because they lost their data and started their own clusters.
+ */
+export async function inspectMembers(
+  reach: ClusterConnection,
+  signal: AbortSignal,
+  wiped: readonly string[] = [],
+): Promise<MembersInspection> {
+  for (const node of wiped) getNodeByName(reach, node);
+  const { nodeStates, unreached } = await inspectNodesAndEtcdData(reach, signal);
+  const answering = new Set(nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
+  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)) };
+  return { nodes: reach.nodes, nodeStates, unreached, views: await memberListsByNode(asked, signal) };
+}
+
+/** Each member's list of members, by node. Leaves out nodes that do not answer. */
+export async function memberListsByNode(
+  reach: ClusterConnection,
+  signal: AbortSignal,
+): Promise<Map<string, MembersReply>> {
+  const views = new Map<string, MembersReply>();
+  for (const [node, answer] of await askEachAgent(
+    reach,
+    { target: agentApiPath.members, schema: membersReply },
+    signal,
+  ))
+    if (!(answer instanceof Failure)) views.set(node, answer);
+  return views;
+}
+
+/**
+ * The member list according to a member that has quorum and is not on the node `without`.
+ * @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5.
+ */
+export function readMembership(inspection: MembersInspection, without?: string): Membership {
+  const candidates = [...inspection.views]
+    .filter(([node, view]) => node !== without && ownOf(view)?.status?.readMs !== undefined)
+    .sort(
+      ([one, view], [other, otherView]) => Number(leads(otherView)) - Number(leads(view)) || (one < other ? -1 : 1),
+    );
+  // A node that started over or was forced keeps the cluster's ID, and leads itself.
+  const apartFromCluster = clusterViewFromStates(inspection.nodeStates).others.flatMap(({ nodes }) => nodes);
+  const first = candidates.find(([node]) => !apartFromCluster.includes(node)) ?? candidates[0];
+  if (first === undefined) throw noQuorum(inspection, without);
+  const apart = candidates.find(([, { etcdClusterId }]) => etcdClusterId !== first[1].etcdClusterId);
+  if (apart !== undefined) throw twoClusters(first, apart, without);
+  const [node, view] = first;
+  const own = ownOf(view);
+  if (own?.status === undefined) throw noQuorum(inspection, without);
+  const nodeOf = mapMembersToNodes(
+    view,
+    inspection.nodes,
+    new Map(inspection.nodeStates.map((each) => [each.node, each])),
+  );
+  return {
+    clusterId: view.etcdClusterId,
+    leader: own.status.leader,
+    members: view.members.map((member) => {
+      const on = nodeOf.get(member.id);
+      return { ...member, isWell: isWell(member), ...omitUndefined({ node: on }) };
+    }),
+    through: {
+      node,
+      name: own.name,
+      dbSizeBytes: own.status.dbSizeBytes,
+      url: own.clientUrls[0] ?? own.endpoint ?? '',
+    },
+  };
+}
+
+/** The members mapped to a node, by their peer URLs (which are unique) or else by name or address. */
+export function filterMembersByNode(members: readonly MemberOnNode[], node: string): MemberOnNode[] {
+  return members.filter((member) => member.node === node);
+}
+
+/** The member's name, or its ID if it has never started. */
+export function nameOf({ name, id }: MemberOnNode): string {
+  return name || id;
+}
+
+function isWell({ learner, status }: MemberWithStatus): boolean {
+  return status !== undefined && status.leader !== '0' && (learner || status.readMs !== undefined);
+}
+
+function ownOf({ members, memberId }: MembersReply): MemberWithStatus | undefined {
+  return members.find(({ id }) => id === memberId);
+}
+
+function leads(view: MembersReply): boolean {
+  return ownOf(view)?.status?.leader === view.memberId;
+}
+
+/**
+ * Refuses if the node has the only member of a healthy cluster. Doesn't apply if other nodes have data or are silent,
+ * since this node may then have been wiped.
+ */
+function onlyMember(
+  { views, nodeStates, unreached }: MembersInspection,
+  node: string | undefined,
+): Failure | undefined {
+  const view = node === undefined ? undefined : views.get(node);
+  if (node === undefined || view?.members.length !== 1 || ownOf(view)?.status?.readMs === undefined) return undefined;
+  const hasData = nodeStates.some(
+    (each) => each.node !== node && each.fencedBy === undefined && each.places?.hasMember,
+  );
+  if (hasData || unreached.size > 0) return undefined;
+  return refusalFailure({
+    reason: 'only-member',
+    what: 'this node has the only member, so there is no other copy of its data',
+    node,
+    next: soleMemberAdvice(node),
+  });
+}
+
+/** Advice on replacing or moving a cluster's only member. */
+export function soleMemberAdvice(target: string): string {
+  return `nothing was touched; add another first: kubectl etcd member add NEW; then: kubectl etcd member remove ${target}`;
+}
+
+function noQuorum(inspection: MembersInspection, without: string | undefined): Failure {
+  const otherReason = onlyMember(inspection, without) ?? etcdAuthRefusal(inspection.nodeStates);
+  if (otherReason !== undefined) return otherReason;
+  const { views, nodeStates } = inspection;
+  const others = nodeStates.filter(({ node }) => node !== without);
+  return refusalFailure({
+    reason: 'no-quorum',
+    what: `no member${without === undefined ? '' : ' on another node'} serves consistent reads: changing members requires a quorum`,
+    why:
+      others.length === 0
+        ? undefined
+        : others
+            .map(({ node, silent, noEtcd }) =>
+              views.has(node)
+                ? `${node}: no quorum`
+                : `${node}: ${silent?.why ?? silent?.what ?? noEtcd?.what ?? 'it does not answer'}`,
+            )
+            .join('\n'),
+    next: 'nothing was touched; kubectl etcd status',
+  });
+}
+
+type NodeAndView = readonly [string, MembersReply];
+
+function twoClusters(one: NodeAndView, other: NodeAndView, without: string | undefined): Failure {
+  return refusalFailure({
+    reason: 'two-clusters',
+    what: `${one[0]} and ${other[0]} are in two separate clusters, both active`,
+    why: `${one[0]} is in ${one[1].etcdClusterId}, ${other[0]} in ${other[1].etcdClusterId}`,
+    ...twoClustersAdvice(one, other, without),
+  });
+}
+
+/**
+ * If one of the two clusters has a single member, that node was probably wiped, but only the user can
+ * confirm it.
+ */
+function twoClustersAdvice(
+  one: NodeAndView,
+  other: NodeAndView,
+  without: string | undefined,
+): Pick<FailureDetails, 'next' | 'overrule'> {
+  const [alone, ...more] = [one, other].filter(([, { members }]) => members.length === 1);
+  if (alone === undefined || more.length > 0)
+    return { next: 'nothing was touched; find out which one the API servers have used: kubectl etcd status' };
+  const [node] = alone;
+  const when = `if ${node} lost its data and started over`;
+  return without === undefined
+    ? { next: `nothing was touched; ${when}: kubectl etcd member rejoin ${node}` }
+    : {
+        next: `nothing was touched; ${when}: try again with --wiped ${node}`,
+        overrule: { when, flags: ['--wiped', node] },
+      };
+}

@@ -1,0 +1,190 @@
+/** Plans how a member joins on a node, from the checked facts. Pure. */
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import {
+  membershipAssumptions,
+  nodeUnchangedAssumptions,
+  withPreconditions,
+  sameMemberAssumptions,
+} from '../../operation/assumptions.ts';
+import { operationDirectories } from '../../operation/plan-parts.ts';
+import type { RejoinCheckResult } from './check-rejoin.ts';
+import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
+import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
+import { retiredMachineAdvice } from './plan-remove.ts';
+import { buildReplacementPhases, type LeavingMember } from './plan-replace.ts';
+import { electionWaitPhases } from './settle-first.ts';
+import { planEtcdServersUpdate, type EtcdServersUpdate } from './update-etcd-servers.ts';
+import { initialClusterEntry, planInitialClusterUpdate, type InitialClusterUpdate } from './update-initial-cluster.ts';
+
+export interface JoinSpec {
+  readonly kind: 'rejoin' | 'member-add' | 'replace';
+  /** The member on another node that is being replaced, if any. */
+  readonly leaving: LeavingMember | undefined;
+}
+
+export interface JoinPlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
+  readonly may: RejoinCheckResult;
+  readonly inspection: MembersInspection;
+  readonly now: Date;
+  /** Sentences describing writes that only this node has. */
+  readonly apart: readonly string[];
+}
+
+/** Plans the join. Every answering node takes part, so that none of them can start another operation meanwhile. */
+export function planJoin(
+  { kind, leaving }: JoinSpec,
+  { may, inspection, now, apart, id, by, cluster }: JoinPlanInput,
+): Plan {
+  const target = may.facts.node.name;
+  const { told, truth } = updateOthers({ may, inspection, id, leaving, kind });
+  const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
+  // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, because a
+  // recovery removes lost members from their --etcd-servers.
+  const isExternal = inspection.nodeStates.some(
+    ({ noEtcd, node }) => noEtcd?.reason === 'etcd-external' && node !== target,
+  );
+  const others = kind !== 'rejoin' ? [told, truth] : isExternal ? [told] : [];
+  return {
+    format: 1,
+    id,
+    by,
+    kind,
+    title: titleOf({ kind, leaving }, target),
+    createdAt: now.toISOString(),
+    cluster,
+    nodes: inspection.nodeStates
+      .filter(({ node, fencedBy }) => node === target || fencedBy === undefined)
+      .map(({ node }) => node)
+      .sort(),
+    phases: withAssumptions(
+      [
+        ...preparationPhases(facts),
+        ...quorumPhases(may),
+        ...(leaving === undefined
+          ? [...buildRejoinPhases(facts), ...others.flatMap(({ phases }) => phases)]
+          : [...buildReplacementPhases(facts, leaving, told.phases), ...truth.phases]),
+      ],
+      may,
+      inspection.nodeStates,
+    ),
+    aftermath: [
+      ...apart.map((what) => ({ what, next: compareOldDataAdvice(id, may.facts.node) })),
+      ...may.aftermath,
+      ...(leaving === undefined ? [] : aftermathOf(leaving, isExternal)),
+      ...others.flatMap(({ aftermath }) => aftermath),
+    ],
+  };
+}
+
+/**
+ * Until the new member joins, the member list must be unchanged and a quorum must remain. After that, only the
+ * cluster's identity must stay the same.
+ */
+function withAssumptions(
+  phases: readonly Phase[],
+  { facts, membership }: RejoinCheckResult,
+  nodeStates: readonly NodeState[],
+): Phase[] {
+  const add = phases.findIndex(({ name }) => name === 'add');
+  const leaving = facts.stale.map(({ id }) => id);
+  const before = [
+    ...membershipAssumptions(facts.through.node, membership, leaving),
+    ...nodeStates
+      .filter(({ node }) => node === facts.node.name)
+      .flatMap((nodeState) => nodeUnchangedAssumptions(nodeState)),
+  ];
+  const after = nodeStates.filter(({ node }) => node === facts.through.node).flatMap(sameMemberAssumptions);
+  return withPreconditions(phases, ({ touches }, index) => (touches !== true ? [] : index < add ? before : after));
+}
+
+/**
+ * Waits for a stable quorum before stopping the rejoining node's old voter. Not needed if that member is removed first,
+ * since the removal itself requires a quorum.
+ */
+function quorumPhases({
+  facts: { stale, removeFirst = false, through },
+  membership: { members },
+}: RejoinCheckResult): Phase[] {
+  const isStale = ({ id }: MemberOnNode) => stale.some((gone) => gone.id === id);
+  const stopsVoter = members.some((member) => isStale(member) && !member.learner);
+  return stopsVoter && !removeFirst
+    ? electionWaitPhases(
+        through.node,
+        members.filter((member) => !isStale(member)),
+      )
+    : [];
+}
+
+function titleOf({ kind, leaving }: JoinSpec, target: string): string {
+  if (kind === 'rejoin') return `rejoin ${target}`;
+  if (kind === 'member-add') return `add a member on ${target}`;
+  return leaving === undefined
+    ? `replace the member on ${target}`
+    : `replace the member on ${leaving.node} with one on ${target}`;
+}
+
+/** Plans the updates to the API servers' --etcd-servers and the other nodes' --initial-cluster. */
+function updateOthers({
+  may: { facts, membership },
+  inspection,
+  id,
+  leaving,
+  kind,
+}: Pick<JoinPlanInput, 'may' | 'inspection' | 'id'> & JoinSpec): {
+  readonly told: EtcdServersUpdate;
+  readonly truth: InitialClusterUpdate;
+} {
+  const { name: target, etcd } = facts.node;
+  const { members, leader } = membership;
+  const gone = new Set([...facts.stale, ...(leaving?.members ?? [])].map((member) => member.id));
+  const staying = members.filter((member) => !gone.has(member.id));
+  const there = inspection.nodeStates.filter(({ fencedBy }) => fencedBy === undefined);
+  const joined = { ...etcd, node: target, clientUrls: etcd.advertisedClientUrls };
+  return {
+    told: planEtcdServersUpdate(
+      { before: members, after: [...staying, joined], isReturn: kind === 'rejoin' },
+      // Skip the leaving node, whose API server is stopped along with its member.
+      {
+        id,
+        started: target,
+        touches: true,
+        servesNewData: true,
+        nodeStates: inspection.nodeStates.filter(
+          ({ node, fencedBy }) => node === target || (fencedBy === undefined && node !== leaving?.node),
+        ),
+      },
+    ),
+    truth: planInitialClusterUpdate({
+      id,
+      leader: members.find((member) => member.id === leader)?.node,
+      members: [...staying, joined].map(initialClusterEntry),
+      allWell: staying.every(({ isWell }) => isWell),
+      nodeStates: there.filter(({ node }) => node !== target && filterMembersByNode(staying, node).length > 0),
+    }),
+  };
+}
+
+function aftermathOf({ node, nodeState }: LeavingMember, isExternal: boolean): NonNullable<Plan['aftermath']> {
+  if (isExternal) return [retiredMachineAdvice(node)];
+  if (nodeState === undefined)
+    return [
+      {
+        what: `${node} was not stopped, so make sure that it stays off. Its member has left the cluster and cannot return`,
+        next: `kubectl delete node ${node}`,
+      },
+    ];
+  return [
+    {
+      what: `the control plane on ${node} is stopped for good, because its API server used only the removed member`,
+      next: `to retire the node, run there: kubeadm reset; or: kubectl delete node ${node}`,
+    },
+  ];
+}
+
+function compareOldDataAdvice(id: string, { name, places }: RejoinCheckResult['facts']['node']): string {
+  const old = formatNodeFileUrl(name, `${operationDirectories(id, places).besideData}/old`);
+  return quotedCommand`see which objects differ: kubectl etcd snapshot diff ${old}; get one back: kubectl etcd snapshot put-back --snapshot ${old} KIND/NAME -n NAMESPACE`;
+}

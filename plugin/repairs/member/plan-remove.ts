@@ -1,0 +1,148 @@
+/** Plans the permanent removal of a member. Pure. */
+import type { Phase, Plan, Step } from '../../../core/operation/plan.ts';
+import { isControlPlane, isEtcd } from '../../../core/operation/workload.ts';
+import { withPreconditions, membershipAssumptions, nodeUnchangedAssumptions } from '../../operation/assumptions.ts';
+import {
+  stopGracePeriodSeconds,
+  createPhase,
+  operationDirectories,
+  mutatingPhaseOptions,
+  withOperationStashPath,
+} from '../../operation/plan-parts.ts';
+import type { RemoveCheckResult } from './check-remove.ts';
+import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
+import { electionWaitPhases } from './settle-first.ts';
+import { planEtcdServersUpdate } from './update-etcd-servers.ts';
+import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-cluster.ts';
+
+export interface RemovePlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
+  readonly may: RemoveCheckResult;
+  readonly inspection: MembersInspection;
+  readonly now: Date;
+}
+
+/** @param target the node or member ID as the user gave it. @throws {Failure} the errors of planEtcdServersUpdate. */
+export function planRemove(target: string, { may, inspection, now, id, by, cluster }: RemovePlanInput): Plan {
+  const own = may.nodeState?.node;
+  const { members, leader } = may.membership;
+  const staying = members.filter((each) => !may.members.some((gone) => gone.id === each.id));
+  const there = inspection.nodeStates.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
+  // Update the API servers first, so that none of them uses a removed member, and so that the update can still be
+  // rolled back.
+  const told = planEtcdServersUpdate({ before: members, after: staying }, { id, nodeStates: there, touches: true });
+  const truth = planInitialClusterUpdate({
+    id,
+    members: staying.map(initialClusterEntry),
+    nodeStates: there.filter(({ node }) => filterMembersByNode(staying, node).length > 0),
+    allWell: staying.every(({ isWell }) => isWell),
+    leader: members.find((each) => each.id === leader)?.node,
+  });
+  return {
+    format: 1,
+    id,
+    by,
+    kind: 'member-remove',
+    title: `remove the member on ${own ?? target}`,
+    createdAt: now.toISOString(),
+    cluster,
+    // Fenced nodes take no part, since they are already stopped.
+    nodes: inspection.nodeStates
+      .filter(({ fencedBy }) => fencedBy === undefined)
+      .map(({ node }) => node)
+      .sort(),
+    phases: withAssumptions([...told.phases, ...buildRemovalPhases(id, may), ...truth.phases], may),
+    aftermath: [
+      ...(own === undefined
+        ? []
+        : [
+            there.some(({ noEtcd }) => noEtcd?.reason === 'etcd-external')
+              ? retiredMachineAdvice(own)
+              : {
+                  what: `the control plane on ${own} is stopped for good, because its API server used only the removed member`,
+                  next: `to add a member again: kubectl etcd member add ${own}; to retire the node, run there: kubeadm reset; or: kubectl delete node ${own}`,
+                },
+          ]),
+      ...told.aftermath,
+      ...truth.aftermath,
+    ],
+  };
+}
+
+/** Advice for a machine of an external etcd that has lost its member. */
+export function retiredMachineAdvice(node: string): NonNullable<Plan['aftermath']>[number] {
+  return {
+    what: `${node} has no member any more, but is still registered with the other agents`,
+    next: 'power the node off; then install again, which unregisters the node: kubectl etcd install',
+  };
+}
+
+/** Until the member has left, assumes that the member list is unchanged and the remaining members keep serving. */
+function withAssumptions(phases: readonly Phase[], { members, membership, nodeState }: RemoveCheckResult): Phase[] {
+  const last = phases.findIndex(({ name }) => name === 'remove');
+  const leaving = members.map(({ id }) => id);
+  return withPreconditions(phases, ({ touches }, index) =>
+    index <= last && touches === true
+      ? [
+          ...membershipAssumptions(membership.through.node, membership, leaving),
+          ...(nodeState === undefined ? [] : nodeUnchangedAssumptions(nodeState)),
+        ]
+      : [],
+  );
+}
+
+/** Removes the member, stops it on its node, and sets its data aside so that nothing there looks like a member. */
+export function buildRemovalPhases(id: string, may: Omit<RemoveCheckResult, 'warnings'>): Phase[] {
+  const { members, membership, removeFirst } = may;
+  const remove = memberRemovalPhase(membership.through.node, members);
+  const apart = stopAndRetainDataPhases(id, may);
+  if (removeFirst) return [remove, ...apart];
+  const staying = membership.members.filter((each) => !members.some((gone) => gone.id === each.id));
+  const stopsVoter = apart.length > 0 && members.some(({ learner }) => !learner);
+  return [...(stopsVoter ? electionWaitPhases(membership.through.node, staying) : []), ...apart, remove];
+}
+
+/** @param through the node whose member gets the request. */
+export function memberRemovalPhase(through: string, members: readonly MemberOnNode[]): Phase {
+  return createPhase(
+    'remove',
+    `${members.map(({ name, id }) => name || id).join(', ')} leaves the cluster; a leader hands over first`,
+    members.map(({ id, name, peerUrls }) => ({
+      node: through,
+      does: { kind: 'member-remove', member: { id, name, peerUrls: [...peerUrls] } },
+    })),
+    { touches: true, servesNewData: true },
+  );
+}
+
+/** Stops a node's workloads and sets its data aside. @param suffix keeps phase names unique within the plan. */
+export function stopAndRetainDataPhases(
+  id: string,
+  { nodeState, wouldSplit }: Pick<RemoveCheckResult, 'nodeState' | 'wouldSplit'>,
+  suffix = '',
+): Phase[] {
+  if (nodeState?.places === undefined) return [];
+  const { node, workloads, places } = nodeState;
+  const own = workloads.map((each) => withOperationStashPath(id, each));
+  const stop = [isControlPlane, isEtcd].flatMap((which): Step[] => {
+    const chosen = own.filter(which);
+    const startsAgain = places.hasMember && !(which === isEtcd && wouldSplit);
+    return chosen.length === 0
+      ? []
+      : [{ kind: 'stop', workloads: chosen, graceSeconds: stopGracePeriodSeconds, startsAgain }];
+  });
+  const setAside: Step = { kind: 'set-aside', places: operationDirectories(id, places), hadMember: places.hasMember };
+  return [
+    createPhase(
+      `stop${suffix}`,
+      own.some(isControlPlane) ? 'API server, controller-manager, scheduler, etcd' : 'etcd',
+      stop.map((does) => ({ node, does })),
+      mutatingPhaseOptions,
+    ),
+    createPhase(
+      `set-aside${suffix}`,
+      `move ${places.dataDir}/member aside`,
+      [{ node, does: setAside }],
+      mutatingPhaseOptions,
+    ),
+  ].filter(({ steps }) => steps.length > 0);
+}

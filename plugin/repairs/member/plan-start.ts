@@ -1,0 +1,119 @@
+/** Plans the start of a member that is down but has its data. Pure. */
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
+import { omitUndefined } from '../../../core/defined.ts';
+import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Plan, Step } from '../../../core/operation/plan.ts';
+import { isHeldPod, isApiServer, isEtcd } from '../../../core/operation/workload.ts';
+import { isLoopback } from '../../../core/url.ts';
+import { withPreconditions, nodeUnchangedAssumptions } from '../../operation/assumptions.ts';
+import {
+  stopGracePeriodSeconds,
+  createPhase,
+  mutatingPhaseOptions,
+  withOperationStashPath,
+} from '../../operation/plan-parts.ts';
+import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
+
+export interface StartPlanInput {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+  readonly own: NodeState;
+  /** All nodes that answer. */
+  readonly nodeStates: readonly NodeState[];
+  /** The nodes that don't answer, and may be running. */
+  readonly unreached?: ReadonlyMap<string, Failure>;
+}
+
+/** @throws {Failure} exit code 5, with every reason. */
+export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: StartPlanInput): Plan {
+  const { node, denied, etcd } = own;
+  const reasons = [
+    ...nodeStates.flatMap(openOperationRefusals),
+    ...obstaclesToRefusals(node, [own.noEtcd, ...own.obstacles]),
+    ...unfit(own),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
+  const workloads = own.workloads.filter(isEtcd).map((each) => withOperationStashPath(id, each));
+  // With --force-new-cluster the member would drop its peers and split the cluster, so a rollback, which restores the
+  // flag, leaves it stopped.
+  const isForced = etcd?.initial?.forcesNewCluster === true;
+  const edit = isForced ? { etcdFlags: { 'force-new-cluster': null } } : {};
+  const phase = (name: string, what: string, does: Step) =>
+    createPhase(name, what, [{ node, does }], mutatingPhaseOptions);
+  const apiServers = dependentApiServers(own).map((each) => withOperationStashPath(id, each));
+  const ofApiServer = (name: string, what: string, does: Step) =>
+    apiServers.length === 0 ? [] : [phase(name, what, does)];
+  const stopApiServer: Step = {
+    kind: 'stop',
+    workloads: apiServers,
+    graceSeconds: stopGracePeriodSeconds,
+    startsAgain: true,
+  };
+  const held = own.workloads.filter((each) => isHeldPod(each) && !isEtcd(each));
+  const phases = [
+    ...ofApiServer('stop-api-server', 'the API server, which has no other etcd', stopApiServer),
+    phase('stop-etcd', 'etcd, if it hangs', {
+      kind: 'stop',
+      workloads,
+      graceSeconds: stopGracePeriodSeconds,
+      startsAgain: !isForced,
+    }),
+    ...(denied === undefined
+      ? []
+      : [phase('own-data', `give its files back to user ${denied.uid}`, { kind: 'own-data', ...denied })]),
+    phase('start-etcd', 'etcd, on its own data', { kind: 'start', workloads, ...edit }),
+    ...ofApiServer('start-api-server', 'the API server', { kind: 'start', workloads: apiServers }),
+    ...(held.length === 0
+      ? []
+      : [
+          phase('start-control-plane', 'the pods that were left stopped with etcd', { kind: 'start', workloads: held }),
+        ]),
+  ];
+  return {
+    format: 1,
+    id,
+    kind: 'member-start',
+    title: `start the member on ${node}`,
+    cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: nodeStates.flatMap((each) => (each.fencedBy === undefined ? [each.node] : [])).sort(),
+    ...(hasQuorumNow(nodeStates, unreached) ? {} : { beganWithoutQuorum: true }),
+    phases: withPreconditions(phases, (_, at) => (at === 0 ? nodeUnchangedAssumptions(own) : [])),
+  };
+}
+
+/**
+ * The node's API server, if it uses only this member. Without etcd it accepts requests but doesn't answer them, and the
+ * kubelet waits minutes for such requests before it starts etcd's pod.
+ */
+function dependentApiServers({ workloads, etcdServers }: NodeState): NodeState['workloads'] {
+  const isPod = workloads.some((each) => isEtcd(each) && each.by === 'static-pod');
+  const servers = etcdServers?.list.split(',') ?? [];
+  return isPod && servers.length === 1 && servers.every(isLoopback)
+    ? workloads.filter((each) => isApiServer(each) && !isHeldPod(each))
+    : [];
+}
+
+function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etcdFlagsFixed }: NodeState): Failure[] {
+  const refuse = (what: string, why?: string) => [
+    refusalFailure({
+      reason: 'member-not-startable',
+      node,
+      what,
+      why,
+      next: 'nothing was touched; kubectl etcd doctor',
+    }),
+  ];
+  if (noEtcd !== undefined) return [];
+  if (fencedBy !== undefined) return refuse(`it is fenced by ${fencedBy}`);
+  if (status !== undefined || silent?.reason === 'etcd-wants-user') return refuse('its etcd is running, and answers');
+  // On an empty directory, etcd would create a new cluster, or vote without its log.
+  if (raft === undefined) return refuse('its data is not usable', formatFailureSummary(noRaft));
+  if (etcd?.initial?.forcesNewCluster === true && etcdFlagsFixed !== undefined)
+    return refuse('it has --force-new-cluster, which must be removed by hand', etcdFlagsFixed);
+  return [];
+}

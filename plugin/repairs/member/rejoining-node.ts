@@ -1,0 +1,76 @@
+/** Facts about a node whose member is to be replaced by a new one. Pure. */
+import { omitUndefined } from '../../../core/defined.ts';
+import { exitCode, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { type Workload, isEtcd } from '../../../core/operation/workload.ts';
+import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
+import type { EtcdSetup } from '../../../core/protocol/messages.ts';
+import { withOperationStashPath } from '../../operation/plan-parts.ts';
+import { wouldSplitCluster } from '../../safety/start-guard.ts';
+
+export interface RejoiningNode {
+  readonly name: string;
+  readonly etcd: EtcdSetup;
+  readonly places: NonNullable<NodeState['places']>;
+  /** etcd comes first. On a fenced node, these are the workloads that the fence stopped. */
+  readonly workloads: readonly Workload[];
+  readonly apiServer?: NodeState['apiServer'];
+  /** Set if starting etcd with its current data and configuration would harm the cluster. */
+  readonly wouldSplit?: boolean;
+  /** The operation that fenced the node, if any. The fence is lifted once the old data is set aside. */
+  readonly fencedBy?: string | undefined;
+  /**
+   * Workloads that a finished operation set aside. They aren't running, and are started from their set-aside location.
+   */
+  readonly parked?: readonly Workload[];
+}
+
+/** @throws {Failure} exit code 5, if the node isn't set up to run etcd. */
+export function toRejoiningNode(
+  nodeState: NodeState,
+  nodeStates: readonly NodeState[],
+  parked: readonly Workload[] = [],
+): RejoiningNode {
+  const { node: name, etcd, places, workloads, apiServer, fencedBy } = nodeState;
+  if (etcd === undefined || places === undefined) throw etcdNotConfiguredFailure(nodeState);
+  const wouldSplit = wouldSplitCluster(nodeState, nodeStates);
+  return { name, etcd, places, workloads, fencedBy, parked, wouldSplit, ...omitUndefined({ apiServer }) };
+}
+
+/**
+ * The node's workloads with this operation's set-aside paths. Those already set aside by a fence or an earlier
+ * operation keep their paths.
+ */
+export function rejoiningNodeWorkloads({
+  id,
+  node,
+}: {
+  readonly id: string;
+  readonly node: RejoiningNode;
+}): Workload[] {
+  return node.workloads.map(
+    (each) =>
+      findStashedWorkload(each, node) ?? (node.fencedBy === undefined ? withOperationStashPath(id, each) : each),
+  );
+}
+
+/** The workload as an earlier operation set it aside, if one did. */
+export function findStashedWorkload(
+  workload: Workload,
+  { parked = [] }: Pick<RejoiningNode, 'parked'>,
+): Workload | undefined {
+  if (workload.by !== 'static-pod') return undefined;
+  return parked.find((each) => each.by === 'static-pod' && each.file === workload.file);
+}
+
+/** The current path of the file that configures the node's etcd. */
+export function currentEtcdConfigPath(node: Pick<RejoiningNode, 'etcd' | 'workloads' | 'parked' | 'fencedBy'>): string {
+  const etcd = node.workloads.find(isEtcd);
+  const aside = etcd && (findStashedWorkload(etcd, node) ?? (node.fencedBy === undefined ? undefined : etcd));
+  return aside?.by === 'static-pod' ? aside.aside : node.etcd.source;
+}
+
+export function etcdNotConfiguredFailure({ node, noEtcd }: NodeState): Failure {
+  const record = { reason: 'etcd-not-found', what: 'found no etcd configuration for this node', ...noEtcd };
+  return failureFromRecord({ ...record, exit: exitCode.refused }, node);
+}

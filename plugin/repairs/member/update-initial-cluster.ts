@@ -1,0 +1,142 @@
+/** Updates the member list in the other nodes' manifests. Pure. */
+import { omitUndefined } from '../../../core/defined.ts';
+import { formatInitialClusterFlag, type MemberIdentity } from '../../../core/operation/identity.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { EtcdFlags, Phase, Plan } from '../../../core/operation/plan.ts';
+import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
+import { stopGracePeriodSeconds, createPhase, withOperationStashPath } from '../../operation/plan-parts.ts';
+import type { MemberOnNode } from './membership.ts';
+
+export interface InitialClusterUpdateInput {
+  readonly id: string;
+  /** The final members, with their client URLs. */
+  readonly members: readonly (Pick<MemberIdentity, 'name' | 'peerUrls'> & { readonly url: string | undefined })[];
+  /** The nodes of all members except the new one. */
+  readonly nodeStates: readonly NodeState[];
+  /** All members are healthy, so each can be restarted. */
+  readonly allWell: boolean;
+  /** The leader's node. It goes last, to avoid repeated elections. */
+  readonly leader: string | undefined;
+}
+
+/** With at least this many members, restarting one doesn't lose quorum. */
+const enoughMembers = 3;
+
+export interface InitialClusterUpdate {
+  readonly phases: readonly Phase[];
+  readonly aftermath: NonNullable<Plan['aftermath']>;
+}
+
+/**
+ * Updates --initial-cluster on the other nodes. The flag matters only if a node loses its data: with a stale list, the
+ * node would start its own cluster. Restarts one etcd at a time, and only if quorum is safe; otherwise the stale flag
+ * is reported.
+ */
+export function planInitialClusterUpdate({
+  id,
+  members,
+  nodeStates,
+  allWell,
+  leader,
+}: InitialClusterUpdateInput): InitialClusterUpdate {
+  const flags = { 'initial-cluster': formatInitialClusterFlag(members), 'initial-cluster-state': 'existing' };
+  const wrong = nodeStates.filter(({ etcd }) => etcd !== undefined && !isUpToDate(etcd.initial, members));
+  const mendable = wrong.filter((each) => whyNotEdited(each) === undefined);
+  const [spared, left] = allWell && members.length >= enoughMembers ? [mendable, []] : [[], mendable];
+  const endpoints = members.flatMap(({ name, url }) => (url === undefined ? [] : [{ name, url }]));
+  const inOrder = [...spared].sort((one, other) => Number(one.node === leader) - Number(other.node === leader));
+  return {
+    phases: inOrder.map(({ node, etcd: own, workloads, apiServer }) => {
+      const movable = workloads.map((each) => withOperationStashPath(id, each));
+      const [etcd, apiServers] = [movable.filter(isEtcd), movable.filter(isApiServer)];
+      // Check from another node, because this node's etcd may be stopped when the phase is resumed.
+      const through = nodeStates.find((other) => other.node !== node && other.etcd !== undefined)?.node;
+      const others = endpoints.filter(({ name }) => name !== own?.name);
+      const phase = createPhase(
+        `manifest-${node}`,
+        `restart etcd with a manifest that lists all ${members.length} members`,
+        [
+          { node, does: { kind: 'settle', endpoints } },
+          // Stop the API server too. Before starting the new etcd, the kubelet asks the API server to delete the old
+          // pod, and that request would block on this etcd.
+          {
+            node,
+            does: {
+              kind: 'stop',
+              workloads: [...apiServers, ...etcd],
+              graceSeconds: stopGracePeriodSeconds,
+              startsAgain: true,
+            },
+          },
+          { node, does: { kind: 'start', workloads: etcd, etcdFlags: flags } },
+          ...(apiServers.length === 0
+            ? []
+            : [{ node, does: { kind: 'start', workloads: apiServers, ...omitUndefined({ apiServer }) } } as const]),
+          { node, does: { kind: 'settle', endpoints } },
+        ],
+        { touches: true, servesNewData: true },
+      );
+      // Also covers a resume days later: if another member has gone down since, don't stop a second one.
+      return through === undefined
+        ? phase
+        : { ...phase, assumes: [{ node: through, assumes: { that: 'serving', endpoints: others } }] };
+    }),
+    aftermath: [
+      ...(left.length === 0
+        ? []
+        : [
+            {
+              what:
+                `${wrongMembersText(left.map(({ node }) => node))}. That configuration was not changed, because a change restarts etcd, and ` +
+                (allWell ? `with ${members.length} members each restart loses quorum` : 'not all members are healthy'),
+              next: 'once there are three or more members, all healthy, the next membership change updates that configuration',
+            },
+          ]),
+      ...wrong.flatMap((each) => {
+        const why = whyNotEdited(each);
+        return why === undefined ? [] : [byHand(each.node, why, flags)];
+      }),
+    ],
+  };
+}
+
+function whyNotEdited({ etcd, etcdFlagsFixed, damage }: NodeState): string | undefined {
+  if (damage !== undefined) return 'its database is damaged, which you must repair before etcd restarts';
+  return etcd?.initial?.forcesNewCluster === true
+    ? 'it still has --force-new-cluster, which you must remove before etcd restarts'
+    : etcdFlagsFixed;
+}
+
+/**
+ * Advice for a configuration that we can't edit. It is detected while planning, because an edit that failed later would
+ * leave etcd stopped.
+ */
+function byHand(node: string, why: string, flags: EtcdFlags): InitialClusterUpdate['aftermath'][number] {
+  const told = Object.entries(flags).map(([name, value]) => `--${name}=${value ?? ''}`);
+  return {
+    what: `${wrongMembersText([node])}; ${why}`,
+    next: `on ${node}, set these flags at a quiet time, since etcd will restart: ${told.join(' ')}`,
+  };
+}
+
+function wrongMembersText(nodes: readonly string[]): string {
+  return `the etcd configuration on ${nodes.join(', ')} lists the wrong members: this matters only if etcd there loses its data`;
+}
+
+/** Whether the configuration already lists these members, in any order. */
+function isUpToDate(
+  initial: NonNullable<NodeState['etcd']>['initial'],
+  members: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[],
+): boolean {
+  const sorted = (cluster: string) => cluster.split(',').toSorted().join();
+  return initial?.state === 'existing' && sorted(initial.cluster ?? '') === sorted(formatInitialClusterFlag(members));
+}
+
+/** A member's entry for `InitialClusterUpdateInput`. */
+export function initialClusterEntry({
+  name,
+  peerUrls,
+  clientUrls,
+}: Pick<MemberOnNode, 'name' | 'peerUrls' | 'clientUrls'>): InitialClusterUpdateInput['members'][number] {
+  return { name, peerUrls: [...peerUrls], url: clientUrls[0] };
+}

@@ -1,0 +1,106 @@
+/** Works out which addresses must change on a worker, and the shell script that changes them. Pure. */
+import { isIP } from 'node:net';
+import type { AddressMappings } from '../../../core/operation/address-moves.ts';
+import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { InspectedWorker } from '../../cluster/inspect-workers.ts';
+
+export interface WorkerAddressChanges {
+  /** The control plane's moves, if the kubelet still connects to an old address. */
+  readonly ofServers: AddressMappings;
+  /** The moves of the kubelet's `--node-ip`. */
+  readonly own: AddressMappings;
+  /** Addresses in `--node-ip` that the machine has lost, and whose replacement is unclear. */
+  readonly unclear: readonly string[];
+}
+
+/**
+ * Maps each address that these plans gave up to its latest replacement. An address that another control-plane node took
+ * over is omitted, since it still leads to an API server. This makes it safe to apply the moves twice.
+ */
+export function mapOldAddressesToNew(plans: readonly Plan[]): AddressMappings {
+  let all: AddressMappings = [];
+  for (const plan of plans.toSorted((one, other) => one.createdAt.localeCompare(other.createdAt))) {
+    const moves = allSteps(plan).flatMap(({ does }) => (does.kind === 'move-records' ? does.moves : []));
+    const followed = all.map(({ from, to }) => ({ from, to: moves.find((each) => each.from === to)?.to ?? to }));
+    all = withoutTakenOver([...followed, ...moves]);
+  }
+  return all;
+}
+
+function withoutTakenOver(moves: AddressMappings): AddressMappings {
+  return moves.filter(({ from }) => !moves.some(({ to }) => to === from));
+}
+
+/** @param given the worker's new address, if the user has named it. */
+export function workerAddressChanges(
+  worker: InspectedWorker,
+  abandoned: AddressMappings,
+  given?: string,
+): WorkerAddressChanges {
+  const { serverAddresses, nodeIps, addresses } = worker;
+  const lost = addresses.length === 0 ? [] : nodeIps.filter((ip) => !addresses.some(({ address }) => address === ip));
+  const own = lost.flatMap((from) => {
+    // Prefer the default route's interface, as the kubelet does. Most other addresses belong to the pod network.
+    const [to, ...more] = addresses
+      .filter(({ address, isOfDefaultRoute }) => (given === undefined ? isOfDefaultRoute : address === given))
+      .filter(({ address }) => isIP(address) === isIP(from));
+    return to === undefined || more.length > 0 ? [] : [{ from, to: to.address }];
+  });
+  return {
+    ofServers: abandoned.some(({ from }) => serverAddresses.includes(from)) ? abandoned : [],
+    own,
+    unclear: lost.filter((each) => !own.some(({ from }) => from === each)),
+  };
+}
+
+export function describeWorkerAddressChanges(
+  { serverAddresses }: InspectedWorker,
+  moves: WorkerAddressChanges,
+): string[] {
+  return [
+    ...moves.ofServers
+      .filter(({ from }) => serverAddresses.includes(from))
+      .map(({ from, to }) => `its kubelet calls the API server at ${from}, which has moved to ${to}`),
+    ...moves.own.map(({ from, to }) => `its kubelet's --node-ip is ${from}, but the machine has ${to}`),
+    ...moves.unclear.map((from) => `its kubelet's --node-ip is ${from}, which the machine does not have`),
+  ];
+}
+
+/** The kubelet's unit, its drop-ins and its environment files. */
+const unitFiles = `$(systemctl show -p FragmentPath -p DropInPaths -p EnvironmentFiles kubelet | grep -o '/[^ ]*')`;
+
+/** Replaces each file by a rename, and keeps the originals. It can be run again after an interruption. */
+export function workerReaddressScript({ ofServers, own }: WorkerAddressChanges): string {
+  return `set -eu
+mkdir -p -m 700 /etc/kubernetes/.kubectl-etcd
+kept=$(mktemp -d /etc/kubernetes/.kubectl-etcd/old-XXXXXX)
+edit() {
+  moves=$1; shift
+  for file in "$@"; do
+    [ -f "$file" ] || continue
+    file=$(readlink -f "$file")
+    if sed -E "$moves" "$file" | cmp -s - "$file"; then continue; fi
+    cp -p --parents "$file" "$kept"
+    cp -a "$file" "$file.new"
+    sed -E "$moves" "$file" >"$file.new"
+    sync "$kept$file" "$file.new"
+    mv -f "$file.new" "$file"
+  done
+}
+${quotedCommand`edit ${addressReplacementSedScript(own)}`} ${unitFiles}
+${quotedCommand`edit ${addressReplacementSedScript([...ofServers, ...own])}`} /etc/hosts
+${quotedCommand`edit ${addressReplacementSedScript(ofServers)}`} /etc/kubernetes/kubelet.conf
+systemctl daemon-reload
+systemctl restart kubelet
+`;
+}
+
+/** For `sed -E`. Replaces in two passes, so that swapped addresses aren't swapped back. */
+export function addressReplacementSedScript(moves: AddressMappings): string {
+  const marked = moves.map(({ from }, at) => {
+    const outside = isIP(from) === 6 ? '[^[:alnum:]:]' : '[^[:alnum:].]';
+    return `s/(^|${outside})${from.replaceAll('.', '\\.')}($|${outside})/\\1@${at}@\\2/g`;
+  });
+  return [...marked, ...moves.map(({ to }, at) => `s/@${at}@/${to}/g`)].join(';');
+}

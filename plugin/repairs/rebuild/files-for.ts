@@ -1,0 +1,169 @@
+/** The files that turn a bare machine into a node of the old control plane, except newly issued certificates. Pure. */
+import { createHash } from 'node:crypto';
+import { posix } from 'node:path';
+import type { BundleFile } from '../../../core/bundle/bundle.ts';
+import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
+import { readBundleIndex, bundleIndexPath, type BundleEntry } from '../../../core/bundle/contents.ts';
+import { accessStateFolder, kubeadmIssuedFiles, type BundleFiles } from '../../../core/bundle/lacks.ts';
+import { applyAddressMappings } from '../../../core/operation/address-moves.ts';
+import type { ConfigurationDraft } from '../../../core/operation/member-host.ts';
+import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
+import { systemdNoStartDropIn } from '../../../core/operation/workload.ts';
+import { kubeadmConfiguration, rewriteKubeletFile } from './kubeadm-configuration.ts';
+import { rewriteEtcdServersFlag, rewriteNodeNameAndAddresses } from './moved-text.ts';
+import { readManifestFlag } from './old-node.ts';
+import { buildAgentRegistryFiles } from './register-for.ts';
+import type { MachineAddress, RebuildTarget } from './target.ts';
+import { rewriteSystemdUnitFile } from './unit-files.ts';
+
+const manifestFolder = '/etc/kubernetes/manifests';
+export const controlPlaneComponents: readonly string[] = [
+  'kube-apiserver',
+  'kube-controller-manager',
+  'kube-scheduler',
+];
+
+const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, mode, bytes: Buffer.from(text) });
+
+/** @returns the files to write, and a digest that is stable for the same input. */
+export function filesForMachine(machine: MachineAddress, target: RebuildTarget) {
+  const { files, old } = target;
+  const manifests = listBundledStaticPods(files).flatMap(({ path, name, text }) => {
+    // The restore writes etcd's manifest: see etcdDraftFor.
+    if (name === 'etcd') return [];
+    // Park the control plane's manifests, so that the kubelet starts no API server before the data is checked.
+    const folder = controlPlaneComponents.includes(name) ? stagedManifestsFolder : manifestFolder;
+    return [file(posix.join(folder, posix.basename(path)), rewriteManifestForMachine(name, text, machine, target))];
+  });
+  // A unit can't be parked (moved aside) like a manifest, so a drop-in keeps it from starting. An empty file takes the
+  // place of the parked manifest.
+  const holds = old.units
+    .filter(({ component }) => component === 'etcd' || controlPlaneComponents.includes(component))
+    .flatMap(({ component, name }) => [
+      ...(component === 'etcd' ? [] : [file(`${stagedManifestsFolder}/${component}.service`, '')]),
+      file(systemdNoStartDropIn(name).path, systemdNoStartDropIn(name).text, 0o644),
+    ]);
+  const registered = buildAgentRegistryFiles(target);
+  const modes = new Map(readBundleIndex(files).files.map(({ path, mode }) => [path, Number.parseInt(mode, 8) & 0o755]));
+  const copied = [...files]
+    .filter(([path]) => isCopied(path, target))
+    // Copy the agents' CA only if their register (the node list) is written too. An agent treats a CA without a
+    // register as damage.
+    .filter(([path]) => posix.dirname(path) !== accessStateFolder || (registered.length > 0 && path.includes('/ca.')))
+    .map(([path, bytes]) => ({
+      path,
+      mode: modes.get(path) ?? defaultMode(path, bytes),
+      // latin1 keeps every byte, whatever the file is.
+      bytes: Buffer.from(textFor(path, bytes.toString('latin1'), machine, target), 'latin1'),
+    }));
+  const made = [
+    ...holds,
+    ...manifests,
+    ...copied,
+    ...(old.units.length > 0
+      ? []
+      : [file(`${stagedManifestsFolder}/kubeadm.yaml`, kubeadmConfiguration(machine, target))]),
+  ];
+  // Write the API server's parked file first: it marks the machine as being rebuilt, even if the rest never arrives.
+  const isFirst = ({ path }: BundleFile) => Number(path.startsWith(`${stagedManifestsFolder}/kube-apiserver.`));
+  made.sort((one, other) => isFirst(other) - isFirst(one));
+  made.push(...ownership(new Set(copied.map(({ path }) => path)), target));
+  const hash = createHash('sha256');
+  for (const { path, bytes } of made) hash.update(`${path} ${bytes.length}\n`).update(bytes);
+  return { files: [...made, ...registered], digest: hash.digest('hex') };
+}
+
+/** For a file whose old mode is unknown. haproxy doesn't run as root, and keepalived runs a script. */
+function defaultMode(path: string, bytes: Buffer): number {
+  if (bytes.toString('latin1', 0, 2) === '#!') return 0o755;
+  return /\.(crt|pub|cfg)$/.test(path) ? 0o644 : 0o600;
+}
+
+/** etcd's manifest for a new machine. Undefined if etcd ran as a unit. */
+export function draftEtcdManifest(machine: MachineAddress, target: RebuildTarget): ConfigurationDraft | undefined {
+  const found = listBundledStaticPods(target.files).find(({ name }) => name === 'etcd');
+  if (found === undefined) return undefined;
+  const text = rewriteManifestForMachine('etcd', found.text, machine, target);
+  return { host: 'static-pod', fileName: posix.basename(found.path), text };
+}
+
+/** The static pod manifests that a new machine gets. The agent is installed separately. */
+export function listBundledStaticPods(files: BundleFiles) {
+  return [...files]
+    .filter(([path]) => posix.dirname(path) === manifestFolder && !posix.basename(path).startsWith('kubectl-etcd'))
+    .map(([path, bytes]) => ({ path, name: posix.basename(path, '.yaml'), text: bytes.toString('utf8') }));
+}
+
+/** Files that kubeadm writes or its packages install. On a kubeadm node, an etcd unit can only be a leftover. */
+const ofKubeadm =
+  /^\/(?:etc\/kubernetes\/(?:admin|super-admin|controller-manager|scheduler)\.conf$|var\/lib\/kubelet\/|usr\/lib\/systemd\/)|\/(?:10-kubeadm\.conf|etcd\.service)$/;
+
+function isCopied(path: string, { old }: RebuildTarget): boolean {
+  const ofOldKubelet = /^\/var\/lib\/kubelet\/pki\/|^\/etc\/kubernetes\/bootstrap-kubelet\.conf$/;
+  if (path === bundleIndexPath || path === old.kubeletConf || ofOldKubelet.test(path)) return false;
+  // Skip manifests, which are handled separately, and files that earlier operations set aside.
+  if (path.startsWith(`${manifestFolder}/`) || /^\/etc\/.*\/kubectl-etcd\//.test(path)) return false;
+  return old.units.length > 0 || !(ofKubeadm.test(path) || kubeadmIssuedFiles(old.pki).includes(path));
+}
+
+function textFor(path: string, text: string, machine: MachineAddress, target: RebuildTarget): string {
+  // Don't change addresses in store definitions. If a store was on an old machine, its data didn't move.
+  if (path.startsWith(accessStateFolder)) return text;
+  const unit = target.old.units.find(({ files, flags }) => files.includes(path) || flags['config'] === path);
+  return unit === undefined
+    ? rewriteKubeletFile(text, machine, target)
+    : rewriteSystemdUnitFile(text, unit, machine, target);
+}
+
+/**
+ * Two lists for set-up.sh: the accounts that units run as, and `MODE OWNER PATH` lines for folders and for files that
+ * root doesn't own.
+ */
+function ownership(copied: ReadonlySet<string>, { files, old }: RebuildTarget): BundleFile[] {
+  const contents = readBundleIndex(files);
+  const owned = contents.files.filter(({ path, owner }) => owner !== undefined && copied.has(path));
+  const folders = contents.folders.filter(({ path }) => !path.startsWith('/var/lib/kubectl-etcd'));
+  const lines = {
+    accounts: old.units.flatMap(({ account }) => account?.replace(':', ' ') ?? []),
+    owners: [
+      ...folders,
+      ...mountedFolders(files).filter(({ path }) => !folders.some((each) => each.path === path)),
+      ...owned,
+    ].map(({ mode, owner = '0:0', path }) => `${mode} ${owner} ${path}`),
+  };
+  return Object.entries(lines)
+    .filter(([, each]) => each.length > 0)
+    .map(([name, each]) => file(`${stagedManifestsFolder}/${name}`, `${each.join('\n')}\n`));
+}
+
+/** The mounted folders that the kubelet doesn't create, and those that a pod may read as another user. */
+function mountedFolders(files: BundleFiles): BundleEntry[] {
+  return listBundledStaticPods(files).flatMap(({ name, text }) =>
+    (parseBundledPod(text)?.mounts ?? []).flatMap(({ path, type }) => {
+      const runsAsRoot = name === 'etcd' || controlPlaneComponents.includes(name);
+      const isShared = !runsAsRoot && [...files.keys()].some((each) => each.startsWith(posix.join(path, '/')));
+      return isShared || type === 'Directory' ? [{ path, mode: isShared ? '755' : '700' }] : [];
+    }),
+  );
+}
+
+/** The old manifest, including manual changes, with the new node's name and address. */
+export function rewriteManifestForMachine(
+  component: string,
+  text: string,
+  { name, address }: MachineAddress,
+  target: RebuildTarget,
+): string {
+  const moved = applyAddressMappings(text, [{ from: target.old.address, to: address }]);
+  const set = (from: string, flag: string, value: string) =>
+    from.replace(new RegExp(`(--${flag}=)[^"'\\s]+`), (_, start: string) => `${start}${value}`);
+  if (component === 'kube-apiserver')
+    return set(
+      moved,
+      'etcd-servers',
+      rewriteEtcdServersFlag(readManifestFlag(text, 'etcd-servers') ?? '', target.machines),
+    );
+  if (component !== 'etcd') return rewriteNodeNameAndAddresses(text, { name, address }, target);
+  // The restore sets the initial cluster when it starts etcd.
+  return set(moved, 'name', name);
+}

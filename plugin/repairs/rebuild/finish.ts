@@ -1,0 +1,100 @@
+import { schedulesReply } from '../../../core/backup/messages.ts';
+import { backupPath } from '../../../core/backup/paths.ts';
+import { catchFailure, exitCode, Failure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { requestBackupWithProgress } from '../../backups/save/ask-for-backup.ts';
+import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
+import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
+import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
+import { Progress } from '../../report/progress.ts';
+import { reconnectWorkers } from '../../workers/reconnect.ts';
+import type { RebuildInputs } from './rebuild.ts';
+
+interface Parts {
+  readonly reach: ClusterConnection;
+  readonly logins: SshLoginPool;
+  readonly context: CommandContext;
+}
+
+/**
+ * Reconnects the workers, takes a first backup, and prints the remaining manual steps.
+ * @returns 3 if there is no backup yet, or a worker lacks its new credentials.
+ */
+export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promise<ExitCode> {
+  const { terminal } = parts.context;
+  const areConnected = await finishWorkers(rebuild, parts);
+  const bare = rebuild.workers.filter(({ joined }) => joined === undefined).map(({ name }) => name);
+  if (bare.length > 0)
+    terminal.note(
+      `Still to do: ${bare.join(', ')} must join again. On a control-plane node, print the command for that: kubeadm token create --print-join-command`,
+    );
+  const isSaved = await backUp(parts);
+  if (!rebuild.backup.snapshot.hasAgents) terminal.note('Next, let Kubernetes manage the agents: kubectl etcd install');
+  return isSaved && areConnected && bare.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** @returns false if a worker still lacks its new credentials, or one in --ssh its new address. */
+export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }: Parts): Promise<boolean> {
+  const { backup, machines, keys, old, endpoint } = rebuild;
+  const named = rebuild.workers.filter(({ joined }) => joined !== undefined);
+  const workers = await Promise.all(
+    named.map(async ({ destination }) => ({ ...(await logins.to(destination)), machine: destination })),
+  );
+  const nodes = machines.map(({ destination }) => destination);
+  // An interrupted run may have generated a CA, even if this run has found the old one.
+  const isResumed = machines.some(({ operation }) => operation !== undefined);
+  if (keys !== undefined && (keys.generated.includes('ca') || isResumed))
+    return (await reconnectWorkers({ ...reach, ssh: { nodes, workers } }, context)) === 'done';
+  if (endpoint === old.endpoint) return true;
+  const edit = `s#https://${old.endpoint.replace(/[[\]]/g, '\\$&')}#https://${endpoint}#`;
+  const line = quotedCommand`sed -i.before-rebuild ${edit} /etc/kubernetes/kubelet.conf && grep -F ${`https://${endpoint}`} /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
+  const results = await Promise.all(workers.map(({ root }) => catchFailure(root.run(['/bin/sh', '-c', line]))));
+  const moved = results.flatMap((ran, at) =>
+    ran instanceof Failure || ran.code !== 0 ? [] : (named[at]?.joined?.node ?? []),
+  );
+  const { terminal } = context;
+  for (const node of moved) terminal.note(`${node}: its kubelet has the new address, and was restarted`);
+  const left = backup.cluster.nodes.filter(({ name, isControlPlane }) => !isControlPlane && !moved.includes(name));
+  if (left.length > 0)
+    terminal.note(`The workers still look for the API servers at ${old.endpoint}. Run this for each:`);
+  for (const { name, addresses } of left)
+    terminal.note(`  ${quotedCommand`ssh ${`root@${addresses[0] ?? name}`} ${line}`}`);
+  return moved.length === workers.length;
+}
+
+/** Runs one of the old cluster's backup schedules now. Later runs happen automatically. */
+async function backUp({ reach, context }: Parts): Promise<boolean> {
+  const { terminal, signal } = context;
+  using progress = new Progress(terminal, 'saving a first backup');
+  let next = 'kubectl etcd schedule status';
+  try {
+    const known = { target: backupPath.schedules, schema: schedulesReply };
+    const { schedules } = await askAnyAgent(reach, known, signal);
+    const schedule = schedules.find(({ paused }) => paused !== true);
+    if (schedule === undefined) {
+      progress.end();
+      terminal.note(
+        'warning: no schedule makes backups; to set one up: kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h',
+      );
+      return false;
+    }
+    next = quotedCommand`kubectl etcd schedule run ${schedule.name}`;
+    const json = { schedule: schedule.name, by: defaultAccessFileOwner() };
+    const { name } = await saveFromUndamagedMember({ reach, context }, (node) =>
+      requestBackupWithProgress({ reach, node, target: backupPath.run, json, progress, signal }),
+    );
+    progress.end();
+    terminal.note(`Saved ${name} to ${schedule.store}; scheduled backups continue: kubectl etcd schedule status`);
+    return true;
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    progress.end();
+    const why = formatFailureSummary(thrown);
+    terminal.note(`warning: the cluster is up, but has no backup yet: ${why}\nOnce that works: ${next}`);
+    return false;
+  }
+}

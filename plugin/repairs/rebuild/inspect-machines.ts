@@ -1,0 +1,85 @@
+/** Inspects new machines, on which etcd has never run. */
+import { omitUndefined } from '../../../core/defined.ts';
+import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
+import { Failure } from '../../../core/failure.ts';
+import { memberHostReply } from '../../../core/operation/member-host.ts';
+import { memberPath } from '../../../core/operation/member-requests.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { askAgent, askEachNode } from '../../connect/agent/ask-agents.ts';
+import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
+import { draftEtcdManifest } from './files-for.ts';
+import type { RebuildTarget } from './target.ts';
+
+interface Options {
+  readonly target: RebuildTarget;
+  /** The version of the etcd that wrote the snapshot. */
+  readonly oldVersion: string | undefined;
+  readonly signal: AbortSignal;
+}
+
+/** The agents and the kubelets have only just been started. */
+const startedWithinMs = 60_000;
+const pollEveryMs = 1_000;
+const stillStarting = new Set(['kubelet-not-running', 'runtime-unavailable', 'runtime-without-pods']);
+
+/**
+ * Reports each machine as if etcd's manifest were in place. Its agent takes etcd's version and tools from the image.
+ * @returns the machines' states, and by node the manifests that have yet to be written.
+ * @throws {Failure} `etcd-not-started`, or why an agent doesn't answer.
+ */
+export async function inspectMachines(
+  reach: ClusterConnection,
+  options: Options,
+): Promise<{ readonly nodeStates: readonly NodeState[]; readonly drafts: ReadonlyMap<string, string> }> {
+  const { signal } = options;
+  const answers = await askEachNode(reach, signal, (node) =>
+    pollUntil({ timeoutMs: startedWithinMs, intervalMs: pollEveryMs, signal }, async (hasTimedOut) => {
+      try {
+        return await inspectMachine(reach, node, options);
+      } catch (thrown) {
+        if (!(thrown instanceof Failure) || hasTimedOut()) throw thrown;
+      }
+      return keepPolling;
+    }),
+  );
+  const nodeStates: NodeState[] = [];
+  const drafts = new Map<string, string>();
+  for (const [node, answer] of answers) {
+    if (answer instanceof Failure) throw answer;
+    nodeStates.push(answer.nodeState);
+    if (answer.draft !== undefined) drafts.set(node, answer.draft);
+  }
+  return { nodeStates, drafts };
+}
+
+async function inspectMachine(
+  reach: ClusterConnection,
+  node: ClusterNodeInfo,
+  { target, oldVersion, signal }: Options,
+) {
+  const ask = async (json: object) => {
+    const send = { method: 'POST', json } as const;
+    const request = { target: memberPath.host, schema: memberHostReply, send, withinMs: startedWithinMs };
+    return (await askAgent(reach, node, request, signal)).survey;
+  };
+  const found = await ask({});
+  const machine = target.machines.find(({ name }) => name === node.name);
+  // An unused etcd.service from the distribution's package doesn't count.
+  const draft =
+    machine === undefined || found.etcd?.host === 'static-pod' ? undefined : draftEtcdManifest(machine, target);
+  const nodeState = draft === undefined ? found : await ask({ draft });
+  const late = nodeState.obstacles.find(({ reason }) => stillStarting.has(reason));
+  if (late !== undefined)
+    throw new Failure({
+      reason: 'etcd-not-started',
+      what: 'etcd cannot be started on this machine',
+      node: node.name,
+      why: late.what,
+      next: 'on the machine: journalctl -u kubelet; then run the same command again',
+    });
+  // If the image hasn't been pulled and its name has no version, it is still the one that wrote the snapshot.
+  const isKnown = oldVersion !== undefined && etcdVersionHasBehavior(oldVersion, 'hasKnownDataLayout');
+  const etcdVersion = nodeState.etcdVersion ?? (draft !== undefined && isKnown ? oldVersion : undefined);
+  return { nodeState: { ...nodeState, ...omitUndefined({ etcdVersion }) }, draft: draft?.text };
+}

@@ -1,0 +1,131 @@
+/**
+ * Issues the certificates and kubeconfigs that kubeadm would create, for machines without kubeadm. They are modeled on
+ * the old node's, with the same CAs but a new name and address.
+ */
+import { X509Certificate } from 'node:crypto';
+import { isIP } from 'node:net';
+import { posix } from 'node:path';
+import type { BundleFile } from '../../../core/bundle/bundle.ts';
+import { kubeadmIssuedFiles, type BundleFiles } from '../../../core/bundle/lacks.ts';
+import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
+import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
+import { minorOf } from '../../../core/etcd-versions.ts';
+import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
+import { rewriteKubeletFile } from './kubeadm-configuration.ts';
+import type { Machine } from './machine.ts';
+import type { BackedUpNode } from './old-node.ts';
+import type { ClusterInSnapshot } from './recorded-cluster.ts';
+import type { MachineAddress, RebuildTarget } from './target.ts';
+
+/** Whether the machine has kubeadm of the right minor version. Any other would write different files. */
+export function hasKubeadm({ kubeadm }: Pick<Machine, 'kubeadm'>, cluster: ClusterInSnapshot): boolean {
+  const version = cluster.kubeadm?.kubernetesVersion ?? '';
+  return kubeadm !== undefined && minorOf(kubeadm) === minorOf(version);
+}
+
+/** The user names and groups for these kubeconfigs come from their embedded certificates. */
+const administrators = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
+const controllers = ['/etc/kubernetes/controller-manager.conf', '/etc/kubernetes/scheduler.conf'];
+/** Kubelet files, which work on any machine once the name and address are replaced. */
+const ofKubelet = /^\/var\/lib\/kubelet\/|\/kubelet\.service\.d\/10-kubeadm\.conf$/;
+
+/** The first file that `issuePkiFiles` needs but the bundle lacks. Only kubeadm can set up the machine then. */
+export function findMissingPkiInput(files: BundleFiles, { pki }: BackedUpNode): string | undefined {
+  const certificates = kubeadmIssuedFiles(pki).filter((path) => path.endsWith('.crt'));
+  const needed = [...certificates, ...administrators.slice(0, 1), ...controllers, '/var/lib/kubelet/config.yaml'];
+  return needed.find((path) => !files.has(path));
+}
+
+/** Generates new keys on every call. */
+export function issuePkiFiles({ name, address }: MachineAddress, target: RebuildTarget): BundleFile[] {
+  const { files, old, endpoint } = target;
+  const textOf = (path: string) => files.get(path)?.toString('utf8') ?? '';
+  const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, mode, bytes: Buffer.from(text) });
+  const renamed = (text: string) => (text === old.name ? name : text === old.address ? address : text);
+  const issue = (ca: string, profile: CertificateProfile) => {
+    const path = posix.join(old.pki, ca);
+    return issueKeyPair({ authority: { certificate: textOf(`${path}.crt`), key: textOf(`${path}.key`) }, profile });
+  };
+
+  const pairs = kubeadmIssuedFiles(old.pki)
+    .filter((path) => path.endsWith('.crt'))
+    .flatMap((path) => {
+      const isServer = posix.basename(path) === 'apiserver.crt';
+      const names = isServer ? [endpoint.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')] : [];
+      const { certificate, key } = issue(authorityOf(path), profileOf(textOf(path), { renamed, names }));
+      return [file(path, certificate, 0o644), file(path.replace(/crt$/, 'key'), key)];
+    });
+
+  const kubeconfig = (path: string, server: string, profile: CertificateProfile) =>
+    file(
+      path,
+      kubeconfigText(profile.commonName, {
+        server: `https://${server}`,
+        authority: textOf(`${old.pki}/ca.crt`),
+        ...issue('ca', profile),
+      }),
+    );
+  const like = (path: string, server: string) => {
+    const [, held] = /client-certificate-data: (\S+)/.exec(textOf(path)) ?? [];
+    if (held === undefined) return [];
+    const pem = Buffer.from(held, 'base64').toString('utf8');
+    return [kubeconfig(path, server, profileOf(pem, { renamed, names: [] }))];
+  };
+  const node = { commonName: `system:node:${name}`, organizations: ['system:nodes'], dnsNames: [], ipAddresses: [] };
+  const own = `${isIP(address) === 6 ? `[${address}]` : address}:${old.port}`;
+  return [
+    ...pairs,
+    ...administrators.flatMap((path) => like(path, endpoint)),
+    ...controllers.flatMap((path) => like(path, own)),
+    kubeconfig('/etc/kubernetes/kubelet.conf', endpoint, { ...node, usages: ['client'] }),
+    ...[...files]
+      .filter(([path]) => ofKubelet.test(path))
+      .map(([path, bytes]) => file(path, rewriteKubeletFile(bytes.toString('utf8'), { name, address }, target), 0o644)),
+  ];
+}
+
+/**
+ * Issues the API server's client certificate for kubelets, keeping the old certificate's subject. Newer kubeadm patch
+ * releases drop the group from the subject and rely on a role binding, which the restored cluster lacks.
+ */
+export function issueKubeletClientCert({ files, old: { pki } }: Pick<RebuildTarget, 'files' | 'old'>): BundleFile[] {
+  const path = `${pki}/apiserver-kubelet-client`;
+  const [old, certificate, key] = [`${path}.crt`, `${pki}/ca.crt`, `${pki}/ca.key`].map((each) =>
+    files.get(each)?.toString('utf8'),
+  );
+  if (old === undefined || certificate === undefined || key === undefined) return [];
+  const issued = issueKeyPair({
+    authority: { certificate, key },
+    profile: profileOf(old, { renamed: (text) => text, names: [] }),
+  });
+  return [
+    { path: `${path}.crt`, mode: 0o644, bytes: Buffer.from(issued.certificate) },
+    { path: `${path}.key`, mode: 0o600, bytes: Buffer.from(issued.key) },
+  ];
+}
+
+function authorityOf(path: string): string {
+  return path.includes('front-proxy') ? 'front-proxy-ca' : path.includes('etcd') ? 'etcd/ca' : 'ca';
+}
+
+/** The subject, names and usages of a certificate, with the node renamed. */
+function profileOf(
+  pem: string,
+  { renamed, names }: { readonly renamed: (text: string) => string; readonly names: readonly string[] },
+): CertificateProfile {
+  // Node's types do not say that a certificate may have no extended key usage.
+  const certificate: Omit<X509Certificate, 'keyUsage'> & { readonly keyUsage?: string[] } = new X509Certificate(pem);
+  const { subject, subjectAltName = '', keyUsage = [] } = certificate;
+  const valuesOf = (text: string, kind: string) =>
+    [...text.matchAll(new RegExp(`(?:^|\\n|, )${kind}([^,\\n]+)`, 'g'))].map(([, value = '']) => renamed(value));
+  const both = (isAddress: boolean) => names.filter((each) => isIP(each) > 0 === isAddress);
+  return {
+    commonName: valuesOf(subject, 'CN=')[0] ?? '',
+    organizations: valuesOf(subject, 'O='),
+    dnsNames: [...new Set([...valuesOf(subjectAltName, 'DNS:'), ...both(false)])],
+    ipAddresses: [...new Set([...valuesOf(subjectAltName, 'IP Address:'), ...both(true)])],
+    usages: (['server', 'client'] as const).filter((usage) => keyUsage.includes(usageOf[usage])),
+  };
+}
+
+const usageOf = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.3.2' } as const;

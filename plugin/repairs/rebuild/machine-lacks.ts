@@ -1,0 +1,258 @@
+/** Finds every reason why machines can't become the control plane. Pure. */
+import { isIP } from 'node:net';
+import { usesKms, type BundleFiles } from '../../../core/bundle/lacks.ts';
+import { isNewerMinor } from '../../../core/etcd-versions.ts';
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { whyNoSpace } from '../../../core/files/room.ts';
+import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { hostOf } from '../../../core/url.ts';
+import { requiredPods, type NeededFile } from './derive-files.ts';
+import { hasKubeadm, findMissingPkiInput } from './issue-files.ts';
+import type { Machine } from './machine.ts';
+import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
+import type { ClusterInSnapshot } from './recorded-cluster.ts';
+import { findCertMissingCaKey } from './reissue-files.ts';
+
+export interface MachineRequirements {
+  readonly cluster: ClusterInSnapshot;
+  readonly old: BackedUpNode;
+  readonly files: BundleFiles;
+  /** The API servers' address after the rebuild. */
+  readonly endpoint: string;
+  /** The snapshot's size. */
+  readonly sizeBytes: number;
+  /** Files that the backup lacks, so the machines must have them. */
+  readonly missing?: readonly NeededFile[];
+  readonly workers?: readonly Machine[];
+}
+
+interface Lack {
+  readonly what: string;
+  readonly why?: string;
+  readonly next: string;
+}
+
+/** Space needed in addition to the snapshot and the data built from it, such as for the agent's program. */
+const besideBytes = 1024 ** 3;
+const mostAheadMs = 60_000;
+
+/** Returns all blockers; empty if every machine is ready. */
+export function machineBlockers(machines: readonly Machine[], wanted: MachineRequirements): Failure[] {
+  const rebuilt = machines.find(({ isRebuilt }) => isRebuilt);
+  if (rebuilt !== undefined) {
+    const all = [...machines, ...(wanted.workers ?? [])].map(({ destination }) => destination).join();
+    const next = quotedCommand`to finish whatever is left: kubectl etcd doctor --fix --ssh ${all}; for other data, use restore`;
+    return [
+      lackOf(rebuilt.destination, {
+        what: 'this machine already has files of a control plane, which a rebuild has set up',
+        next,
+      }),
+    ];
+  }
+  const shared = machines.filter(({ name, address }) =>
+    machines.some((other) => other.name === name && other.address !== address),
+  );
+  return [
+    ...shared.map(({ destination, name }) =>
+      lackOf(destination, {
+        what: `another machine is also called ${name}`,
+        next: 'give each machine its own name: hostnamectl set-hostname NAME',
+      }),
+    ),
+    ...machines.flatMap((machine) => lacksOf(machine, wanted).map((lack) => lackOf(machine.destination, lack))),
+    ...endpointLacks(machines, wanted),
+    ...fileLacks(machines, wanted),
+    ...workerLacks(machines, wanted),
+  ];
+}
+
+function fileLacks(machines: readonly Machine[], { missing = [] }: MachineRequirements): Failure[] {
+  return missing
+    .filter(({ path }) => machines.some(({ absentFiles }) => absentFiles?.includes(path)))
+    .map((file) => refusalFailure({ reason: 'backup-incomplete', ...describeNeededFile(file) }));
+}
+
+export function describeNeededFile({ path, pod }: NeededFile): Lack {
+  const skip = requiredPods.includes(pod) ? '' : quotedCommand`; or rebuild without that pod: --skip-pods ${pod}`;
+  return {
+    what: `${pod} needs ${path}, which no snapshot holds`,
+    next: `put it on the new machines, or supply it: ${quotedCommand`--supply ${`${path}=FILE`}`}${skip}`,
+  };
+}
+
+function workerLacks(machines: readonly Machine[], { workers = [] }: MachineRequirements): Failure[] {
+  return workers.flatMap(({ destination, joined }) => {
+    const lack = (what: string, next: string) => [lackOf(destination, { what, next })];
+    if (joined?.isForeign === true)
+      return lack(
+        "this is a node of another cluster: it doesn't trust the snapshot's CA",
+        'remove it from --ssh; if an earlier rebuild gave it new credentials, put back the oldest ones from its /etc/kubernetes/.kubectl-etcd; to use it as a new machine, first run on it: kubeadm reset',
+      );
+    if (joined?.isServed === true)
+      return lack(
+        "this worker's API server still answers, so the control plane is not lost",
+        'check that control plane: kubectl etcd doctor; to replace it, switch it off first',
+      );
+    return machines.length > 0
+      ? []
+      : lack(
+          'this machine is a worker, and stays one',
+          'add a machine for the control plane to --ssh; to use this one, reset it with kubeadm and give it another host name',
+        );
+  });
+}
+
+function lackOf(node: string, { what, why, next }: Lack): Failure {
+  return refusalFailure({ reason: 'machine-not-ready', node, what, why, next });
+}
+
+function lacksOf(machine: Machine, wanted: MachineRequirements): Lack[] {
+  const { old, sizeBytes } = wanted;
+  const { runtimes, ports, swap, left, begun, aheadMs } = machine;
+  const lacks = old.units.length === 0 ? kubeadmLacks(machine, wanted) : unitLacks(machine, wanted);
+  if (runtimes.length === 0 && old.images.length > 0)
+    lacks.push({
+      what: 'no container runtime is running on this machine',
+      next: 'install and start containerd or CRI-O',
+    });
+  if (begun === undefined && left.length > 0)
+    lacks.push({
+      what: 'this machine already has files of a control plane',
+      why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
+      next: quotedCommand`to see what runs there: kubectl etcd doctor --ssh ${machine.destination}; after a fresh kubeadm init, use restore instead; if the files are not needed: kubeadm reset`,
+    });
+  const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
+  // Processes started by an earlier run may be using these ports.
+  if (begun === undefined && left.length === 0 && taken.length > 0)
+    lacks.push({
+      what: `something listens on port ${taken.join(', ')}`,
+      next: quotedCommand`find the process: ss -ltnp; then stop it`,
+    });
+  if (swap.length > 0 && old.kubeletConf !== undefined && !allowsSwap(wanted))
+    lacks.push({
+      what: `swap is on (${swap.join(', ')})`,
+      next: 'remove swap from /etc/fstab, and turn it off: swapoff -a',
+    });
+  lacks.push(...diskLacks(machine, sizeBytes));
+  if (Math.abs(aheadMs) > mostAheadMs)
+    lacks.push({
+      what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
+      next: 'set the clock, since certificates and elections depend on it',
+    });
+  return lacks;
+}
+
+/** A kubelet that was set up by hand has its settings in its unit and its own file, not in kubeadm's ConfigMap. */
+function allowsSwap({ cluster, old, files }: MachineRequirements): boolean {
+  const flags = old.units.find(({ component }) => component === 'kubelet')?.flags;
+  const configuration = files.get(flags?.['config'] ?? '')?.toString('utf8') ?? cluster.kubelet ?? '';
+  return flags?.['fail-swap-on'] === 'false' || /^failSwapOn: false\s*$/m.test(configuration);
+}
+
+function kubeadmLacks(machine: Machine, { cluster, old, files }: MachineRequirements): Lack[] {
+  const { kubelet, kubeadm } = machine;
+  const version = cluster.kubeadm?.kubernetesVersion ?? '';
+  const lacks: Lack[] = [];
+  if (kubelet === undefined) lacks.push({ what: 'this machine has no kubelet', next: `install kubelet ${version}` });
+  else if (isNewerMinor(kubelet.slice(1), version.slice(1)))
+    lacks.push({
+      what: `its kubelet ${kubelet} is newer than the control plane ${version}`,
+      next: `install kubelet ${version}`,
+    });
+  const missing = hasKubeadm(machine, cluster) ? undefined : findMissingPkiInput(files, old);
+  if (missing !== undefined)
+    lacks.push({
+      what:
+        kubeadm === undefined
+          ? 'this machine has no kubeadm'
+          : `its kubeadm is ${kubeadm}, but the control plane is ${version}`,
+      why: `the backup lacks ${missing}, so kubeadm has to write it`,
+      next: `install kubeadm ${version}`,
+    });
+  return lacks;
+}
+
+function unitLacks(machine: Machine, wanted: MachineRequirements): Lack[] {
+  const lacks: Lack[] = (machine.absent ?? []).map((program) => ({
+    what: `this machine has no ${program}`,
+    why: "the old machines' systemd units run this program, and the recovery bundle contains no programs",
+    next: 'install the version that the old machines had',
+  }));
+  const path = findCertMissingCaKey(machine, { ...wanted, machines: [machine] });
+  if (path === undefined) return lacks;
+  const why = 'the recovery bundle lacks the key of its CA';
+  const next = 'use a backup taken while the key was beside the CA, or machines with the old names and addresses';
+  return [...lacks, { what: `this machine needs a new ${path}`, why, next }];
+}
+
+function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Machine, sizeBytes: number): Lack[] {
+  const lack = (folder: string, why: string | undefined): Lack[] =>
+    why === undefined
+      ? []
+      : [
+          {
+            what: `not enough space in ${folder}`,
+            why,
+            next: quotedCommand`free up space: df -h ${folder}; df -i ${folder}`,
+          },
+        ];
+  const ofAll = lack(
+    '/var/lib',
+    whyNoSpace({ freeBytes, freeInodes }, { bytes: 3 * sizeBytes + besideBytes, inodes: 1000 }),
+  );
+  const ofData = lack(
+    '/var/lib/etcd',
+    whyNoSpace({ freeBytes: dataFreeBytes }, { bytes: sizeBytes + dataOverheadBytes }),
+  );
+  return [
+    ...(ofAll.length > 0 ? ofAll : ofData),
+    ...readOnly.map((folder) => ({
+      what: `${folder} is read-only`,
+      next: `check the mount: ${quotedCommand`findmnt -T ${folder}`}`,
+    })),
+  ];
+}
+
+/** Checks that the API servers' address resolves, and not to a lost machine. */
+function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }: MachineRequirements): Failure[] {
+  const own = new Set(machines.flatMap(({ addresses }) => addresses));
+  const gone = new Set(
+    cluster.nodes.flatMap(({ isControlPlane, addresses }) => (isControlPlane ? addresses : [])).concat(old.address),
+  );
+  const where = new Map(machines.map((machine) => [machine.destination, machine.endpoint]));
+  const toKeep =
+    isIP(hostOf(`https://${endpoint}`)) === 0
+      ? 'point it to these machines (DNS, load balancer, /etc/hosts)'
+      : 'give that address to a new machine';
+  const other = `${bracketIfIpv6(machines[0]?.address ?? 'HOST')}:${old.port}`;
+  const next = `${toKeep}, or choose another: ${quotedCommand`--endpoint ${other}`}`;
+  return [...where].flatMap(([destination, addresses]) => {
+    if (addresses.length === 0)
+      return [lackOf(destination, { what: `this machine cannot resolve ${endpoint}, the API servers' address`, next })];
+    const lost = addresses.filter((address) => gone.has(address) && !own.has(address));
+    if (lost.length === 0) return [];
+    const why = `${lost.join(', ')} belonged to the old control plane`;
+    return [
+      lackOf(destination, { what: `${endpoint}, the API servers' address, points to a lost machine`, why, next }),
+    ];
+  });
+}
+
+/** Warnings that may be harmless, but that the user should see before confirming. */
+export function machineWarnings(machines: readonly Machine[], { old, files, endpoint }: MachineRequirements): string[] {
+  const own = new Set(machines.flatMap(({ addresses }) => addresses));
+  const beyond = [...new Set(machines.flatMap((machine) => machine.endpoint))].filter((address) => !own.has(address));
+  return [
+    ...machines.flatMap(({ destination, images }) => {
+      const missing = images === undefined ? [] : old.images.filter((image) => !images.has(image));
+      return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];
+    }),
+    ...(usesKms(files) ? ['the API servers need a KMS plugin: start it first, unless it runs as a static pod'] : []),
+    ...(beyond.length === 0
+      ? []
+      : [
+          `${endpoint} ${beyond.join() === hostOf(`https://${endpoint}`) ? 'is not on these machines yet' : `resolves to ${beyond.join(', ')}`}: make sure that this load balancer forwards to the new machines`,
+        ]),
+  ];
+}

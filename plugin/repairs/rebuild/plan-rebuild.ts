@@ -1,0 +1,167 @@
+/** Plans a restore onto new machines, followed by the start of the control plane. Pure. */
+import { posix } from 'node:path';
+import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
+import type { ApiServerEndpoint, Phase, Plan, Step } from '../../../core/operation/plan.ts';
+import { type Workload, isEtcd } from '../../../core/operation/workload.ts';
+import { createPhase } from '../../operation/plan-parts.ts';
+import { newCaFollowUp, publishPhase } from '../restore/new-control-plane.ts';
+import { planRestore, type RestorePlanInput } from '../restore/plan-restore.ts';
+import { stepsOnEachNode, workloadsWithStashPaths } from '../restore/ready-node.ts';
+import { controlPlaneComponents } from './files-for.ts';
+import type { Machine } from './machine.ts';
+import { bracketIfIpv6, type BackedUpNode } from './old-node.ts';
+import type { ClusterInSnapshot } from './recorded-cluster.ts';
+
+export interface RebuildPlanInput extends RestorePlanInput {
+  readonly machines: readonly (Pick<Machine, 'name' | 'address'> &
+    Partial<Pick<Machine, 'runtimes' | 'destination'>>)[];
+  readonly old: BackedUpNode;
+  readonly recorded: ClusterInSnapshot;
+  readonly endpoint: string;
+  /** The shared keys that had to be generated: see `ClusterKeys`. Absent if a recovery bundle has all keys. */
+  readonly newKeys?: readonly string[] | undefined;
+  /** The text of etcd's manifest, by node, for the nodes that don't have it yet. */
+  readonly drafts: ReadonlyMap<string, string>;
+}
+
+export function planRebuild(facts: RebuildPlanInput): Plan {
+  const { cluster, snapshot, machines } = facts;
+  const restored = planRestore(facts);
+  // Don't stop units that haven't started yet, because a rollback would then start them.
+  const skipped = ['stop-control-plane', 'start-api-server', 'start-control-plane'];
+  // etcd runs only on machines that an earlier version has set up.
+  if (!facts.nodes.some(({ places }) => places.hasMember)) skipped.push('stop-etcd');
+  const unchanged = restored.phases.find(({ name }) => name === 'stop-etcd')?.assumes ?? [];
+  const adapted = (phase: Phase): Phase => {
+    if (phase.name === 'prepare') return withDrafts(phase, facts);
+    const isFirstToTouch = phase.name === 'exchange' && skipped.includes('stop-etcd');
+    return isFirstToTouch ? { ...phase, assumes: [...unchanged, ...(phase.assumes ?? [])] } : phase;
+  };
+  const sorted = machines.toSorted((one, other) => (one.name < other.name ? -1 : 1));
+  return {
+    ...restored,
+    title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
+    aftermath: [
+      ...(restored.aftermath ?? []),
+      ...(facts.newKeys?.includes('ca') === true ? [newCaFollowUp(machines[0]?.destination)] : []),
+    ],
+    phases: [
+      ...restored.phases.filter(({ name }) => !skipped.includes(name)).map(adapted),
+      ...controlPlanePhases(sorted, facts),
+    ],
+  };
+}
+
+/** Writes etcd's manifests first, out of the kubelet's sight, so that the rehearsal can try editing them. */
+function withDrafts(prepare: Phase, { id, nodes, drafts }: RebuildPlanInput): Phase {
+  const written = stepsOnEachNode(nodes, ({ name, nodeState }) => {
+    const text = drafts.get(name);
+    const workload = workloadsWithStashPaths(id, nodeState).find(isEtcd);
+    return text === undefined || workload === undefined ? [] : [{ kind: 'draft-configuration', workload, text }];
+  });
+  return { ...prepare, steps: [...createPhase(prepare.name, prepare.what, written).steps, ...prepare.steps] };
+}
+
+const servesNewData = { touches: true, servesNewData: true };
+
+function controlPlanePhases(machines: RebuildPlanInput['machines'], facts: RebuildPlanInput): Phase[] {
+  const [first] = machines;
+  if (first === undefined) throw new Error('a rebuild needs at least one machine');
+  const apiServer = apiServerOf(first, facts.old);
+  const start = (machine: Pick<Machine, 'name' | 'address'>, components: readonly string[]) => ({
+    node: machine.name,
+    does: {
+      kind: 'start',
+      workloads: components.map((component) => parked(component, machine.name, facts.old)),
+      ...(components.includes('kube-apiserver') ? { apiServer: apiServerOf(machine, facts.old) } : {}),
+    } satisfies Step,
+  });
+  return [
+    createPhase(
+      'start-api-server',
+      machines.length === 1 ? 'the API server, until it is ready' : 'the API servers, until they are ready',
+      machines.map((machine) => start(machine, ['kube-apiserver'])),
+      servesNewData,
+    ),
+    createPhase(
+      'start-control-plane',
+      'controller-manager and scheduler; a write and a read',
+      [
+        ...machines.map((machine) => start(machine, controlPlaneComponents.slice(1))),
+        { node: first.name, does: { kind: 'canary', apiServer } },
+      ],
+      servesNewData,
+    ),
+    ...publishPhases(first.name, apiServer, facts),
+    createPhase(
+      'update-records',
+      "nodes, endpoints and kubeadm's ConfigMaps name these machines",
+      [{ node: first.name, does: updateRecords(machines, apiServer, facts) }],
+      servesNewData,
+    ),
+  ];
+}
+
+/** Comes before `update-records`, which would erase the old address, and leaves the Nodes to that step. */
+function publishPhases(node: string, apiServer: ApiServerEndpoint, facts: RebuildPlanInput): Phase[] {
+  const { recorded, machines, old, endpoint, newKeys } = facts;
+  if (newKeys === undefined && endpoint === old.endpoint) return [];
+  const keep = [...recorded.nodes.filter(({ isControlPlane }) => isControlPlane), ...machines].map(({ name }) => name);
+  return [
+    publishPhase({
+      node,
+      step: { apiServer, nodes: [], keep, hasNewTokenKey: newKeys?.includes('sa') === true, endpoint },
+    }),
+  ];
+}
+
+/**
+ * A component that set-up.sh keeps from starting, by parking its static pod manifest or adding a drop-in to its unit.
+ */
+function parked(component: string, node: string, { units }: BackedUpNode): Workload {
+  const unit = units.find((each) => each.component === component)?.name;
+  if (unit !== undefined)
+    return { by: 'systemd', component, unit, mark: `${stagedManifestsFolder}/${component}.service` };
+  return {
+    by: 'static-pod',
+    component,
+    container: component,
+    namespace: 'kube-system',
+    pod: `${component}-${node}`,
+    file: `/etc/kubernetes/manifests/${component}.yaml`,
+    aside: `${stagedManifestsFolder}/${component}.yaml`,
+  };
+}
+
+function apiServerOf({ address }: Pick<Machine, 'address'>, { port, kubeletClient }: BackedUpNode): ApiServerEndpoint {
+  return { url: `https://${bracketIfIpv6(address)}:${port}`, ...kubeletClient };
+}
+
+function updateRecords(
+  machines: RebuildPlanInput['machines'],
+  apiServer: ApiServerEndpoint,
+  { recorded, old, endpoint }: RebuildPlanInput,
+): Step {
+  const before = recorded.nodes.filter(({ isControlPlane, name }) => isControlPlane || name === old.name);
+  const known = new Set(before.map(({ name }) => name));
+  const names = machines.map(({ name }) => name);
+  // Without kubeadm, control-plane nodes often have no role label.
+  const isNew = (name: string) =>
+    !known.has(name) && (old.units.length === 0 || !recorded.nodes.some((node) => node.name === name));
+  const like = before.find(({ name }) => name === old.name) ?? before[0];
+  return {
+    kind: 'update-records',
+    apiServer,
+    nodes: machines.map(({ name, address, runtimes: [socket] = [] }) => ({
+      name,
+      address,
+      port: old.port,
+      ...(socket === undefined ? {} : { criSocket: `unix://${socket}` }),
+    })),
+    joined: old.kubeletConf === undefined ? [] : names.filter(isNew),
+    labels: { ...like?.roles },
+    taints: [...(like?.taints ?? [])],
+    gone: [...known].filter((name) => !names.includes(name)),
+    ...(endpoint === old.endpoint ? {} : { endpoint: { from: old.endpoint, to: endpoint } }),
+  };
+}

@@ -1,0 +1,209 @@
+/** Reads a snapshot and the old control plane's files, without a cluster. */
+import { stat } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import { readBundle } from '../../../core/bundle/bundle.ts';
+import { readBundleIndex } from '../../../core/bundle/contents.ts';
+import {
+  missingFromBundle,
+  filesInComponentFlags,
+  missingItemBlocksRebuild,
+  type BundleFiles,
+} from '../../../core/bundle/lacks.ts';
+import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
+import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
+import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
+import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
+import { parseEncryptionConfiguration } from '../../../core/keyspace/encryption-configuration.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
+import { splitEntry } from '../../../core/unpack/entry-name.ts';
+import { streamRecoveryBundle } from '../../backups/find-bundle.ts';
+import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
+import type { Progress } from '../../report/progress.ts';
+import { loadDecryptionKeys } from '../../snapshot-source/identities.ts';
+import {
+  resolveLocalSnapshot,
+  type SnapshotSourceFlags,
+  type LocalSnapshot,
+} from '../../snapshot-source/local-snapshot.ts';
+import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { parseSnapshotLocation } from '../../stores/place.ts';
+import type { StoreContext } from '../../stores/reach-store.ts';
+import { listBundledStaticPods } from './files-for.ts';
+import { readClusterFromSnapshot, type ClusterInSnapshot } from './recorded-cluster.ts';
+import { findWrongKeys } from './try-keys.ts';
+import { missingReferencedFiles } from './unwritten-files.ts';
+import {
+  deriveBackup,
+  readGivenFiles,
+  withoutSkippedPods,
+  type DerivedBackup,
+  type SavedFileFlags,
+} from './without-bundle.ts';
+
+export interface RebuildBackup extends AsyncDisposable {
+  readonly local: LocalSnapshot;
+  readonly snapshot: SnapshotFacts;
+  /** An old node's files. Without a bundle, they lack the shared keys. */
+  readonly files: BundleFiles;
+  readonly cluster: ClusterInSnapshot;
+  /** Set if there is no bundle. */
+  readonly derived?: DerivedBackup;
+  /** What is missing for a rebuild, as sentences. */
+  readonly lacks: readonly string[];
+}
+
+/** --pki takes the place of a bundle. @throws {Failure} if the snapshot can't be found, opened or verified. */
+export async function readBackup(
+  given: string,
+  {
+    flags,
+    context,
+    open,
+    progress,
+  }: { readonly flags: SnapshotSourceFlags & SavedFileFlags & ClusterAccessFlags; readonly progress: Progress } & Pick<
+    StoreContext,
+    'open'
+  > & { readonly context: CommandContext },
+): Promise<RebuildBackup> {
+  const { signal } = context;
+  const parts = { flags, context, open };
+  const givenFiles = await readGivenFiles(flags.supply);
+  await using undo = new AsyncDisposableStack();
+  // Ask for the key once, for both snapshot and bundle.
+  const identities = await loadDecryptionKeys(flags.identity, context);
+  const local = undo.use(await resolveLocalSnapshot(given, { flags, parts, progress, identities }));
+  const snapshot = await readSnapshotFacts(local.file, { ...local, progress, signal });
+  progress.wait('reading the recovery bundle');
+  const hasBundle = (await readManifest(local.file))?.bundle !== undefined;
+  // In a folder, the bundle is beside the snapshot that was chosen.
+  const isFolder = flags.store === undefined && (await stat(given).catch(() => undefined))?.isDirectory() === true;
+  const chosen = isFolder ? splitEntry(snapshot.file).file : given;
+  const files = new Map<string, Buffer>();
+  if (flags.pki === undefined)
+    try {
+      const bundle = await streamRecoveryBundle(bundleOf(chosen, flags.store, hasBundle), {
+        store: flags.store,
+        parts,
+      });
+      for await (const { path, bytes } of readBundle(bundle, { identities })) files.set(path, bytes);
+    } catch (thrown) {
+      const isMissing =
+        thrown instanceof Failure ? thrown.reason === 'bundle-missing' : systemErrorCode(thrown) === 'ENOENT';
+      if (!isMissing) throw thrown;
+    }
+  const sources = { flags, given: givenFiles, identities, signal };
+  const read = await (files.size > 0 ? withBundle() : withoutBundle());
+  const [atRest] = keysAtRest(read.files);
+  const isSupplied = files.size === 0 || givenFiles.size > 0;
+  const wrong = atRest === undefined || !isSupplied ? [] : await findWrongKeys(local.file, atRest, signal);
+  // Without the right key, the objects that it hides are reported as missing too.
+  const lacks =
+    wrong.length === 0
+      ? read.lacks
+      : [
+          `the supplied ${encryptionConfigPath(read.files)} does not decrypt the objects that were encrypted by ${wrong.join(', ')}`,
+        ];
+  const kept = undo.move();
+  return { local, snapshot, ...read, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+
+  async function withBundle() {
+    const pods = listBundledStaticPods(files);
+    const wanted = withoutSkippedPods(pods, flags.skipPods ?? []);
+    for (const pod of pods) if (!wanted.includes(pod)) files.delete(pod.path);
+    for (const [path, bytes] of givenFiles) files.set(path, bytes);
+    const cluster = await readClusterFromSnapshot(local.file, signal, keysAtRest(files));
+    return { files, cluster, lacks: [...fileLacks(files, cluster), ...recordLacks(snapshot, files, cluster)] };
+  }
+
+  async function withoutBundle() {
+    progress.wait('reading the control plane from the snapshot');
+    const places = [...new Set([splitEntry(snapshot.file).file, flags.store ?? given])];
+    const derived = await deriveBackup({ file: local.file, places }, sources);
+    const lacks = [...derivedLacks(snapshot, derived), ...recordLacks(snapshot, derived.files, derived.cluster)];
+    const lost = hasBundle && derived.keys === undefined ? [lostBundle] : [];
+    return {
+      files: derived.files,
+      cluster: derived.cluster,
+      lacks,
+      derived: { ...derived, skipped: [...lost, ...derived.skipped] },
+    };
+  }
+}
+
+const lostBundle = 'the snapshot was saved with a recovery bundle, which has the old keys, but that is not beside it';
+
+/** The encryption keys must be supplied here, not on the machines, so that they can be tried first. */
+function derivedLacks({ encryption }: SnapshotFacts, { files, absentPods, cluster }: DerivedBackup): string[] {
+  const path = encryptionConfigPath(files);
+  const encrypted = [...new Set(findMissingEncryptionKeys(encryption, undefined).map(({ resource }) => resource))];
+  const hidesPods = absentPods.length > 0 && encrypted.some((resource) => /^(?:pods|nodes|minions)$/.test(resource));
+  if (hidesPods || (path !== undefined && !files.has(path) && encrypted.length > 0)) {
+    const flag = quotedCommand`--supply ${`${path ?? '/OLD/PATH'}=FILE`}`;
+    return [
+      `its ${encrypted.slice(0, 5).join(', ')} are encrypted, and no snapshot holds the keys; supply the old EncryptionConfiguration: ${flag}`,
+    ];
+  }
+  if (absentPods.length === 0) return [];
+  const isExternal = /^\s+external:/m.test(cluster.kubeadm?.text ?? '');
+  return [
+    `there is no recovery bundle (--with-pki), and ${isExternal ? 'etcd ran on its own, not as part of the control plane' : `the snapshot describes no static pod ${absentPods.join(', ')}`}`,
+  ];
+}
+
+function encryptionConfigPath(files: BundleFiles): string | undefined {
+  return filesInComponentFlags('kube-apiserver', files)?.get('encryption-provider-config');
+}
+
+/** Checks the bundle and, if a rebuild could start from it, the files that the rebuild would write. */
+function fileLacks(files: BundleFiles, cluster: ClusterInSnapshot): readonly string[] {
+  const lacks = missingFromBundle(files);
+  return lacks.some(missingItemBlocksRebuild) ? lacks : [...lacks, ...missingReferencedFiles(files, cluster)];
+}
+
+/** Empty if the API server encrypts nothing. */
+function keysAtRest(files: BundleFiles): AtRestEncryptionKeys[] {
+  const bytes = files.get(encryptionConfigPath(files) ?? '');
+  return bytes === undefined ? [] : [new AtRestEncryptionKeys(decodeYaml(bytes))];
+}
+
+/** The snapshot's own bundle, or else the newest in its store. For a file, the bundle next to it. */
+function bundleOf(given: string, store: string | undefined, hasBundle: boolean): string {
+  const place = parseSnapshotLocation(given, store);
+  if (place.kind === 'file') return join(dirname(place.file), recoveryBundleFileName(basename(place.file)));
+  return hasBundle ? given : given.replace(/[^/]+$/, 'latest');
+}
+
+/**
+ * Checks that the snapshot has the records that a rebuild needs, and that the bundle's keys can decrypt its objects.
+ */
+function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: ClusterInSnapshot): readonly string[] {
+  const lacks: string[] = [];
+  const isLocked =
+    files.size > 0 &&
+    keysAtRest(files).length === 0 &&
+    encryptionConfigPath(files) !== undefined &&
+    findMissingEncryptionKeys(snapshot.encryption, undefined).length > 0;
+  if (cluster.kubeadm === undefined && !isLocked && readBundleIndex(files).units.length === 0)
+    lacks.push(
+      'the snapshot has no readable ConfigMap kubeadm-config in kube-system: static pods can be rebuilt only in clusters made by kubeadm',
+    );
+  if (snapshot.clusterUid === undefined) lacks.push('the snapshot does not say which cluster it is from');
+  const path = encryptionConfigPath(files);
+  const file = path === undefined ? undefined : files.get(path);
+  // A missing bundle or file has already been reported.
+  if (files.size === 0 || (path !== undefined && file === undefined)) return lacks;
+  try {
+    const resources = file === undefined ? undefined : parseEncryptionConfiguration(decodeYaml(file));
+    const unreadable = findMissingEncryptionKeys(snapshot.encryption, resources && { file: path ?? '', resources });
+    for (const { resource, provider, keyName, keys } of unreadable.slice(0, 10))
+      lacks.push(
+        `${path ?? 'the API server'} has no key for ${keys} ${resource}, encrypted by ${[provider, keyName].filter(Boolean).join(' ')}`,
+      );
+  } catch (thrown) {
+    lacks.push(`${path ?? ''} is unusable: ${messageOf(thrown)}`);
+  }
+  return lacks;
+}

@@ -1,0 +1,103 @@
+import { renderTable } from '../../report/table.ts';
+import { formatAge } from '../../report/units.ts';
+import { newTokensEffect } from '../restore/new-control-plane.ts';
+import { listBundledStaticPods } from './files-for.ts';
+import type { Machine } from './machine.ts';
+import type { RebuildBackup } from './read-backup.ts';
+import type { RebuildInputs } from './rebuild.ts';
+
+export const newCaWarning =
+  'the old keys were not found, so the cluster gets a new CA, and every old kubeconfig and token stops working. If you have a copy of /etc/kubernetes/pki, pass it with --pki';
+
+/** The plan as shown before confirmation. */
+export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: readonly string[] }): string {
+  const { name, backup, machines, workers, keys, old, endpoint, doubts } = shown;
+  const { snapshot, cluster, lacks } = backup;
+  const { manifest, revision, liveKeys } = snapshot;
+  const time = manifest?.time ?? snapshot.takenAt;
+  const age = time === undefined ? '' : `, ${formatAge(Date.now() - Date.parse(time))} ago`;
+  const version = cluster.kubeadm === undefined ? '' : `, Kubernetes ${cluster.kubeadm.kubernetesVersion}`;
+  const names = new Set(machines.map((machine) => machine.name));
+  const [open] = machines.flatMap(({ operation }) => operation ?? []);
+  const isBegun = open !== undefined || machines.some(({ begun }) => begun !== undefined);
+  const controlPlane = cluster.nodes.filter(({ isControlPlane }) => isControlPlane);
+  const gone = controlPlane.filter((node) => !names.has(node.name)).map((node) => node.name);
+  const columns = [
+    { header: 'machine', cell: ({ destination }: Machine) => destination },
+    { header: 'node', cell: (machine: Machine) => machine.name },
+    { header: 'address', cell: ({ address }: Machine) => address },
+    { header: 'kubelet', cell: ({ kubelet }: Machine) => kubelet ?? '' },
+    {
+      header: 'was',
+      cell: (machine: Machine) =>
+        workers.includes(machine) ? 'a worker, and stays one' : before(machine, controlPlane),
+    },
+  ];
+  return [
+    `Rebuild ${name} from ${snapshot.file} (revision ${revision}${age}, ${liveKeys} keys)${version}`,
+    '',
+    ...renderTable(columns, [...machines, ...workers]).map((line) => `  ${line}`),
+    '',
+    `  1 set up    certificates from ${keys?.generated.includes('ca') === true ? 'a new' : 'the old'} CA, kubeconfigs, ${old.units.length === 0 ? 'manifests' : 'units'}; an agent`,
+    '  2 restore   the data; then the API servers start',
+    `  3 tidy up   nodes, endpoints and kubeadm's records${keys === undefined ? '; a first backup' : ''}`,
+    '',
+    ...keyLines(shown),
+    ...(keys === undefined
+      ? []
+      : [
+          `  Static pods, like those of ${old.name}: ${listBundledStaticPods(backup.files)
+            .map((pod) => pod.name)
+            .join(', ')}`,
+        ]),
+    ...[...(backup.derived?.origins ?? [])].map(([path, from]) => `  ${path} is taken from ${from}`),
+    `  API servers: ${endpoint}, ${endpoint === old.endpoint ? 'as before' : `before ${old.endpoint}`}`,
+    ...workerLines(shown),
+    ...(isBegun
+      ? [
+          `  Continues the rebuild that was interrupted${open === undefined ? '' : ` (${open}). If it got past the preparation, it keeps its keys and files`}.`,
+        ]
+      : []),
+    ...(gone.length === 0 ? [] : [`  These nodes are removed from the cluster: ${gone.join(', ')}`]),
+    '  The old machines must stay off: if one comes back, there are two clusters.',
+    ...[...lacks, ...doubts].map((each) => `  warning: ${each}`),
+    '',
+  ]
+    .map((line) => `${line}\n`)
+    .join('');
+}
+
+function keyLines({ keys }: RebuildInputs): string[] {
+  if (keys === undefined) return [];
+  const { source, generated } = keys;
+  const lost =
+    generated.length === 0 ? '' : `; missing, and generated anew: ${generated.map((each) => `${each}.key`).join(', ')}`;
+  return [
+    source === undefined ? '  Keys: all new' : `  Keys: from ${source}, which matches the snapshot's CA${lost}`,
+    ...(generated.includes('sa') ? [`  Tokens: ${newTokensEffect}`] : []),
+  ];
+}
+
+function workerLines({ backup, workers, keys, old, endpoint }: RebuildInputs): string[] {
+  const named = workers.flatMap(({ joined }) => joined?.node ?? []);
+  const others = backup.cluster.nodes.filter((node) => !node.isControlPlane && !named.includes(node.name));
+  if (named.length + others.length === 0) return [];
+  const hasNewCa = keys?.generated.includes('ca') === true;
+  if (!hasNewCa && endpoint === old.endpoint) return ['  Workers: they reconnect by themselves'];
+  return [
+    ...(named.length === 0
+      ? []
+      : [`  Workers: ${named.join(', ')} will get ${hasNewCa ? 'new credentials' : 'the new address'}`]),
+    ...(others.length === 0
+      ? []
+      : [
+          `  Cut off until you run the commands printed at the end, unless you add them to --ssh: ${others.map(({ name }) => name).join(', ')}`,
+        ]),
+  ];
+}
+
+function before({ name, address }: Machine, nodes: RebuildBackup['cluster']['nodes']): string {
+  const known = nodes.find((node) => node.name === name);
+  if (known === undefined) return 'new';
+  return known.addresses.includes(address) ? 'the same' : `at ${known.addresses[0] ?? ''}`;
+}

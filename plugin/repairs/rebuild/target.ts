@@ -1,0 +1,16 @@
+import type { BundleFiles } from '../../../core/bundle/lacks.ts';
+import type { Machine } from './machine.ts';
+import type { BackedUpNode } from './old-node.ts';
+import type { ClusterInSnapshot } from './recorded-cluster.ts';
+
+export type MachineAddress = Pick<Machine, 'name' | 'address'>;
+
+/** What the files of the new machines are derived from. */
+export interface RebuildTarget {
+  readonly files: BundleFiles;
+  readonly cluster: ClusterInSnapshot;
+  readonly old: BackedUpNode;
+  readonly machines: readonly MachineAddress[];
+  /** The API servers' address after the rebuild. */
+  readonly endpoint: string;
+}

@@ -1,0 +1,87 @@
+/** Checks the files that a rebuild would write against those that the manifests and units need. Pure. */
+import { parseBundledPod } from '../../../core/bundle/bundled-pod.ts';
+import type { BundledSystemdUnit } from '../../../core/bundle/contents.ts';
+import { kubeadmIssuedFiles, copyFileManuallyAdvice, type BundleFiles } from '../../../core/bundle/lacks.ts';
+import { filePathsInFlagValue, filePathsInConfig } from '../../../core/bundle/other-files.ts';
+import { controlPlaneComponents, filesForMachine, listBundledStaticPods } from './files-for.ts';
+import { readBackedUpNode, type BackedUpNode } from './old-node.ts';
+import type { ClusterInSnapshot } from './recorded-cluster.ts';
+
+/**
+ * Describes each file that a static pod or a unit needs, but that a rebuild would neither copy nor issue.
+ * @throws {Failure} `bundle-incomplete` if the bundle doesn't say which node it is from.
+ */
+export function missingReferencedFiles(files: BundleFiles, cluster: ClusterInSnapshot): string[] {
+  const old = readBackedUpNode(files, cluster);
+  // Every machine gets the same paths, so the old node can stand in for a new one.
+  const made = filesForMachine(old, { files, cluster, old, machines: [old], endpoint: old.endpoint }).files;
+  // Only copied files are searched for further paths: a newly issued kubeconfig embeds its certificates.
+  const copied = new Map(made.map(({ path, bytes }) => [path, bytes]));
+  const written = new Set([
+    ...copied.keys(),
+    ...listBundledStaticPods(files).map(({ path }) => path),
+    ...issuedPaths(old),
+  ]);
+  const users = [
+    ...listBundledStaticPods(files).map(({ path, name, text }) => ({
+      by: path,
+      needs: podNeeds(name, text, files, copied),
+    })),
+    ...old.units.map((unit) => ({ by: unit.name, needs: unitNeeds(unit, files, copied) })),
+  ];
+  return users.flatMap(({ by, needs }) =>
+    [...new Set(needs)]
+      .filter((path) => !written.has(path))
+      .map(
+        (path) =>
+          `${path} ${files.has(path) ? 'would not be copied' : 'is missing'}, but ${by} ${copyFileManuallyAdvice}`,
+      ),
+  );
+}
+
+/** The files that are issued separately for each machine: from kubeadm or `issuePkiFiles`, from `reissuePkiFiles`, and from set-up.sh. */
+export function issuedPaths({ units, pki, kubeletConf }: BackedUpNode): string[] {
+  const ofKubelet = kubeletConf === undefined ? [] : [kubeletConf, '/var/lib/kubelet/pki/kubelet-client-current.pem'];
+  if (units.length > 0) return ['/etc/kubernetes/admin.conf', ...ofKubelet];
+  return [
+    ...ofKubelet,
+    ...kubeadmIssuedFiles(pki),
+    ...['admin', 'super-admin', 'controller-manager', 'scheduler'].map((name) => `/etc/kubernetes/${name}.conf`),
+    ...['config.yaml', 'instance-config.yaml', 'kubeadm-flags.env'].map((name) => `/var/lib/kubelet/${name}`),
+  ];
+}
+
+/** The host files that a pod's flags name, and those that such files among `files` name in turn. */
+export function filesReadByPod(manifest: string, files: BundleFiles): string[] {
+  return (parseBundledPod(manifest)?.containers ?? []).flatMap(({ named, hostPath }) =>
+    withReferenced(
+      named.map(({ path }) => path),
+      (inside) => files.get(hostPath(inside) ?? ''),
+    ).flatMap((inside) => hostPath(inside) ?? []),
+  );
+}
+
+function podNeeds(name: string, manifest: string, files: BundleFiles, copied: BundleFiles): string[] {
+  const { mounts = [] } = parseBundledPod(manifest) ?? {};
+  const read = filesReadByPod(manifest, copied);
+  // An unknown program's flags may also name output files, so require only files that existed on the old node.
+  const isKnown = name === 'etcd' || controlPlaneComponents.includes(name);
+  return [...(isKnown ? read : []), ...[...read, ...mounts.map(({ path }) => path)].filter((path) => files.has(path))];
+}
+
+function unitNeeds(unit: BundledSystemdUnit, files: BundleFiles, copied: BundleFiles): string[] {
+  const named = Object.entries(unit.flags)
+    // The new kubelet gets its kubeconfig from the rebuild, and doesn't bootstrap.
+    .filter(([flag]) => flag !== 'bootstrap-kubeconfig')
+    .flatMap(([flag, value]) => filePathsInFlagValue(flag, value));
+  // The agent follows the same references, so the old node ran without any file that the bundle doesn't have.
+  return [...unit.files, ...withReferenced(named, (path) => copied.get(path)).filter((path) => files.has(path))];
+}
+
+/** The given paths, and those that their files refer to, directly or indirectly. */
+function withReferenced(paths: readonly string[], bytesOf: (path: string) => Buffer | undefined): string[] {
+  const found = new Set(paths);
+  for (const file of found)
+    for (const path of filePathsInConfig(bytesOf(file)?.toString('utf8') ?? '', file)) found.add(path);
+  return [...found];
+}

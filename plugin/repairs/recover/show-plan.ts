@@ -1,0 +1,130 @@
+import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
+import { lastCommittedEntry } from '../../cluster/survivors/rank.ts';
+import { renderPhaseTable } from '../../operation/phase-table.ts';
+import { renderTable } from '../../report/table.ts';
+import { joinWithNewlines } from '../../report/text.ts';
+import { formatSize } from '../../report/units.ts';
+import { imageEvictionWarnings } from '../image-risk.ts';
+import { recoveryLossWarnings } from './losses.ts';
+import type { RecoveryInput } from './refusals.ts';
+
+/** The plan as shown before confirmation. */
+export function formatRecoveryPlan(plan: Plan, may: RecoveryInput): string {
+  const { survivor, candidates, others, here, held, leftOut, raise } = may;
+  const { name, raft, places } = survivor;
+  const back = others.filter((node) => !held.has(node.name)).map((node) => node.name);
+  return joinWithNewlines([
+    `Recover ${plan.cluster.name} from ${name}: start a one-member cluster with its data (revision ${raft.revision})` +
+      (back.length === 0 ? '' : `, then bring back ${back.join(', ')}`),
+    '  etcd and the API servers stop on all available nodes; no snapshot is needed',
+    ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
+    '',
+    ...candidateTable(candidates, name).map((line) => `  ${line}`),
+    '',
+    ...renderPhaseTable(plan).map((line) => `  ${line}`),
+    '',
+    `  This uses a copy (${formatSize(places.usedBytes)}); the old data stays on the nodes until you delete it.`,
+    '  Writes that this member never received are lost.',
+    ...(raise.why === undefined ? [] : [`  ${raise.why}`]),
+    ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
+    ...warningLines(may),
+    ...here
+      .flatMap((nodeState) => {
+        const dataBytes = nodeState.node === name ? places.usedBytes + dataOverheadBytes : 0;
+        return imageEvictionWarnings(nodeState, { dataBytes, stateBytes: 0 });
+      })
+      .map((warning) => `  warning: ${warning}`),
+    '',
+  ]);
+}
+
+/** Reports the number of log entries that may or may not have been committed. */
+export function uncommittedEntryLines({
+  name,
+  raft: { entriesAboveCommit: above = 0 },
+}: RecoveryInput['survivor']): string[] {
+  if (above === 0) return [];
+  return [
+    `${name} holds ${above} ${above === 1 ? 'entry' : 'entries'} in its log that may not be committed: they are kept, as their writes may have been acknowledged.`,
+  ];
+}
+
+export interface RestorePreview {
+  readonly cluster: string;
+  /** The file that the survivor's data would be saved to. */
+  readonly file: string;
+  /** The nodes that would be restored. */
+  readonly onto: readonly string[];
+}
+
+/** The dry run of `--method restore`. The real restore plan needs the saved file, so it can't be shown yet. */
+export function formatRestorePreview(may: RecoveryInput, { cluster, file, onto }: RestorePreview): string {
+  const { survivor, candidates, leftOut } = may;
+  const { name, raft, places } = survivor;
+  return joinWithNewlines([
+    `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and higher revisions than clients have seen`,
+    ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
+    '',
+    ...candidateTable(candidates, name).map((line) => `  ${line}`),
+    '',
+    `  would save the data of ${name} (revision ${raft.revision}; at most ${formatSize(places.usedBytes)}) to ${file}, then restore it to ${onto.join(', ')}`,
+    ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
+    '  Nothing was saved. The restore plan is made from that file, and shown before anything stops.',
+    ...warningLines(may),
+    '',
+  ]);
+}
+
+/** `formatRestorePreview` for `-o json` and `-o yaml`. */
+export function buildRestorePreviewDocument(
+  { survivor, candidates, leftOut }: RecoveryInput,
+  { file, onto }: RestorePreview,
+) {
+  return {
+    kind: 'recover',
+    method: 'restore',
+    why: null,
+    survivor: survivor.name,
+    candidates: candidates.map(({ node, raft }) => ({
+      node,
+      committed: lastCommittedEntry(raft),
+      revision: raft.revision,
+      newestEntry: raft.lastEntry ?? null,
+      read: raft.source,
+    })),
+    wouldSave: file,
+    nodes: onto,
+    leftOut,
+  };
+}
+
+function warningLines(may: RecoveryInput): string[] {
+  const { held } = may;
+  return [
+    ...recoveryLossWarnings(may),
+    ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
+  ].map((warning) => `  warning: ${warning}`);
+}
+
+function nameOf({ node, declaredDead }: RecoveryInput['leftOut'][number]): string {
+  return declaredDead ? `${node} (declared dead)` : node;
+}
+
+function candidateTable(candidates: readonly SurvivorCandidate[], chosen: string): string[] {
+  return renderTable(
+    [
+      { header: 'node', cell: ({ node }: SurvivorCandidate) => (node === chosen ? `${node} *` : node) },
+      { header: 'committed', cell: ({ raft }) => String(lastCommittedEntry(raft)) },
+      {
+        header: 'newest entry',
+        cell: ({ raft: { lastEntry } }) =>
+          lastEntry === undefined ? '' : `${lastEntry.index} of term ${lastEntry.term}`,
+      },
+      { header: 'revision', cell: ({ raft }) => String(raft.revision) },
+      { header: 'read', cell: ({ raft }) => (raft.source === 'live' ? 'from etcd' : 'from its disk') },
+    ],
+    candidates,
+  );
+}

@@ -1,0 +1,149 @@
+/**
+ * Follow-up tasks after a restore, where the old state no longer matches reality. Worked out beforehand and printed
+ * afterwards.
+ */
+import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import type { DataLossDocument } from '../../../core/compare/compare-snapshot.ts';
+import type { KeyDiffGroup } from '../../../core/compare/difference.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { listRbacRevivedByRestore } from '../../compare/lost-lines.ts';
+import { agentNamespace } from '../../connect/kubeconfig/cluster.ts';
+
+type Aftermath = NonNullable<Plan['aftermath']>[number];
+
+/** The most urgent first. */
+export function restoreFollowUps(
+  snapshot: Pick<SnapshotFacts, 'clusterUid' | 'hasAgents' | 'manifest' | 'webhooks'>,
+  lost: DataLossDocument,
+  {
+    bumped,
+    losesNothing = false,
+    controlPlane = [],
+    installedAt = [],
+    registered = [],
+    hasNewCa = false,
+  }: {
+    readonly bumped: boolean;
+    /** Set if the snapshot is known to have every write, although etcd can't be read for a comparison. */
+    readonly losesNothing?: boolean;
+    /** The control-plane node names. */
+    readonly controlPlane?: readonly string[];
+    /** When each agent's DaemonSet was installed. Agents that never had one aren't listed. */
+    readonly installedAt?: readonly string[];
+    /** The nodes that the restore itself registers and labels. */
+    readonly registered?: readonly string[];
+    /** Set if the current data is another control plane's, so that nothing in it came "after" the snapshot. */
+    readonly hasNewCa?: boolean;
+  },
+): Aftermath[] {
+  const found: Aftermath[] = [];
+  const groups = lost.live === null ? [] : lost.lost.groups;
+  const hadDaemonSet =
+    installedAt.length > 0 ||
+    groups.some(({ resource, namespace }) => resource === 'daemonsets' && namespace === agentNamespace);
+  // A snapshot without kube-system isn't from Kubernetes.
+  if (hadDaemonSet && !snapshot.hasAgents && snapshot.clusterUid !== undefined)
+    found.push({
+      what: 'the snapshot was taken before the agents were installed, so it lacks their DaemonSet. The agents on the nodes keep running',
+      next: 'kubectl etcd install',
+    });
+  const { hasAgents, manifest } = snapshot;
+  if (hasAgents && manifest !== undefined && installedAt.some((at) => Date.parse(at) > Date.parse(manifest.time)))
+    found.push({
+      what: 'the agents were reinstalled after this snapshot, so the restored DaemonSet is out of date. The agents on the nodes are unchanged',
+      next: 'install again, with the flags you last used: kubectl etcd install',
+    });
+  const nodes = groups
+    .filter(({ resource }) => resource === 'nodes')
+    .flatMap((group) => {
+      const examples = group.examples.filter((name) => !registered.includes(name));
+      const keys = group.keys - group.examples.length + examples.length;
+      return keys === 0 ? [] : [{ ...group, examples, keys }];
+    });
+  if (nodes.length > 0)
+    found.push({
+      what: `${namesIn(nodes)} joined after this snapshot, and will not register again by itself`,
+      next: 'on each of them: systemctl restart kubelet',
+    });
+  found.push(...unmarked(nodes, controlPlane));
+  if (!bumped && !losesNothing)
+    found.push({
+      what: 'the revision was not bumped: API server watches may show objects that no longer exist',
+      next: 'restart the kubelets of all other nodes, and the pods of every controller and operator',
+    });
+  if (snapshot.webhooks.length > 0)
+    found.push({
+      what: `webhooks may refuse writes until their pods run again: ${snapshot.webhooks.slice(0, 5).join(', ')}`,
+      next: 'kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations',
+    });
+  if (hasNewCa) return found;
+  if (!losesNothing) found.push(...permissionsOf(snapshot, lost));
+  const credentials = groups.filter(({ resource }) => credentialKinds.has(resource));
+  if (credentials.length > 0)
+    found.push({
+      what: `credentials issued since the snapshot are no longer valid: ${namesIn(credentials)}`,
+      next: 'for a new bootstrap token: kubeadm token create; service accounts get new tokens when their pods restart',
+    });
+  const pods = groups.filter(({ resource }) => resource === 'pods').reduce((sum, { keys }) => sum + keys, 0);
+  if (pods > 0)
+    found.push({
+      what: `${pods} ${pods === 1 ? 'running pod is' : 'running pods are'} not in the restored data: the kubelets will stop them`,
+      next: 'kubectl get pods -A -w',
+    });
+  return found;
+}
+
+/** Keeps the text within the plan's length limit. */
+const mostPermissionLetters = 1_500;
+
+/** Warns that permissions revoked since the snapshot are in force again. */
+function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: DataLossDocument): Aftermath[] {
+  const next =
+    'see who has access now: kubectl get clusterrolebindings,rolebindings -A -o wide; delete the bindings that you had withdrawn';
+  if (lost.live === null)
+    return clusterUid === undefined
+      ? []
+      : [{ what: 'roles and bindings that were deleted or changed since the snapshot are in force again', next }];
+  const names = listRbacRevivedByRestore(lost);
+  if (names.length === 0) return [];
+  let letters = 0;
+  const named = names.filter((name) => (letters += name.length + 2) <= mostPermissionLetters);
+  const more = names.length - named.length;
+  return [{ what: `permissions in force again: ${named.join(', ')}${more > 0 ? ` and ${more} more` : ''}`, next }];
+}
+
+/**
+ * Advice for nodes that need their control-plane label again. A kubelet isn't allowed to set that label, so kubeadm
+ * adds it after registration. Without it, the node gets no agent pod.
+ */
+function unmarked(joined: readonly KeyDiffGroup[], controlPlane: readonly string[]): Aftermath[] {
+  const named = joined.flatMap(({ examples }) => examples);
+  const known = named.filter((name) => controlPlane.includes(name));
+  const areAllNamed = joined.reduce((sum, { keys }) => sum + keys, 0) === named.length;
+  const nodes = [...known, ...(areAllNamed ? [] : ['NODE'])].join(' ');
+  if (nodes === '') return [];
+  return [
+    {
+      what: `${known.length === 0 ? 'any control-plane node that joined after the snapshot' : known.join(', ')} registers without the control-plane label and taint`,
+      next: `once the node has registered, add them: kubectl label node ${nodes} ${roleKey}= node.kubernetes.io/exclude-from-external-load-balancers=; kubectl taint node ${nodes} ${roleKey}=:NoSchedule`,
+    },
+  ];
+}
+
+const roleKey = 'node-role.kubernetes.io/control-plane';
+
+const credentialKinds: ReadonlySet<string> = new Set([
+  'serviceaccounts',
+  'secrets',
+  'certificatesigningrequests',
+  'certificatesigningrequests.certificates.k8s.io',
+]);
+
+/** Lists the first few names, as in `worker-8, worker-9 and 3 more`. */
+function namesIn(groups: readonly KeyDiffGroup[]): string {
+  const named = groups.flatMap(({ examples, namespace }) =>
+    examples.map((name) => (namespace === undefined ? name : `${namespace}/${name}`)),
+  );
+  const more = groups.reduce((sum, { keys }) => sum + keys, 0) - Math.min(named.length, 5);
+  return `${named.slice(0, 5).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+}

@@ -1,0 +1,189 @@
+/**
+ * Chooses the nodes to restore. Other nodes may be left out only if they can't form a quorum of the old cluster, or if
+ * the user declares them dead. Pure.
+ */
+import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
+import { quorumSize } from '../../../core/quorum.ts';
+import type { PresumedDeadNode } from '../../operation/assumptions.ts';
+import {
+  membersElsewhere,
+  oldMemberLists,
+  placeMember,
+  votersIn,
+  type OldMember,
+  type OldMemberList,
+  type OldMembersInput,
+} from './old-members.ts';
+
+/** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead are restored. */
+export interface NodeSelectionFlags {
+  readonly nodes: readonly string[] | undefined;
+  readonly dead: readonly string[];
+}
+
+export type ExcludedNode = NonNullable<Plan['leftOut']>[number];
+
+export interface NodeSelection {
+  /** The nodes to restore. */
+  readonly nodes: ReadonlySet<string>;
+  /**
+   * Nodes to fence: the installation's other nodes, and any declared dead, since an agent may be installed there later.
+   */
+  readonly leftOut: readonly ExcludedNode[];
+  /** Listed members that are on none of the nodes, and aren't declared dead. */
+  readonly elsewhere: readonly Pick<OldMember, 'id' | 'name' | 'peerUrls'>[];
+  /** Left-out nodes that are silent and must stay so, with their etcd URLs. */
+  readonly silent: readonly PresumedDeadNode[];
+  /** Reasons why these nodes can't be left out. */
+  readonly refusals: readonly Failure[];
+}
+
+/** The results of the inspection. */
+export interface NodeSelectionInput extends OldMembersInput {
+  /** The member list with each member's status; empty if no member answered. */
+  readonly live?: readonly MemberWithStatus[];
+}
+
+/** @throws {Failure} `wrong-usage`, exit code 2. */
+export function parseNodeSelection({ nodes, dead = [] }: Partial<NodeSelectionFlags>): NodeSelectionFlags {
+  const both = dead.filter((name) => nodes?.includes(name) === true);
+  if (both.length > 0)
+    throw usageFailure(`${both.join(', ')}: in both --nodes and --dead`, 'a node is either restored or dead');
+  return { nodes, dead };
+}
+
+/** @throws {Failure} `unknown-node`, `wrong-usage`, exit code 2. Other refusals are returned, to be reported together. */
+export function selectNodes(
+  asked: NodeSelectionFlags,
+  { known, nodeStates, live = [], hints = [] }: NodeSelectionInput,
+): NodeSelection {
+  const names = known.map(({ name }) => name);
+  const views = oldMemberLists({ known, nodeStates, hints });
+  const listed = views.flatMap(({ members }) => members);
+  const withoutNode = listed.flatMap(({ on, isOnNode }) => (isOnNode ? [] : [on]));
+  assertKnown(asked.nodes ?? [], names);
+  assertKnown(asked.dead, [...new Set([...names, ...withoutNode])]);
+  const dead = new Set(asked.dead);
+  const nodes = new Set(asked.nodes ?? names.filter((name) => !dead.has(name)));
+  if (nodes.size === 0) throw usageFailure('no node is left to restore to', 'remove one from --dead');
+
+  const left = names.filter((name) => !nodes.has(name));
+  const answering = new Map(nodeStates.map((nodeState) => [nodeState.node, nodeState]));
+  const fenced = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  const silenced = new Set([...dead, ...fenced]);
+  return {
+    nodes,
+    // Include dead nodes without an agent, so that one installed later keeps their etcd stopped.
+    leftOut: [...new Set([...left, ...dead])].map((node) => ({ node, declaredDead: dead.has(node) })),
+    elsewhere: membersElsewhere(views, { names, dead }),
+    silent: silentNodes(
+      [...left, ...dead].filter((name) => !answering.has(name)),
+      listed,
+    ),
+    refusals: [
+      ...quorumRefusals(views, { nodes, silenced }),
+      ...left.flatMap((node) => answeringRefusal(answering.get(node), dead.has(node)) ?? []),
+      ...live
+        .filter(({ status, otherCluster }) => status !== undefined || otherCluster !== undefined)
+        .map((member) => ({ member, ...placeMember(member, { known, nodeStates }) }))
+        .filter(({ on }) => !nodes.has(on) && !answering.has(on))
+        .map(({ member, on }) => etcdAnswersRefusal(member, on, dead.has(on))),
+    ],
+  };
+}
+
+function silentNodes(names: readonly string[], members: readonly OldMember[]): PresumedDeadNode[] {
+  return [...new Set(names)]
+    .sort()
+    .map((node) => ({
+      node,
+      urls: [...new Set(members.filter(({ on }) => on === node).flatMap(({ peerUrls }) => peerUrls))],
+    }));
+}
+
+/** Whether the members that aren't restored, dead or fenced could form a quorum. */
+function mayFormQuorum(
+  members: readonly string[],
+  { nodes, silenced }: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
+): boolean {
+  const left = members.filter((member) => !nodes.has(member) && !silenced.has(member));
+  return left.length >= quorumSize(members.length);
+}
+
+function quorumRefusals(
+  views: readonly OldMemberList[],
+  part: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
+): Failure[] {
+  const view = views.find((each) => mayFormQuorum(votersIn(each), part));
+  if (view === undefined) return [];
+  const members = votersIn(view);
+  const according = view.source === undefined ? '' : `according to ${view.source}, `;
+  const left = members.filter((member) => !part.nodes.has(member) && !part.silenced.has(member)).sort();
+  return [
+    refusalFailure({
+      reason: 'left-out-quorum',
+      what: `${left.join(', ')} would be left out, and could continue as the old cluster`,
+      why: `${according}${left.length} of the old cluster's ${members.length} members are enough for a quorum, so it could keep running beside the restored cluster`,
+      next: `power them off, and declare each of them dead: --dead ${left.join(',')}; or switch ${left.join(', ')} on, or reconnect them, to include them`,
+    }),
+  ];
+}
+
+/** A node whose agent answers must either be restored or be unable to run etcd. */
+function answeringRefusal(nodeState: NodeState | undefined, isDeclaredDead: boolean): Failure | undefined {
+  if (nodeState === undefined) return undefined;
+  const { node, fencedBy, noEtcd } = nodeState;
+  if (isDeclaredDead)
+    return refusalFailure({
+      reason: 'dead-node-answers',
+      node,
+      what: 'this node is listed in --dead, but its agent answers',
+      next:
+        fencedBy === undefined
+          ? 'power it off, or remove it from --dead'
+          : `remove it from --dead: it is fenced by ${fencedBy}`,
+    });
+  // The node is fenced, or has no etcd configured.
+  if (fencedBy !== undefined || noEtcd?.reason === 'etcd-not-found') return undefined;
+  return refusalFailure({
+    reason: 'left-out-node-answers',
+    node,
+    what:
+      nodeState.status === undefined
+        ? 'this node would be left out, but its agent answers: its etcd may start again at any time'
+        : 'this node would be left out, but its etcd is running',
+    why: 'its etcd would keep running with the old data',
+    next: 'add the node to --nodes, if its agent answers; or power it off, and name it in --dead',
+  });
+}
+
+/**
+ * The refusal for a node whose agent is silent but whose etcd answers. This applies even if the user has declared the
+ * node dead.
+ */
+function etcdAnswersRefusal({ endpoint }: MemberWithStatus, node: string, isDeclaredDead: boolean): Failure {
+  return refusalFailure({
+    reason: isDeclaredDead ? 'dead-node-answers' : 'left-out-node-answers',
+    node,
+    what: `this node ${isDeclaredDead ? 'is listed in --dead' : 'would be left out'}, but its etcd answers${endpoint === undefined ? '' : ` at ${endpoint}`}`,
+    why: 'its etcd would keep running with the old data',
+    next: 'power it off; or bring its agent back to include it',
+  });
+}
+
+function assertKnown(names: readonly string[], known: readonly string[]): void {
+  const unknown = names.filter((name) => !known.includes(name));
+  if (unknown.length === 0) return;
+  throw wrongUsageFailure({
+    reason: 'unknown-node',
+    what: `there is no control-plane node "${unknown.join('", "')}"`,
+    next: `use one of: ${known.join(', ')}`,
+  });
+}
+
+function usageFailure(what: string, next: string): Failure {
+  return wrongUsageFailure({ reason: 'wrong-usage', what, next });
+}

@@ -1,0 +1,81 @@
+/** The last steps of a restore onto a control plane that didn't write the snapshot. Pure. */
+import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Phase, Plan, StepOfKind } from '../../../core/operation/plan.ts';
+import { isApiServer } from '../../../core/operation/workload.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { createPhase } from '../../operation/plan-parts.ts';
+
+type Publish = Omit<StepOfKind<'publish-control-plane'>, 'kind'>;
+
+export interface Publication {
+  /** The node that runs the step. */
+  readonly node: string;
+  readonly step: Publish;
+  /** Whether the objects are known to have another CA. */
+  readonly hasNewCa: boolean;
+}
+
+export const newTokensEffect =
+  'stored service-account tokens are reissued, and pods whose service account has a role are recreated, with empty emptyDir volumes';
+
+/** @param login a control-plane machine in --ssh. Without it, the command would try the user's old kubeconfig. */
+export function newCaFollowUp(login: string | undefined): NonNullable<Plan['aftermath']>[number] {
+  return {
+    what: "the old cluster's kubeconfigs no longer work, so save a new one and use that from now on",
+    next: quotedCommand`kubectl etcd certs ${['kubeconfig', ...(login === undefined ? [] : ['--ssh', login])]}`,
+  };
+}
+
+export function publishPhase({ node, step }: Omit<Publication, 'hasNewCa'>): Phase {
+  return createPhase(
+    'publish',
+    "update the objects that still have the old control plane's keys or address",
+    [{ node, does: { kind: 'publish-control-plane', ...step } }],
+    { touches: true, servesNewData: true },
+  );
+}
+
+/**
+ * Undefined if no node runs an API server as a static pod, or the agents are too old for the step.
+ * @param keep further Nodes that must not be removed.
+ */
+export function planPublication(
+  nodeStates: readonly NodeState[],
+  keep: readonly string[],
+): Omit<Publication, 'hasNewCa'> | undefined {
+  const servers = nodeStates.filter(({ workloads }) =>
+    workloads.some((each) => isApiServer(each) && each.by === 'static-pod'),
+  );
+  const [first] = servers;
+  if (first?.apiServer === undefined || nodeStates.some((each) => each.kubernetesCas === undefined)) return undefined;
+  const kept = [...new Set([...keep, ...nodeStates.map(({ node }) => node)])];
+  return { node: first.node, step: { apiServer: first.apiServer, nodes: servers.map(({ node }) => node), keep: kept } };
+}
+
+/** Undefined for an ordinary restore: the snapshot is from this cluster, and has its CA. */
+export function publicationAfterRestore(facts: {
+  readonly snapshot: Pick<SnapshotFacts, 'authorities' | 'clusterUid'>;
+  readonly isOurs: boolean;
+  readonly nodeStates: readonly NodeState[];
+  readonly keep: readonly string[];
+}): Publication | undefined {
+  const { authorities = [], clusterUid } = facts.snapshot;
+  const own = facts.nodeStates.flatMap(({ kubernetesCas }) => kubernetesCas ?? []);
+  const hasNewCa = own.length > 0 && authorities.length > 0 && !authorities.some((each) => own.includes(each));
+  if (clusterUid === undefined || (facts.isOurs && !hasNewCa)) return undefined;
+  const planned = planPublication(facts.nodeStates, facts.keep);
+  return planned && { ...planned, hasNewCa };
+}
+
+export function publicationWarnings(publication: Publication | undefined, workers: readonly string[]): string[] {
+  if (publication?.hasNewCa !== true) return [];
+  const ofWorkers =
+    workers.length === 0
+      ? 'its workers need new credentials: name them in --ssh, or run the commands that are printed at the end'
+      : `${workers.join(', ')} will get new credentials`;
+  return [
+    `the snapshot has another CA than this control plane, so its other control-plane Nodes are removed, and ${ofWorkers}`,
+    newTokensEffect,
+  ];
+}

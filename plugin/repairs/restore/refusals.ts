@@ -1,0 +1,222 @@
+/** Finds every reason to refuse a restore before anything is touched. */
+import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { hostAndPort } from '../../../core/url.ts';
+import {
+  openOperationRefusals,
+  combineRefusals,
+  cannotFenceRefusals,
+  obstaclesToRefusals,
+  unknownVersionRefusal,
+} from '../../safety/refusals.ts';
+import type { NodesByRole } from './api-server-nodes.ts';
+import type { NodeSelection } from './left-out.ts';
+import { toRestorableNode, type RestorableNode } from './ready-node.ts';
+import { snapshotOriginRefusals, type ClusterIdentityEvidence } from './whose-snapshot.ts';
+
+export interface RestoreInspection extends ClusterIdentityEvidence {
+  readonly snapshot: SnapshotFacts;
+  readonly nodeStates: readonly NodeState[];
+  readonly unreached: ReadonlyMap<string, Failure>;
+  /** The nodes that run only an API server, and the reasons why they can't take part. */
+  readonly roles?: Pick<NodesByRole, 'apiServerNodes' | 'refusals'>;
+  /** Which nodes to restore. */
+  readonly part: NodeSelection;
+}
+
+/** @throws {Failure} exit code 5, with every reason. */
+export function requireRestorableNodes(inspection: RestoreInspection): RestorableNode[] {
+  const { snapshot, part } = inspection;
+  const nodeStates = inspection.nodeStates.filter(({ node }) => part.nodes.has(node));
+  const nodes = nodeStates.flatMap((nodeState) => toRestorableNode(nodeState) ?? []);
+  const reasons = [
+    ...nodeRefusals(inspection),
+    ...snapshotOriginRefusals(inspection),
+    ...authenticationRefusals(snapshot),
+    ...newerSnapshotRefusals(nodes, snapshot),
+    ...[...nodeStates, ...(inspection.roles?.apiServerNodes ?? [])].flatMap((nodeState) =>
+      encryptionRefusals(nodeState, snapshot),
+    ),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
+  return nodes;
+}
+
+type InspectedNodes = Pick<RestoreInspection, 'nodeStates' | 'unreached' | 'roles' | 'part'>;
+
+/** The reasons that lie in the nodes, whichever snapshot is restored. */
+export function nodeRefusals(inspection: InspectedNodes): Failure[] {
+  const { part } = inspection;
+  const nodeStates = inspection.nodeStates.filter(({ node }) => part.nodes.has(node));
+  const unreached = [...inspection.unreached].filter(([node]) => part.nodes.has(node));
+  const nodes = nodeStates.flatMap((nodeState) => toRestorableNode(nodeState) ?? []);
+  return [
+    ...(inspection.roles?.refusals ?? []),
+    ...part.refusals,
+    ...unreached.map(([node, failure]) => notReached(node, failure)),
+    ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(inspection))),
+    ...(part.leftOut.length === 0 ? [] : nodeStates.flatMap(cannotFenceRefusals)),
+    ...versionRefusals(nodes),
+    ...addressRefusals(nodes),
+    // Silent nodes are already reported above.
+    ...(unreached.length === 0 ? memberRefusals(part) : []),
+  ];
+}
+
+function notReached(node: string, failure: Failure): Failure {
+  return refusalFailure({
+    reason: 'node-not-reached',
+    node,
+    what: 'its agent does not answer, and every member must be restored',
+    why: failure.message,
+    next: [failure.next, `if the node is gone for good and powered off, add --dead ${node} to restore to the others`]
+      .filter(Boolean)
+      .join('\n'),
+  });
+}
+
+/** Whether only fenced nodes remain, because every node of the cluster that fenced them is declared dead. */
+function onlyFencedLeft({ nodeStates, part }: InspectedNodes): boolean {
+  const fenced = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  return (
+    nodeStates.every(({ node }) => fenced.has(node)) &&
+    part.leftOut.every(({ node, declaredDead }) => declaredDead || fenced.has(node))
+  );
+}
+
+function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[] {
+  const { node, noEtcd, noTool, etcd, etcdVersion, obstacles, fencedBy } = nodeState;
+  if (fencedBy !== undefined && !mayBeFenced)
+    return [
+      refusalFailure({
+        reason: 'node-fenced',
+        node,
+        what: `this node is fenced by operation ${fencedBy}, which left it out`,
+        why: 'its agent keeps etcd and the API server stopped',
+        next: [
+          `to restore to the other nodes, list them in --nodes; or bring this one back first: kubectl etcd member rejoin ${node}`,
+          'if all others are gone for good and powered off: list them in --dead to restore to the fenced nodes',
+        ].join('\n'),
+      }),
+    ];
+  return [
+    ...obstaclesToRefusals(node, [noEtcd, noTool, ...obstacles]),
+    ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersionRefusal(node)] : []),
+    ...openOperationRefusals(nodeState),
+  ];
+}
+
+/**
+ * @throws {Failure} `different-cluster` or `snapshot-cluster-unknown`, exit code 5, unless the snapshot is from this
+ * cluster or the user has allowed it.
+ */
+export function assertSameCluster(identities: ClusterIdentityEvidence): void {
+  const reasons = snapshotOriginRefusals(identities);
+  if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
+}
+
+/**
+ * Refuses a snapshot with etcd authentication enabled. Neither the API servers nor the agents that check the restored
+ * data have etcd passwords.
+ */
+function authenticationRefusals({ file, authEnabled }: SnapshotFacts): Failure[] {
+  if (!authEnabled) return [];
+  return [
+    refusalFailure({
+      reason: 'snapshot-wants-user',
+      what: `authentication is enabled in ${file}: the restored etcd would refuse API servers and agents`,
+      why: 'Kubernetes uses certificates, not etcd users',
+      next: 'restore the snapshot into a temporary directory with etcdutl, and start etcd there; turn authentication off: etcdctl --user root auth disable; then save a new snapshot',
+    }),
+  ];
+}
+
+function versionRefusals(nodes: readonly RestorableNode[]): Failure[] {
+  if (new Set(nodes.map(({ etcdVersion }) => minorOf(etcdVersion))).size < 2) return [];
+  return [
+    refusalFailure({
+      reason: 'versions-differ',
+      what: 'the members run different etcd versions, which cannot all use the same data',
+      why: nodes.map(({ name, etcdVersion }) => `${name}: ${etcdVersion}`).join(', '),
+      next: 'finish the etcd upgrade first',
+    }),
+  ];
+}
+
+function newerSnapshotRefusals([node]: readonly RestorableNode[], { etcdVersion: written }: SnapshotFacts): Failure[] {
+  const running = node && minorOf(node.etcdVersion);
+  if (written === undefined || running === undefined || !isNewerMinor(written, running)) return [];
+  return [
+    refusalFailure({
+      reason: 'snapshot-of-newer-etcd',
+      what: `the snapshot was written by etcd ${minorOf(written)}, but ${running} runs here`,
+      why: "an older etcd cannot read a newer one's data",
+      next: [
+        `upgrade etcd to ${minorOf(written)}, then restore`,
+        `or let etcd ${minorOf(written)} rewrite the snapshot for ${running}: docs/restore.md, "A snapshot of a newer etcd"`,
+      ].join('\n'),
+    }),
+  ];
+}
+
+/**
+ * Refuses members that advertise the same client URL, such as etcd's default, localhost. The check after the restore
+ * uses these URLs, so each node would reach only itself, and the check would fail while everything is down.
+ */
+function addressRefusals(nodes: readonly RestorableNode[]): Failure[] {
+  const urls = nodes.map(({ etcd }) => hostAndPort(etcd.advertisedClientUrls[0] ?? etcd.clientUrl));
+  const shared = nodes.filter((_, at) => urls.filter((url) => url === urls[at]).length > 1);
+  if (shared.length === 0) return [];
+  return [
+    refusalFailure({
+      reason: 'client-urls-shared',
+      what: `the members on ${shared.map(({ name }) => name).join(', ')} advertise the same client URL, and cannot be told apart`,
+      why: [...new Set(shared.map(({ etcd }) => etcd.advertisedClientUrls[0] ?? etcd.clientUrl))].join(', '),
+      next: 'give each etcd its own address that the others can reach: --advertise-client-urls, or ETCD_ADVERTISE_CLIENT_URLS',
+    }),
+  ];
+}
+
+/**
+ * Refuses if a member is on a node that isn't restored. It would keep running with the old data, and could form a
+ * second cluster.
+ */
+function memberRefusals({ elsewhere }: NodeSelection): Failure[] {
+  return elsewhere.map(({ id, name, peerUrls }) =>
+    refusalFailure({
+      reason: 'member-elsewhere',
+      what: `member ${name === '' ? `${id} (${peerUrls.join(', ')})` : `${name} (${id})`} is on none of the nodes to be restored`,
+      why: 'its etcd would keep running with the old data',
+      next: `if its node has no agent yet, switch ${name || 'it'} on and install one: kubectl etcd install; if the member is gone for good and its machine is off, add ${quotedCommand`--dead ${name || id}`}`,
+    }),
+  );
+}
+
+/** Refuses if the node's API server could not decrypt the snapshot's Secrets, which would then be effectively lost. */
+function encryptionRefusals({ node, encryption }: NodeState, snapshot: SnapshotFacts): Failure[] {
+  if (encryption === undefined) return [];
+  const unreadable = findMissingEncryptionKeys(snapshot.encryption, encryption ?? undefined);
+  if (unreadable.length === 0) return [];
+  return [
+    refusalFailure({
+      reason: 'snapshot-undecryptable',
+      node,
+      what: "the API server on this node could not read the snapshot's data",
+      why: unreadable
+        .slice(0, 5)
+        .map(
+          ({ resource, provider, keyName, keys }) =>
+            `${keys} ${resource}: ${[provider, keyName].filter(Boolean).join(' ')}`,
+        )
+        .join('\n'),
+      next:
+        encryption === null
+          ? 'it has no --encryption-provider-config: put back the one in use when the snapshot was taken'
+          : `add these keys to ${encryption.file} on the node`,
+    }),
+  ];
+}

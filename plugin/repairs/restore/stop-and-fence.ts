@@ -1,0 +1,81 @@
+/** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
+import { omitUndefined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Phase } from '../../../core/operation/plan.ts';
+import { type Workload, isControlPlane, isEtcd } from '../../../core/operation/workload.ts';
+import {
+  stopGracePeriodSeconds,
+  createPhase,
+  mutatingPhaseOptions,
+  type PhaseSteps,
+} from '../../operation/plan-parts.ts';
+import { nodesUnsafeToRollBack } from '../../safety/start-guard.ts';
+import type { ExcludedNode } from './left-out.ts';
+import {
+  stepsOnEachNode,
+  readinessUrlOf,
+  mustStartSequentially,
+  workloadsWithStashPaths,
+  type RestorableNode,
+} from './ready-node.ts';
+
+/**
+ * @param apiServerNodes nodes without a member, whose control plane stops too.
+ * @param leftOut nodes whose members may run again after a rollback, which lifts their fence.
+ */
+export function controlPlaneStopPhases(
+  id: string,
+  nodes: readonly RestorableNode[],
+  apiServerNodes: readonly NodeState[] = [],
+  leftOut: readonly ExcludedNode[] = [],
+): Phase[] {
+  const nodeStates = nodes.map(({ nodeState }) => nodeState);
+  const unseen = new Failure({ reason: 'node-not-reached', what: 'it is left out' });
+  const unreached = new Map(leftOut.map(({ node }) => [node, unseen]));
+  const unsafe = nodesUnsafeToRollBack(nodeStates, { nodeStates, unreached });
+  const undoneInTurn = mustStartSequentially(nodes);
+  const stop = (which: (workload: Workload) => boolean): PhaseSteps =>
+    stepsOnEachNode(nodes, (node) => {
+      const { nodeState, places } = node;
+      const workloads = workloadsWithStashPaths(id, nodeState).filter(which);
+      // A rollback must not start what a fence stopped, or an etcd that would split the cluster.
+      const wouldSplit = workloads.some(isEtcd) && unsafe.includes(nodeState.node);
+      const startsAgain = places.hasMember && nodeState.fencedBy === undefined && !wouldSplit;
+      const serves = undoneInTurn && workloads.some(isEtcd) ? omitUndefined({ servesAt: readinessUrlOf(node) }) : {};
+      return workloads.length === 0
+        ? []
+        : [{ kind: 'stop', workloads, graceSeconds: stopGracePeriodSeconds, startsAgain, ...serves }];
+    });
+  const others = apiServerNodes.map((nodeState): PhaseSteps[number] => ({
+    node: nodeState.node,
+    does: {
+      kind: 'stop',
+      workloads: workloadsWithStashPaths(id, nodeState),
+      graceSeconds: stopGracePeriodSeconds,
+      startsAgain: true,
+    },
+  }));
+  return [
+    createPhase(
+      'stop-control-plane',
+      'API server, controller-manager, scheduler',
+      [...others, ...stop(isControlPlane)],
+      mutatingPhaseOptions,
+    ),
+    createPhase('stop-etcd', 'etcd', stop(isEtcd), {
+      ...mutatingPhaseOptions,
+      ...(undoneInTurn ? { undoneInTurn } : {}),
+    }),
+  ];
+}
+
+/** Runs before the new cluster starts. Every node records the fence, so that any of them can lift it. */
+export function fencePhase(
+  { leftOut, by }: { readonly leftOut: readonly ExcludedNode[]; readonly by: string },
+  nodes: readonly RestorableNode[],
+): Phase {
+  const fenced = leftOut.map(({ node }) => node);
+  const steps = fenced.length === 0 ? [] : stepsOnEachNode(nodes, () => [{ kind: 'fence', nodes: fenced, by }]);
+  return createPhase('fence', 'keep left-out nodes from starting etcd', steps, mutatingPhaseOptions);
+}

@@ -1,0 +1,22 @@
+import type { Plan } from '../../../core/operation/plan.ts';
+import { isApiServer } from '../../../core/operation/workload.ts';
+import type { ExcludedNode } from './left-out.ts';
+import type { RestorableNode } from './ready-node.ts';
+
+/**
+ * Warns that cluster DNS may be down. kubeadm starts both CoreDNS pods on the first control-plane node, and Kubernetes
+ * waits five minutes before it moves pods off a dead node. Machines that run only etcd have no such pods.
+ */
+export function strandedPodAdvice(
+  leftOut: readonly ExcludedNode[],
+  staying: readonly RestorableNode[],
+): NonNullable<Plan['aftermath']> {
+  if (leftOut.length === 0 || !staying.some(({ nodeState }) => nodeState.workloads.some(isApiServer))) return [];
+  const names = leftOut.map(({ node }) => node).join(', ');
+  return [
+    {
+      what: `pods on ${names} move to other nodes only after five minutes, and cluster DNS may be among them`,
+      next: 'to move cluster DNS now: kubectl -n kube-system rollout restart deployment coredns',
+    },
+  ];
+}

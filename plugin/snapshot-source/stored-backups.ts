@@ -1,0 +1,111 @@
+/** Finds the newest backup in each store, so that `recover` can rank it along with the members. */
+import { Failure } from '../../core/failure.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import type { StoreDefinition } from '../../core/store/definition.ts';
+import { fetchBackupStates } from '../cluster/backup-states.ts';
+import type { KnownSnapshot } from '../cluster/survivors/newer-snapshot.ts';
+import type { Catalog } from '../stores/catalog/catalog.ts';
+import { createLatestFoundPredicate, latestSnapshotOf } from '../stores/catalog/latest.ts';
+import { readCatalog } from '../stores/catalog/stored-snapshot.ts';
+import { createSignatureChecker, type SignatureChecker } from '../stores/catalog/trust.ts';
+import { loadKnownStores } from '../stores/known-stores.ts';
+import { toResolvedStore, connectToStore, type StoreContext } from '../stores/reach-store.ts';
+
+/** A store that is down must not hold up the recovery for long. */
+const listsWithinMs = 15_000;
+
+/**
+ * The newest backup in each store. If a store can't be listed, warns and uses the agents' records of it. Never throws,
+ * because a recovery doesn't depend on any store.
+ * @param parts `open` should return only the nodes that answer; otherwise each request waits for the silent ones.
+ */
+export async function fetchNewestBackupPerStore(parts: StoreContext): Promise<KnownSnapshot[]> {
+  const { terminal, signal } = parts.context;
+  const warn = (what: string, thrown: unknown) => {
+    signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    // Agents without a CA have no stores. If no agent answers, the command fails and says why.
+    if (thrown.reason === 'not-enrolled' || thrown.reason === 'no-agents') return;
+    terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
+  };
+  const reach = await parts.open();
+  const [known, trust, { states }] = await Promise.all([
+    loadKnownStores(parts).catch((thrown: unknown) => warn('a store', thrown)),
+    createSignatureChecker(parts),
+    fetchBackupStates(reach, signal),
+  ]);
+  const listed = new Map<string, KnownSnapshot[]>();
+  await Promise.all(
+    (known?.stores ?? []).map(async (store) => {
+      await newestIn(store, trust, parts).then(
+        (newest) => listed.set(store.name, newest),
+        (thrown: unknown) => warn(`store ${store.name}`, thrown),
+      );
+    }),
+  );
+  const remembered = states
+    .flatMap(({ newestVerified, schedules }) => [newestVerified, ...schedules.map(({ check }) => check?.newest)])
+    .flatMap((point) => {
+      if (point?.etcdClusterId === undefined || listed.has(point.store)) return [];
+      const { name, store, etcdClusterId: clusterId, revision, time: takenAt } = point;
+      const restore = quotedCommand`kubectl etcd restore ${name} --store ${store}`;
+      return [{ called: `${name} in ${store}`, stored: { name, store }, clusterId, revision, takenAt, restore }];
+    });
+  return [...[...listed.values()].flat(), ...remembered];
+}
+
+/** The backup that `restore latest` would pick; empty if the store has none that can be restored. */
+async function newestIn(
+  store: StoreDefinition,
+  trust: SignatureChecker,
+  parts: StoreContext,
+): Promise<KnownSnapshot[]> {
+  const late = AbortSignal.timeout(listsWithinMs);
+  const signal = AbortSignal.any([parts.context.signal, late]);
+  const wanted = { cluster: (await parts.open()).cluster, trust };
+  try {
+    await using stores = await connectToStore(toResolvedStore(store), {
+      ...parts,
+      context: { ...parts.context, signal },
+    });
+    const catalog = await readCatalog(stores, signal, () => {
+      const isEnough = createLatestFoundPredicate(wanted);
+      return (found) => found.slice(-1).every(isOfMember) && isEnough(found);
+    });
+    for (const [node, { message }] of catalog.unreached)
+      parts.context.terminal.note(`warning: store ${store.name} on ${node} may have a newer backup: ${message}`);
+    const entries = catalog.entries.filter(isOfMember);
+    const { name, manifest } = latestSnapshotOf(
+      { ...catalog, entries },
+      { ...wanted, terminal: { note: () => undefined } },
+    );
+    if (manifest === undefined) return [];
+    // Different nodes' directories can hold different backups under the same name.
+    const isAmbiguous = entries.filter(({ entry }) => entry.name === name).length > 1;
+    const stored = { name: isAmbiguous ? `latest@${manifest.time}` : name, store: store.name };
+    const command = quotedCommand`kubectl etcd restore ${stored.name} --store ${store.name}`;
+    return [
+      {
+        called: `${name} in ${store.name}`,
+        stored,
+        clusterId: manifest.cluster.etcdClusterId,
+        revision: manifest.revision,
+        entry: { term: manifest.raftTerm, index: manifest.raftIndex },
+        takenAt: manifest.time,
+        restore: (manifest.stored?.encryptTo ?? []).length === 0 ? command : `${command} --identity FILE`,
+      },
+    ];
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'no-verified-snapshot') return [];
+    if (!late.aborted) throw thrown;
+    throw new Failure({
+      reason: 'store-unreachable',
+      what: `the store did not list its backups within ${listsWithinMs / 1000} s`,
+    });
+  }
+}
+
+/** False for a snapshot saved from a member that had split off from the cluster. */
+function isOfMember({ entry }: Catalog['entries'][number]): boolean {
+  return entry.kind !== 'snapshot' || entry.manifest.outside === undefined;
+}

@@ -1,0 +1,78 @@
+/** Builds and prints plans for the tests of `member add` and `member replace`. */
+import { expect } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import type { MemberHostState } from '../../../../core/operation/member-host.ts';
+import type { Plan } from '../../../../core/operation/plan.ts';
+import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
+import type { MembersInspection } from '../../../../plugin/repairs/member/membership.ts';
+import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
+import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
+import type { NodeSetup } from '../../../../plugin/repairs/member/plan-setup.ts';
+import { inspectionOf, type Cluster } from './inspections.ts';
+
+export const complete: NodeSetup = { pairs: [], exchanged: [] };
+const files = { certFile: '/etc/kubernetes/pki/etcd/peer.crt', keyFile: '/etc/kubernetes/pki/etcd/peer.key' };
+const profile = { commonName: 'cp3', organizations: [], dnsNames: [], ipAddresses: [], usages: [] };
+export const bare: NodeSetup = {
+  draft: 'the manifest',
+  fetch: { kind: 'fetch-authority', from: 'cp1', authorities: [] },
+  pairs: [{ ...files, authority: files, profile }],
+  exchanged: [{ ...files, hadCert: false, hadKey: false }],
+};
+
+export interface Case extends Cluster {
+  readonly furnishing?: NodeSetup;
+  readonly parked?: MemberHostState['parked'];
+}
+
+/** An inspection in which every manifest lists `count` members. */
+export function truthful(cluster: Cluster, count: number, initial = { state: 'existing' }): MembersInspection {
+  const inspection = inspectionOf(cluster);
+  const cluster_ = Array.from({ length: count }, (_, at) => `cp${at + 1}=https://10.0.0.${at + 1}:2380`).join();
+  const nodeStates = inspection.nodeStates.map((nodeState) =>
+    nodeState.etcd === undefined
+      ? nodeState
+      : {
+          ...nodeState,
+          etcd: { ...nodeState.etcd, initial: { cluster: cluster_, forcesNewCluster: false, ...initial } },
+        },
+  );
+  return { ...inspection, nodeStates };
+}
+
+export function added({ furnishing = complete, parked = [], ...cluster }: Case, target = 'cp3', members = 3): Plan {
+  const inspection = truthful(cluster, members);
+  const may = checkRejoin(target, inspection, { replaces: 'none', host: { furnishing, parked } });
+  return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
+}
+
+export function replaced(cluster: Cluster, dead: readonly string[] = []): Plan {
+  const inspection = truthful(cluster, 3);
+  const leaving = findLeavingMember('cp3', inspection, dead);
+  const may = checkRejoin('cp4', inspection, { replaces: leaving, host: { furnishing: complete, parked: [] } });
+  return planJoin({ kind: 'replace', leaving }, { ...common, may, inspection });
+}
+
+export const common = {
+  id: 'a-23456',
+  by: 'anna',
+  cluster: { name: 'prod' },
+  now: new Date('2026-11-27T08:00:00.000Z'),
+  apart: [],
+};
+
+export function shown(make: () => Plan): string {
+  try {
+    return make()
+      .phases.map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)
+      .join(' ');
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    expect(thrown.exit).toBe(5);
+    return thrown.reason;
+  }
+}
+
+export const unlisted: Cluster = { standings: { cp3: 'unlisted' } };
+export const on = (node: string, through = 'cp1') =>
+  `add@${through} start-etcd@${node} catch-up@${node} promote@${through} start-control-plane@${node}`;

@@ -1,0 +1,123 @@
+/** Tests how --etcd-servers changes with the membership, and when plans apply the change. */
+import { describe, expect, test } from '@jest/globals';
+import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { Plan } from '../../../../core/operation/plan.ts';
+import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
+import { checkRemove } from '../../../../plugin/repairs/member/check-remove.ts';
+import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
+import { planRemove } from '../../../../plugin/repairs/member/plan-remove.ts';
+import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
+import { updatedEtcdServers } from '../../../../plugin/repairs/member/update-etcd-servers.ts';
+import { podOf, nodeStateOf } from '../restore/facts.ts';
+import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
+
+const own = 'https://127.0.0.1:2379';
+const url = (at: number) => `https://10.0.0.${at}:2379`;
+const list = (...members: number[]) => members.map(url).join();
+const told = (node: string, servers: string, fixed?: string): Partial<NodeState> => ({
+  etcdServers: { list: servers, workload: podOf('kube-apiserver', node), ...(fixed === undefined ? {} : { fixed }) },
+});
+const members = (...numbers: number[]) =>
+  numbers.map((at) => ({ ...memberOf(`cp${at}`), node: `cp${at}`, isWell: true }));
+
+describe('the --etcd-servers list of an API server', () => {
+  test.each<[what: string, before: string, from: number[], to: number[], after: string | undefined]>([
+    ['is unchanged if it lists only its own member, as with kubeadm', own, [1, 2, 3], [1, 2], undefined],
+    ['is unchanged if it lists only its own member, by address', list(1), [1, 2, 3], [1, 2, 3, 4], undefined],
+    ['drops a member that leaves', list(1, 2, 3), [1, 2, 3], [1, 2], list(1, 2)],
+    ['adds a member that joins', list(1, 2, 3), [1, 2, 3], [1, 2, 3, 4], list(1, 2, 3, 4)],
+    ['swaps a replaced member', list(1, 2, 3), [1, 2, 3], [1, 2, 4], list(1, 2, 4)],
+    ['is unchanged by a rejoin', list(1, 2, 3), [1, 2, 3], [1, 2, 3], undefined],
+    ['keeps the loopback address of its own member', `${own},${url(2)}`, [1, 2, 3], [1, 3], `${own},${url(3)}`],
+    ['lists the remaining members if its only member leaves', list(3), [1, 2, 3], [1, 2], list(1, 2)],
+    [
+      'is unchanged if it lists only an unknown host name',
+      'https://etcd.example.com:2379',
+      [1, 2, 3],
+      [1, 2],
+      undefined,
+    ],
+    [
+      'keeps an unknown host name',
+      `https://etcd:2379,${list(2, 3)}`,
+      [1, 2, 3],
+      [1, 2],
+      `https://etcd:2379,${list(2, 1)}`,
+    ],
+    ['is unchanged if empty', '', [1, 2, 3], [1, 2], undefined],
+  ])('%s', (_, before, from, to, after) => {
+    const nodeState = nodeStateOf('cp1', told('cp1', before));
+    expect(updatedEtcdServers(nodeState, { before: members(...from), after: members(...to) })?.to).toBe(after);
+  });
+});
+
+const common = { id: 'a-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(0), apart: [] };
+const explicit = (servers: string, nodes: number): Cluster['nodeStates'] =>
+  Object.fromEntries(Array.from({ length: nodes }, (_, at) => [`cp${at + 1}`, told(`cp${at + 1}`, servers)]));
+/** The names of the phases whose order matters here. */
+const order = (plan: Plan) =>
+  plan.phases
+    .map(({ name }) => name)
+    .filter((name) => /^(api-server-|start-control-plane|promote|remove|stop|manifest)/.test(name));
+const lists = (plan: Plan) =>
+  plan.phases.flatMap(({ steps }) =>
+    steps.flatMap(({ node, does }) =>
+      does.kind === 'start' && does.etcdServers !== undefined ? [[node, does.etcdServers.to]] : [],
+    ),
+  );
+
+describe("updating the API servers' --etcd-servers", () => {
+  const remove = (nodeStates: Cluster['nodeStates']) => {
+    const inspection = inspectionOf({ nodeStates: nodeStates ?? {} });
+    return planRemove('cp3', { ...common, inspection, may: checkRemove('cp3', inspection) });
+  };
+
+  test('updates API servers one at a time before a member leaves, while rollback is still possible', () => {
+    const plan = remove(explicit(list(1, 2, 3), 3));
+    expect(order(plan)).toEqual(['api-server-cp1', 'api-server-cp2', 'stop', 'remove']);
+    expect(lists(plan)).toEqual(['cp1', 'cp2'].map((node) => [node, list(1, 2)]));
+    const [first] = plan.phases;
+    expect(first?.steps.map(({ does }) => does.kind)).toEqual(['stop', 'start']);
+    expect(first).toMatchObject({ touches: true });
+    expect(first).not.toHaveProperty('servesNewData');
+  });
+
+  test("updates the existing API servers once the new member votes, and the new node's API server at startup", () => {
+    const inspection = inspectionOf({ standings: { cp3: 'unlisted' }, nodeStates: explicit(list(1, 2), 3) ?? {} });
+    const may = checkRejoin('cp3', inspection, { replaces: 'none' });
+    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
+    expect(order(plan).slice(0, 5)).toEqual([
+      'stop',
+      'promote',
+      'start-control-plane',
+      'api-server-cp1',
+      'api-server-cp2',
+    ]);
+    expect(lists(plan)).toEqual(['cp3', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 3)]));
+  });
+
+  test('updates API servers between adding the new member and removing a healthy old one', () => {
+    const inspection = inspectionOf({
+      nodes: 4,
+      standings: { cp4: 'unlisted' },
+      nodeStates: explicit(list(1, 2, 3), 4) ?? {},
+    });
+    const leaving = findLeavingMember('cp3', inspection, []);
+    const may = checkRejoin('cp4', inspection, { replaces: leaving });
+    const plan = planJoin({ kind: 'replace', leaving }, { ...common, may, inspection });
+    expect(order(plan).slice(2, 6)).toEqual(['start-control-plane', 'api-server-cp1', 'api-server-cp2', 'remove']);
+    expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 4)]));
+  });
+
+  test("reports a list that can't be edited, and refuses if that list would be left with no member", () => {
+    const plan = remove({ cp1: told('cp1', list(1, 2, 3), 'a package has it') });
+    expect(order(plan)).toEqual(['stop', 'remove']);
+    expect(plan.aftermath).toContainEqual({
+      what: 'the API server on cp1 is configured with the wrong members: a package has it',
+      next: `on cp1, set the API server's flag --etcd-servers=${list(1, 2)}`,
+    });
+    expect(() => remove({ cp1: told('cp1', list(3), 'a package has it') })).toThrow(
+      expect.objectContaining({ reason: 'etcd-servers-not-editable', exit: 5 }),
+    );
+  });
+});

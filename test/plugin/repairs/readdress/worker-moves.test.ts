@@ -1,0 +1,105 @@
+import { expect, test } from '@jest/globals';
+import type { Plan } from '../../../../core/operation/plan.ts';
+import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
+import { workersDisconnectedRule } from '../../../../plugin/diagnosis/rules/workers.ts';
+import { assessRemedyDataLoss } from '../../../../plugin/diagnosis/weigh-remedy.ts';
+import { parseWorkerInspection, type InspectedWorker } from '../../../../plugin/cluster/inspect-workers.ts';
+import type { Inspection } from '../../../../plugin/cluster/inspection.ts';
+import { mapOldAddressesToNew, workerAddressChanges } from '../../../../plugin/repairs/readdress/worker-moves.ts';
+import { exits, inspected, now } from '../../diagnosis/inspections.ts';
+
+/** `1>2 3>4` moves 10.0.0.1 to 10.0.0.2, and 10.0.0.3 to 10.0.0.4. */
+const moves = (text: string) =>
+  [...text.matchAll(/(\d+)>(\d+)/g)].map(([, from, to]) => ({ from: `10.0.0.${from}`, to: `10.0.0.${to}` }));
+
+test.each([
+  ['maps the old address to the new address after one move', ['1>2'], '1>2'],
+  ['maps both earlier addresses to the current address after two moves', ['1>2', '2>3'], '1>3 2>3'],
+  ['maps only the temporary address after a node moves back', ['1>2', '2>1'], '2>1'],
+  ['maps nothing after two nodes swap addresses', ['1>2 2>1'], ''],
+  ['skips an old address that another node takes in the same move', ['1>2 2>3'], '1>2'],
+  ['skips an old address that another node takes later', ['1>2', '3>1'], '3>1'],
+])('the list of abandoned addresses %s', (_, history, abandoned) => {
+  const plans = history.map((text, at) => ({
+    createdAt: `2026-0${at + 1}`,
+    phases: [{ steps: [{ does: { kind: 'move-records', moves: moves(text) } }] }],
+  }));
+  expect(mapOldAddressesToNew(plans.toReversed() as unknown as Plan[])).toEqual(moves(abandoned));
+});
+
+const workerWith = (nodeIp: string, ...addresses: string[]): InspectedWorker =>
+  parseWorkerInspection(
+    'root@w1',
+    [
+      '',
+      '',
+      'cp1\n10.0.0.1\n10.0.0.1',
+      `kubelet --v=2 ${nodeIp} `,
+      [
+        ...addresses.map((each) => `2: eth0    inet ${each}/24 scope global eth0`),
+        '3: cni0    inet 10.244.1.1/24',
+      ].join('\n'),
+      'default via 10.0.0.254 dev eth0',
+    ].join('\n=== next\n'),
+  );
+
+test.each([
+  ['is unchanged if the kubelet has no such flag', workerWith('', '10.0.0.8'), undefined, '', []],
+  [
+    'is unchanged if the worker still has that address',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.7', '10.0.0.8'),
+    undefined,
+    '',
+    [],
+  ],
+  ["changes to the worker's only new address", workerWith('--node-ip 10.0.0.7', '10.0.0.8'), undefined, '7>8', []],
+  [
+    'is reported as unclear if the worker has two new addresses',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'),
+    undefined,
+    '',
+    ['10.0.0.7'],
+  ],
+  [
+    'changes to the address that the user gives',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.8', '10.0.0.9'),
+    '10.0.0.9',
+    '7>9',
+    [],
+  ],
+  [
+    'is reported as unclear if the user gives an address that the worker lacks',
+    workerWith('--node-ip=10.0.0.7', '10.0.0.8'),
+    '10.0.0.9',
+    '',
+    ['10.0.0.7'],
+  ],
+])("a worker's --node-ip %s", (_, worker, given, own, unclear) => {
+  expect(workerAddressChanges(worker, moves('5>6'), given)).toEqual({ ofServers: [], own: moves(own), unclear });
+});
+
+test('doctor proposes remedies only for the workers that need them', () => {
+  const fine = { ...workerWith(''), machine: 'root@w2', serverAddresses: ['10.0.0.2'], expiresAtMs: now + 1 };
+  const workers = [{ ...workerWith(''), node: 'w1', expiresAtMs: now - 1 }, fine];
+  const ssh = { nodes: ['root@cp1'], workers, abandonedAddresses: moves('1>2') };
+  const findings = diagnose(inspected([], { ssh })).diagnosis.findings.filter(({ rule }) => rule.startsWith('worker-'));
+  expect(findings.flatMap(({ commands }) => commands)).toEqual([
+    'kubectl etcd readdress --ssh root@cp1,root@w1',
+    'kubectl etcd certs workers --ssh root@cp1,root@w1',
+  ]);
+});
+
+test('warns that moving a worker can lose writes while most members have no readable data', () => {
+  const ssh = {
+    nodes: ['root@cp1'],
+    workers: [{ ...workerWith(''), expiresAtMs: now + 1 }],
+    abandonedAddresses: moves('1>2'),
+  };
+  const remedyOf = (inspection: Inspection) =>
+    [workersDisconnectedRule(inspection)]
+      .flat()[0]
+      ?.remedies?.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection))[0];
+  const down = [exits('crash'), exits('crash'), exits('crash')];
+  expect(remedyOf(inspected([], { ssh }))).not.toHaveProperty('loses');
+  expect(remedyOf(inspected(down, { ssh }))).toHaveProperty('loses');
+});

@@ -1,0 +1,20 @@
+import { expect, test } from '@jest/globals';
+import { extractAgentEnvVars } from '../../../../plugin/repairs/rebuild/agent-variables.ts';
+
+const daemonSet = (variables: Readonly<Record<string, string>>) => {
+  const env = Object.entries(variables).map(([name, value]) => ({ name, value }));
+  return { spec: { template: { spec: { containers: [{ env }] } } } };
+};
+const named = { KUBECTL_ETCD_CLUSTER_NAME: 'demo' };
+
+test.each([
+  ['keep the default port', { ...named, KUBECTL_ETCD_PORT: '2378' }, { ...named, KUBECTL_ETCD_PORT: '2378' }],
+  ["don't keep another port", { ...named, KUBECTL_ETCD_PORT: '12378' }, named],
+  ["don't keep variables that install didn't set", { ...named, NODE_OPTIONS: '--inspect' }, named],
+])('the rebuilt agents %s', (_, recorded, kept) => {
+  expect(extractAgentEnvVars(daemonSet(recorded))).toEqual(kept);
+});
+
+test("the rebuilt agents get no variables if the DaemonSet can't be read", () => {
+  expect(extractAgentEnvVars(undefined)).toEqual({});
+});

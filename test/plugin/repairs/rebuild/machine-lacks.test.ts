@@ -1,0 +1,151 @@
+import { expect, test } from '@jest/globals';
+import { parseMachineInspection, roleOfMachine, type Machine } from '../../../../plugin/repairs/rebuild/machine.ts';
+import { machineWarnings, machineBlockers } from '../../../../plugin/repairs/rebuild/machine-lacks.ts';
+
+const said = (name: string, address: string) => `name ${name}
+time 1000
+address ${address}
+kubelet v1.30.2
+kubeadm v1.30.1
+runtime /run/containerd/containerd.sock
+image registry.example/etcd:1
+port 0016
+free 99999999
+endpoint 10.0.0.11
+`;
+const node = { isControlPlane: true, roles: {}, taints: [] };
+const cluster = {
+  kubeadm: { text: '', kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: 'api:6443' },
+  kubelet: undefined,
+  nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], ...node }],
+};
+const old = {
+  name: 'cp1',
+  address: '10.0.0.11',
+  port: 6443,
+  pki: '/etc/kubernetes/pki',
+  dataDir: '/var/lib/etcd',
+  units: [],
+  kubeletConf: '/etc/kubernetes/kubelet.conf',
+  kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
+  images: ['registry.example/etcd:1'],
+  endpoint: 'api:6443',
+};
+const wanted = { cluster, old, files: new Map<string, Buffer>(), endpoint: 'api:6443', sizeBytes: 1_000_000 };
+const machine = (text: string, host = 'cp1') =>
+  parseMachineInspection(text, { destination: `root@${host}`, host, nodes: cluster.nodes, nowMs: 1_000_000 });
+
+test.each<[what: string, change: (text: string) => string, lacks: readonly RegExp[]]>([
+  ['accepts a machine that meets all requirements', (text) => text, []],
+  ['reports a missing kubelet and kubeadm', (text) => text.replace(/^kube.*\n/gm, ''), [/no kubelet/, /no kubeadm/]],
+  [
+    'reports a kubelet that is newer than the cluster',
+    (text) => text.replace('v1.30.2', 'v1.31.0'),
+    [/kubelet v1\.31\.0 is newer/],
+  ],
+  [
+    'reports a kubeadm of another minor version',
+    (text) => text.replace('kubeadm v1.30.1', 'kubeadm v1.29.9'),
+    [/kubeadm is v1\.29\.9/],
+  ],
+  ['reports a missing container runtime', (text) => text.replace(/^runtime.*\n/m, ''), [/no container runtime/]],
+  ["reports that the API server's port is in use", (text) => `${text}port 192B\n`, [/listens on port 6443/]],
+  ['reports that swap is on', (text) => `${text}swap /dev/sda2\n`, [/swap is on \(\/dev\/sda2\)/]],
+  ['reports a full disk', (text) => text.replace('99999999', '1000'), [/not enough space in \/var\/lib/]],
+  ['reports a disk with too few free inodes', (text) => `${text}inodes 12\n`, [/not enough space in \/var\/lib/]],
+  [
+    "reports that etcd's own disk is too small",
+    (text) => `${text}datafree 1000\n`,
+    [/not enough space in \/var\/lib\/etcd/],
+  ],
+  ['reports a read-only mount', (text) => `${text}readonly /etc\n`, [/\/etc is read-only/]],
+  [
+    'reports leftover files of another control plane',
+    (text) => `${text}left /etc/kubernetes/manifests/etcd.yaml\n`,
+    [/files of a control plane/],
+  ],
+  [
+    'accepts the leftovers of an interrupted rebuild',
+    (text) => `${text}left /var/lib/etcd/member\nport 094B\nbegun half\n`,
+    [],
+  ],
+  ['reports a wrong clock', (text) => text.replace('time 1000', 'time 2000'), [/1000 s ahead/]],
+  [
+    'reports a control-plane endpoint that cannot be resolved',
+    (text) => text.replace(/^endpoint.*\n/m, ''),
+    [/cannot resolve api:6443/],
+  ],
+])('the check before a rebuild %s', (_what, change, lacks) => {
+  const found = machineBlockers([machine(change(said('cp1', '10.0.0.11')))], wanted);
+  expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
+});
+
+test.each([
+  ['its unit', { 'fail-swap-on': 'false' }, 0],
+  ['its configuration file', { config: '/kubelet.yaml' }, 0],
+  ['a file that it does not use', {}, 1],
+])('checks the swap setting of a kubelet that was set up by hand, in %s', (_where, flags, count) => {
+  const units = [{ component: 'kubelet', name: 'kubelet.service', program: '/usr/bin/kubelet', flags, files: [] }];
+  const files = new Map([['/kubelet.yaml', Buffer.from('failSwapOn: false\n')]]);
+  const swapping = machine(`${said('cp1', '10.0.0.11')}swap /dev/sda2\n`);
+  const found = machineBlockers([swapping], { ...wanted, files, old: { ...old, units } });
+  expect(found.filter(({ what }) => what.startsWith('swap is on'))).toHaveLength(count);
+});
+
+test('refuses an endpoint that points to a lost machine', () => {
+  const [lack] = machineBlockers([machine(said('new1', '10.0.0.99'))], wanted);
+  expect(lack).toMatchObject({
+    what: expect.stringContaining('points to a lost machine'),
+    next: expect.stringContaining('--endpoint'),
+  });
+});
+
+test('warns about a load balancer and images to pull', () => {
+  const text = said('new1', '10.0.0.99').replace('endpoint 10.0.0.11', 'endpoint 10.0.0.5').replace('etcd:1', 'etcd:0');
+  expect(machineBlockers([machine(text)], wanted)).toEqual([]);
+  expect(machineWarnings([machine(text)], wanted)).toEqual([
+    'root@cp1 has to pull registry.example/etcd:1',
+    expect.stringMatching(/^api:6443 resolves to 10\.0\.0\.5: /),
+  ]);
+});
+
+test.each([
+  ['the address used to log in', '10.0.0.2', '10.0.0.2'],
+  ['the address that the old node had', 'cp1', '10.0.0.11'],
+])('on a machine with several addresses, picks %s', (_what, host, address) => {
+  const text = `name cp1\naddress 172.17.0.1\naddress 10.0.0.11\naddress 10.0.0.2\n`;
+  expect(machine(text, host).address).toBe(address);
+});
+
+const bare = machine(said('cp1', '10.0.0.11'));
+const joined = { node: 'worker1', isForeign: false, isServed: false };
+
+test.each<[string, Partial<Machine>, string]>([
+  ['a bare machine', { name: 'new1' }, 'control-plane'],
+  ['a worker whose host name is not its node name', { name: 'host7', joined }, 'worker'],
+  ['a reinstalled worker', { name: 'worker1' }, 'worker'],
+  ['a worker that joined after the snapshot', { joined: { ...joined, node: 'worker2' } }, 'worker'],
+  ['an old control-plane node that has only its kubelet left', { joined: { ...joined, node: 'cp1' } }, 'control-plane'],
+  ['a machine that an interrupted rebuild has set up', { name: 'worker1', begun: 'half' }, 'control-plane'],
+])('finds the role of %s', (_, facts, role) => {
+  const nodes = [...cluster.nodes, { ...node, name: 'worker1', addresses: [], isControlPlane: false }];
+  expect(roleOfMachine({ ...bare, ...facts }, { ...cluster, nodes }, old)).toBe(role);
+});
+
+test.each([
+  ['a worker of another cluster', [bare], { isForeign: true }, /another cluster/],
+  ['a worker whose control plane still runs', [bare], { isServed: true }, /still answers/],
+  ['workers alone', [], {}, /stays one/],
+])('refuses %s', (_, machines, facts, what) => {
+  const workers = [{ ...bare, joined: { ...joined, ...facts } }];
+  expect(machineBlockers(machines, { ...wanted, workers }).map((each) => each.what)).toEqual([
+    expect.stringMatching(what),
+  ]);
+});
+
+test('asks for a file that the backup lacks, unless every machine has it', () => {
+  const needs = { ...wanted, missing: [{ path: '/etc/audit.yaml', pod: 'kube-apiserver' }] };
+  const without = machine(`${said('cp2', '10.0.0.12')}nofile /etc/audit.yaml\n`);
+  expect(machineBlockers([bare], needs)).toEqual([]);
+  expect(machineBlockers([bare, without], needs)[0]?.next).toContain('--supply /etc/audit.yaml=FILE');
+});

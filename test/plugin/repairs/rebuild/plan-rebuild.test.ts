@@ -1,0 +1,108 @@
+import { expect, test } from '@jest/globals';
+import * as v from 'valibot';
+import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
+import { planRebuild } from '../../../../plugin/repairs/rebuild/plan-rebuild.ts';
+import { factsOf, nodeStateOf, without } from '../restore/facts.ts';
+
+const role = 'node-role.kubernetes.io/control-plane';
+const oldNode = (name: string) => ({
+  name,
+  addresses: [],
+  isControlPlane: true,
+  roles: { [role]: '' },
+  taints: [{ key: role, effect: 'NoSchedule' }],
+});
+const old = {
+  name: 'cp1',
+  address: '10.0.0.1',
+  port: 6443,
+  pki: '/etc/kubernetes/pki',
+  dataDir: '/var/lib/etcd',
+  units: [],
+  kubeletConf: '/etc/kubernetes/kubelet.conf',
+  kubeletClient: { certificateFile: '/client.crt', keyFile: '/client.key' },
+  images: [],
+  endpoint: 'api:6443',
+};
+/** The agents find only etcd's draft, because the other control-plane manifests are parked. */
+const nodeStates = ['cp1', 'new2'].map((node) => {
+  const nodeState = nodeStateOf(node);
+  return without(
+    { ...nodeState, workloads: nodeState.workloads.filter(({ component }) => component === 'etcd') },
+    'apiServer',
+  );
+});
+const restore = factsOf(nodeStates);
+const facts = {
+  ...restore,
+  nodes: restore.nodes.map((node) => ({ ...node, places: { ...node.places, hasMember: false } })),
+  drafts: new Map(nodeStates.map(({ node }) => [node, `manifest of ${node}`])),
+  machines: [
+    { name: 'new2', address: '10.0.0.2' },
+    { name: 'cp1', address: '10.0.0.1' },
+  ],
+  recorded: { kubelet: undefined, nodes: [oldNode('cp1'), oldNode('cp9')] },
+  old,
+  endpoint: 'api:6443',
+};
+
+test('checks the data before starting an API server, and updates records last', () => {
+  const plan = planRebuild(facts);
+  expect(v.is(planSchema, plan)).toBe(true);
+  expect(plan.phases.map(({ name }) => name)).toEqual([
+    'stage',
+    'prepare',
+    'exchange',
+    'start-etcd',
+    'check',
+    'start-api-server',
+    'start-control-plane',
+    'update-records',
+  ]);
+  expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
+});
+
+test("writes each machine's etcd manifest before the rehearsal, where the start finds it", () => {
+  const steps = allSteps(planRebuild(facts)).flatMap(({ node, does }) => (node === 'new2' ? [does] : []));
+  const [etcd] = steps.find((step) => step.kind === 'start')?.workloads ?? [];
+  expect(steps[0]).toEqual({ kind: 'draft-configuration', workload: etcd, text: 'manifest of new2' });
+});
+
+test('stops the empty etcd on machines that an earlier version has set up', () => {
+  const plan = planRebuild({ ...facts, nodes: restore.nodes, drafts: new Map() });
+  expect(plan.phases.map(({ name }) => name)).toContain('stop-etcd');
+  expect(allSteps(plan).map(({ does }) => does.kind)).not.toContain('draft-configuration');
+});
+
+test('starts the API servers of all machines in one phase, and the controllers after them', () => {
+  const started = (name: string) =>
+    planRebuild(facts)
+      .phases.find((phase) => phase.name === name)
+      ?.steps.flatMap(({ does }) =>
+        does.kind === 'start' ? [does.workloads.map(({ component }) => component).join()] : [],
+      );
+  expect(started('start-api-server')).toEqual(['kube-apiserver', 'kube-apiserver']);
+  expect(started('start-control-plane')).toEqual(Array(2).fill('kube-controller-manager,kube-scheduler'));
+});
+
+test('never stops units that are blocked from starting, because a rollback would start them on the empty etcd', () => {
+  const component = 'kube-apiserver';
+  const held = { by: 'systemd', component, unit: `${component}.service` } as const;
+  const nodes = facts.nodes.map((node) => ({
+    ...node,
+    nodeState: { ...node.nodeState, workloads: [...node.nodeState.workloads, held] },
+  }));
+  const units = [{ component, name: held.unit, program: `/usr/bin/${component}`, flags: {}, files: [] }];
+  const steps = allSteps(planRebuild({ ...facts, nodes, old: { ...old, units } })).map(({ does }) => does);
+  const kinds = steps.filter((step) => JSON.stringify(step).includes(held.unit)).map(({ kind }) => kind);
+  expect(kinds.filter((kind) => kind !== 'rehearse')).toEqual(['start', 'start']);
+});
+
+test.each([
+  ['records no endpoint change if the endpoint stays the same', 'api:6443', undefined],
+  ['records the old and the new endpoint if the endpoint changes', 'new:6443', { from: 'api:6443', to: 'new:6443' }],
+])('%s', (_, endpoint, moved) => {
+  const step = allSteps(planRebuild({ ...facts, endpoint })).find(({ does }) => does.kind === 'update-records')?.does;
+  expect(step).toMatchObject({ gone: ['cp9'], joined: ['new2'], labels: { [role]: '' } });
+  expect(step?.kind === 'update-records' ? step.endpoint : 'no step').toEqual(moved);
+});

@@ -1,0 +1,98 @@
+import { expect, test } from '@jest/globals';
+import type { LiveComparison, DataLossDocument } from '../../../../core/compare/compare-snapshot.ts';
+import type { KeyDiffSummary } from '../../../../core/compare/difference.ts';
+import { restoreFollowUps } from '../../../../plugin/repairs/restore/aftermath.ts';
+import { manifestOf, prod, snapshotWith } from './facts.ts';
+
+/**
+ * Returns the advice printed after a restore, given that these nodes joined after the snapshot. Only the first three
+ * are known by name.
+ */
+function joinedSince(...nodes: string[]) {
+  const group = { resource: 'nodes', keys: nodes.length, examples: nodes.slice(0, 3) };
+  const difference: KeyDiffSummary = {
+    keys: nodes.length,
+    groups: nodes.length === 0 ? [] : [group],
+    others: { keys: 0, examples: [] },
+    namespaces: [],
+    permissions: [],
+  };
+  const lost = {
+    live: { keys: 1 },
+    lost: difference,
+    broughtBack: difference,
+    setBack: null,
+  } as unknown as LiveComparison;
+  return restoreFollowUps(snapshotWith(), lost, { bumped: true, controlPlane: ['cp1', 'cp4'] });
+}
+
+test('advises a kubelet restart for workers that joined later', () => {
+  expect(joinedSince()).toEqual([]);
+  expect(joinedSince('worker-8')).toMatchObject([{ next: 'on each of them: systemctl restart kubelet' }]);
+});
+
+test('advises restoring the label and taint of a control-plane node', () => {
+  const [, marking, ...others] = joinedSince('cp4', 'worker-8');
+  expect(others).toEqual([]);
+  expect(marking?.what).toMatch(/^cp4 registers without/);
+  expect(marking?.next).toBe(
+    'once the node has registered, add them: kubectl label node cp4 node-role.kubernetes.io/control-plane= node.kubernetes.io/exclude-from-external-load-balancers=; ' +
+      'kubectl taint node cp4 node-role.kubernetes.io/control-plane=:NoSchedule',
+  );
+});
+
+test("gives the same advice for nodes that aren't listed by name", () => {
+  expect(joinedSince('a', 'b', 'c', 'cp4')[1]?.next).toContain('kubectl label node NODE ');
+});
+
+test.each([
+  ['does not advise reinstalling agents that were installed before the snapshot', '2026-11-19T08:00:00.000Z', false],
+  ['advises reinstalling agents that were installed after the snapshot', '2026-11-20T09:00:00.000Z', true],
+])('%s', (_what, installedAt, said) => {
+  const lost = { live: null } as DataLossDocument;
+  const found = restoreFollowUps(snapshotWith({ manifest: manifestOf(prod) }), lost, {
+    bumped: true,
+    installedAt: ['2026-11-01T08:00:00.000Z', installedAt],
+  });
+  expect(found.some(({ next }) => next?.endsWith('kubectl etcd install') === true)).toBe(said);
+});
+
+test.each([
+  ['is not missed if the agents never had one', [], 'kube-system', false],
+  ['is missed if the agents came from one', ['2026-11-20T09:00:00.000Z'], 'kube-system', true],
+  ['is missed if the running cluster has it', [], 'kubectl-etcd', true],
+])('a DaemonSet that the snapshot lacks %s', (_what, installedAt, namespace, isSaid) => {
+  const groups = [{ resource: 'daemonsets', namespace, keys: 1, examples: [] }];
+  const lost = {
+    live: {},
+    lost: { groups },
+    broughtBack: { permissions: [] },
+    setBack: null,
+  } as unknown as LiveComparison;
+  const found = restoreFollowUps(snapshotWith({ hasAgents: false }), lost, { bumped: true, installedAt });
+  expect(found.some(({ what }) => what.includes('lacks their DaemonSet'))).toBe(isSaid);
+});
+
+test("lists the revoked permissions that a restore brings back, within the plan's length limit", () => {
+  const of = (...permissions: string[]) => ({ permissions });
+  const told = (broughtBack: object, setBack: object | null) => {
+    const lost = { live: { keys: 1 }, lost: { groups: [] }, broughtBack, setBack } as unknown as LiveComparison;
+    return restoreFollowUps(snapshotWith(), lost, { bumped: true }).map(({ what }) => what);
+  };
+  expect(told(of(), of())).toEqual([]);
+  expect(told(of('clusterrolebindings/system:x', 'rolebindings/shop/eve'), of('roles/shop/edit'))).toEqual([
+    'permissions in force again: rolebindings/shop/eve, roles/shop/edit, clusterrolebindings/system:x',
+  ]);
+  const many = Array.from({ length: 1_000 }, (_, at) => `rolebindings/shop/b${at}`);
+  const [text = ''] = told(of(...many), null);
+  expect(text).toMatch(/^permissions .* rolebindings\/shop\/b\d+ and \d+ more$/);
+  expect(text.length).toBeLessThan(2_000);
+  const unknown = restoreFollowUps(snapshotWith(), { live: null } as DataLossDocument, { bumped: true });
+  expect(unknown.map(({ what }) => what)).toEqual([expect.stringContaining('are in force again')]);
+});
+
+test("doesn't warn about old roles or stale watches if nothing is lost", () => {
+  expect(
+    restoreFollowUps(snapshotWith(), { live: null } as DataLossDocument, { bumped: false, losesNothing: true }),
+  ).toEqual([]);
+});
