@@ -24,7 +24,12 @@ beforeAll(async () => {
   // A fake API server that lists node leases. The worker's lease is current only when its certificate is valid.
   const api = createServer((_, response) => {
     const renewTime = new Date(workerIsValid() ? Date.now() : Date.now() - 3_600_000).toISOString();
-    response.end(JSON.stringify({ items: ['cp1', 'w1'].map((name) => ({ metadata: { name }, spec: { renewTime } })) }));
+    response.end(
+      JSON.stringify({
+        metadata: {},
+        items: ['cp1', 'w1'].map((name) => ({ metadata: { name }, spec: { renewTime } })),
+      }),
+    );
   });
   stack.defer(() => void api.close());
   await once(api.listen(0, '127.0.0.1'), 'listening');

@@ -241,6 +241,8 @@ describe('reading', () => {
           await put('other');
           await put('watched');
           expect(output.stdout).toMatch(/watched[\s\S]*watched/);
+          // The two cases run side by side, so two such writes may arrive before any other.
+          expect(output.stdout).toMatch(expected);
         }).finally(() => child.kill('SIGINT'));
       },
     });

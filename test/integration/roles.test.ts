@@ -97,6 +97,7 @@ const onlyForAdmins = [
   'certs auto off',
   'certs kubeconfig',
   'certs workers',
+  'certs publish --dry-run',
   'access save more.json',
   'access revoke tester@local',
   `access replace-ca ${yes}`,
