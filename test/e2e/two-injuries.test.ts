@@ -29,6 +29,7 @@ const injuries = {
   'a mistyped etcd flag': addLine('etcd', '    - --log-levle=warn'),
   'a tab in etcd.yaml': addLine('etcd', '\\t- --log-level=warn'),
   'a stopped kubelet': script('systemctl stop kubelet'),
+  'a stopped runtime': script('systemctl stop containerd'),
 };
 type Injury = keyof typeof injuries;
 
@@ -38,6 +39,7 @@ const pairs: readonly (readonly [Injury, Injury, Arrival])[] = [
   ['a changed address', 'a damaged database', 'afterwards'],
   ['expired certificates', 'a damaged database', 'afterwards'],
   ['a stopped kubelet', 'lost data', 'afterwards'],
+  ['a stopped runtime', 'lost data', 'afterwards'],
   ['expired certificates', 'a mistyped API server flag', 'before'],
   ['expired certificates', 'lost data', 'afterwards'],
   ['a changed address', 'lost data', 'afterwards'],

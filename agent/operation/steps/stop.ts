@@ -1,11 +1,16 @@
 import { isHeldPod } from '../../../core/operation/workload.ts';
+import { holdPodWithoutRuntime } from '../../control/hold-pod.ts';
 import { findWorkloadStopBlockers } from '../../control/stop-obstacles.ts';
 import type { StepDriver } from './step.ts';
 import { waitForHttp } from './until-serves.ts';
 
 /** Stops the workloads and keeps the kubelet from restarting them. Undo starts them again unchanged. */
 export const stopWorkloadsStep: StepDriver<'stop'> = {
-  apply: async ({ workloads, graceSeconds, startsAgain }, context) => {
+  apply: async ({ workloads, graceSeconds, startsAgain, withoutRuntime }, context) => {
+    if (withoutRuntime === true && workloads.every((each) => each.by === 'static-pod')) {
+      for (const pod of workloads) await holdPodWithoutRuntime(pod, context);
+      return;
+    }
     // Moving a manifest away when its containers can't be stopped would leave half a control plane.
     const [reason] = await findWorkloadStopBlockers(workloads, context, { forGood: !startsAgain });
     if (reason !== undefined) throw reason;

@@ -29,7 +29,7 @@ export function etcdToStart(facts: RepairPlanInput): Component | undefined {
  * for data need a working kubelet and manifest.
  */
 export function etcdToHold(facts: RepairPlanInput): Extract<Workload, { by: 'static-pod' }> | undefined {
-  const { own, component, nodeStates, unreached } = facts;
+  const { own, nodeStates, unreached } = facts;
   const etcd = affectedEtcd(facts);
   const pod = own.workloads.find((each) => each.component === 'etcd');
   if (etcd === undefined || pod?.by !== 'static-pod' || own.openOperation !== undefined) return undefined;
@@ -37,8 +37,7 @@ export function etcdToHold(facts: RepairPlanInput): Extract<Workload, { by: 'sta
   const hasFault = (wanted: ComponentFault['kind']) => etcd.faults.some(({ kind }) => kind === wanted);
   // A running etcd may have the last copy of deleted files.
   const mayHaveData = etcd.state === 'working' || mayHaveUnmountedData(own.data) || hasFault('data-not-mounted');
-  const canStop =
-    component.role !== 'runtime' && !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
+  const canStop = !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
   // A rejoin writes a new manifest.
   const canRejoin = hasFault('manifest-missing') && hasQuorumNow(nodeStates, unreached);
   return canStop && !mayHaveData && !canRejoin ? pod : undefined;

@@ -97,6 +97,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
             workloads: [held],
             graceSeconds: stopGracePeriodSeconds,
             startsAgain: false,
+            ...(component.role === 'runtime' && { withoutRuntime: true }),
           }),
         ]),
     ...(files.length === 0

@@ -124,9 +124,16 @@ describe.each([
     ]);
   });
 
-  test("the repair is refused if etcd still runs, or can't be held back", () => {
+  test('etcd is held back before the runtime starts', () => {
+    expect(allSteps(planOf('runtime', down, change, [], { report }))).toMatchObject([
+      { does: { ...hold.does, withoutRuntime: true } },
+      { does: { kind: 'start-component' } },
+    ]);
+  });
+
+  test('the repair is refused if etcd still runs', () => {
     expect(() => planOf('kubelet', down, change)).toThrow(why);
-    expect(() => planOf('runtime', down, change, [], { report })).toThrow(why);
+    expect(() => planOf('runtime', down, change)).toThrow(why);
   });
 });
 

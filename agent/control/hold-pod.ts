@@ -1,0 +1,41 @@
+import { Failure } from '../../core/failure.ts';
+import type { Workload } from '../../core/operation/workload.ts';
+import { pathExists, renameDurably } from '../host/fs/durable.ts';
+import { listAllPids } from '../host/proc.ts';
+import { assertNotDistributionManaged } from '../setups/distributions/installer-of.ts';
+import type { ControlDependencies } from './workload-control.ts';
+
+/**
+ * Keeps etcd's pod from starting when the container runtime comes back. Safe to repeat.
+ * @throws {Failure} `data-in-use`, `manifest-came-back`.
+ */
+export async function holdPodWithoutRuntime(
+  pod: Extract<Workload, { by: 'static-pod' }>,
+  parts: Omit<ControlDependencies, 'processDirectory'>,
+): Promise<void> {
+  const { root, node, run } = parts;
+  await assertNotDistributionManaged(pod, parts);
+  // Containers outlive their runtime, and a running etcd may have the last copy of deleted files.
+  for (const pid of await listAllPids(root)) {
+    if ((await root.readTextIfThere(`/proc/${pid}/comm`).catch(() => undefined)) !== 'etcd\n') continue;
+    throw new Failure({
+      reason: 'data-in-use',
+      what: `etcd still runs as process ${pid}, and may have the last copy of its data`,
+      node,
+      next: 'on the node, start the container runtime yourself; kubectl etcd doctor',
+    });
+  }
+  const [file, aside] = [await root.here(pod.file), await root.here(pod.aside)];
+  if (await pathExists(file)) {
+    if (await pathExists(aside))
+      throw new Failure({
+        reason: 'manifest-came-back',
+        what: `the manifest ${pod.file} has reappeared`,
+        node,
+        next: 'move it out of that folder, and resume the operation',
+      });
+    await renameDurably(file, aside);
+  }
+  // A kubelet that waits for its runtime may start the pod before it notices that the manifest is gone.
+  await run(['systemctl', 'try-restart', 'kubelet.service']);
+}

@@ -1,0 +1,53 @@
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
+import { holdPodWithoutRuntime } from '../../../agent/control/hold-pod.ts';
+import { HostFilesystem } from '../../../agent/host/fs/root.ts';
+
+const pod = {
+  by: 'static-pod',
+  component: 'etcd',
+  file: '/etc/kubernetes/manifests/etcd.yaml',
+  aside: '/etc/kubernetes/kubectl-etcd/f-23456/etcd.yaml',
+  namespace: 'kube-system',
+  pod: 'etcd-cp1',
+  container: 'etcd',
+} as const;
+
+let folder: string;
+const run = jest.fn((_: readonly string[]) => Promise.resolve(''));
+const read = (path: string) => readFile(join(folder, path), 'utf8').catch(() => undefined);
+const hold = () => holdPodWithoutRuntime(pod, { root: new HostFilesystem(folder), node: 'cp1', run });
+
+async function write(path: string, text: string): Promise<void> {
+  await mkdir(dirname(join(folder, path)), { recursive: true });
+  await writeFile(join(folder, path), text);
+}
+
+beforeEach(async () => {
+  folder = await mkdtemp(join(tmpdir(), 'hold-pod-'));
+  await write(pod.file, 'kind: Pod');
+  await write('/proc/7/comm', 'kubectl-etcd\n');
+});
+afterEach(() => rm(folder, { recursive: true }));
+
+test('moves the manifest aside and restarts the kubelet, also when repeated', async () => {
+  await hold();
+  await hold();
+  expect([await read(pod.file), await read(pod.aside)]).toEqual([undefined, 'kind: Pod']);
+  expect(run).toHaveBeenLastCalledWith(['systemctl', 'try-restart', 'kubelet.service']);
+});
+
+test('leaves the manifest in place while etcd still runs', async () => {
+  await write('/proc/42/comm', 'etcd\n');
+  await expect(hold()).rejects.toMatchObject({ reason: 'data-in-use' });
+  expect(await read(pod.file)).toBe('kind: Pod');
+});
+
+test('never overwrites the manifest that it has moved aside', async () => {
+  await hold();
+  await write(pod.file, 'another');
+  await expect(hold()).rejects.toMatchObject({ reason: 'manifest-came-back' });
+  expect(await read(pod.aside)).toBe('kind: Pod');
+});
