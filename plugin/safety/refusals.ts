@@ -14,6 +14,7 @@ export function combineRefusals(what: string, reasons: readonly Failure[]): Fail
     what: `${what}, for ${reasons.length} reasons; nothing was touched`,
     why: reasons.map(({ message }) => message).join('\n'),
     next: [...new Set(reasons.map(({ next }) => next).filter((next) => next !== undefined))].join('\n'),
+    overrule: reasons.find(({ overrule }) => overrule !== undefined)?.overrule,
   });
 }
 

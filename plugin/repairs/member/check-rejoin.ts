@@ -120,6 +120,7 @@ function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membersh
   return nodeStates.flatMap(({ node, fencedBy, raft, data, members: known = [] }) => {
     if (raft === undefined || fencedBy !== undefined || mayGo.has(raft.clusterId)) return [];
     if (known.length <= members.length || (data?.own !== undefined && isEmptyCopy(data.own))) return [];
+    const when = 'if the running cluster was restored by hand and is the right one';
     return [
       refusalFailure({
         reason: 'larger-cluster',
@@ -128,8 +129,9 @@ function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membersh
         why: `the cluster that answers, on ${through.node}, has ${members.length}. A node that lost its disk may have started a new, empty cluster`,
         next: [
           'nothing was touched; see how to bring back the larger cluster: kubectl etcd doctor',
-          `if the running cluster was restored by hand and is the right one, try again with --drop-cluster ${raft.clusterId}`,
+          `${when}, try again with --drop-cluster ${raft.clusterId}`,
         ].join('\n'),
+        overrule: { when, flags: ['--drop-cluster', raft.clusterId] },
       }),
     ];
   });
