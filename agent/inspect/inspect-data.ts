@@ -21,7 +21,8 @@ import { backupLocations } from './found-backups/places.ts';
 import { searchLocationsForBackups } from './found-backups/search.ts';
 import { findEtcdIncludingStopped } from './inspect-for-operation.ts';
 import type { InspectionDependencies } from './inspect-node.ts';
-import { mountPoints, findUnmountedFstabEntry } from './mounts.ts';
+import { findUnmountedFstabEntry } from '../../core/files/mount-table.ts';
+import { mountPoints } from './mounts.ts';
 import { inspectDataCopy, readDatabaseSummary } from './read-copy.ts';
 
 const answerWithinMs = 1_500;

@@ -81,6 +81,8 @@ export const plan = v.object({
   beganWithoutQuorum: v.optional(v.boolean()),
   /** The moves that this `readdress` can't write to kubeadm's ConfigMaps, because it leaves no API server running. */
   unrecordedMoves: v.optional(addressMappings),
+  /** The node from whose files this restore's snapshot was salvaged a moment ago. */
+  salvagedFrom: v.optional(shortText),
   phases: v.array(phase),
   /** Manual follow-up work after the operation: a sentence for each item, with the command that fixes it. */
   aftermath: v.optional(

@@ -39,6 +39,7 @@ export function effectsOf(plan: Plan, { nodeStates }: Cluster): Effect[] {
   const isNewCluster = nodesWith('exchange').length > 0;
   const dead = (plan.leftOut ?? []).filter(({ declaredDead }) => declaredDead);
   const effects = dead.map(({ node }): Effect => ({ does: 'declare-dead', node }));
+  if (plan.salvagedFrom !== undefined) effects.push({ does: 'salvage-from', node: plan.salvagedFrom });
   for (const { node, does: step } of steps) {
     effects.push(...effectsOfStep(step).map((does) => ({ does, node })));
     if (step.kind !== 'member-remove') continue;

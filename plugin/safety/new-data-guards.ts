@@ -7,9 +7,13 @@ import { deadPeerUrlRefusal } from './peer-urls.ts';
 /** Not a refusal, because we can't tell a forgotten disk from a lost one. */
 export const diskMounted: Guard = ({ node, data }) => {
   if (!mayHaveUnmountedData(data)) return [];
-  const warning = `${node}: nothing is mounted at ${data?.missingMount ?? ''}. That disk may have newer data, and would hide the new data once it is mounted. Mount it first, unless it is lost`;
-  return { level: 'doubt', warning };
+  return { level: 'doubt', warning: unmountedDiskWarning(node, data?.missingMount ?? '') };
 };
+
+/** `rebuild` needs this before its machines have agents. */
+export function unmountedDiskWarning(node: string, mountPoint: string): string {
+  return `${node}: nothing is mounted at ${mountPoint}. That disk may have newer data, and would hide the new data once it is mounted. Mount it first, unless it is lost`;
+}
 
 export const settingsAccepted: Guard = ({ node, etcd, process }, { nodesThat }) => {
   const why = rejectedSettingError(process);

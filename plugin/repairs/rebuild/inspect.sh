@@ -25,6 +25,10 @@ for folder in /etc/kubernetes/manifests /etc/kubernetes/pki /var/lib/etcd /var/l
   while [ ! -e "$folder" ]; do folder=$(dirname "$folder"); done
   [ "$(id -u)" != 0 ] || [ -w "$folder" ] || echo "$folder"
 done | sort -u | each readonly
+# Options can hold passwords, so only "noauto" is passed on.
+awk '$1 !~ /^#/ && NF > 1 { print "disk", $2, "type", ("," $4 ",") ~ /,noauto,/ ? "noauto" : "auto" }' /etc/fstab 2> /dev/null | each fstab
+awk '$5 !~ "^/(run|proc|sys|var/lib/kubelet)/" { print $1, $2, $3, $4, $5 }' /proc/self/mountinfo | each mount
+say datadir "$(readlink -m "$2" 2> /dev/null || echo "$2")"
 for left in /etc/kubernetes/manifests/* "$2/member"; do
   [ ! -e "$left" ] || say left "$left"
 done

@@ -7,6 +7,7 @@ import { whyNoSpace } from '../../../core/files/room.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { hostOf } from '../../../core/url.ts';
+import { unmountedDiskWarning } from '../../safety/new-data-guards.ts';
 import { requiredPods, type NeededFile } from './derive-files.ts';
 import { hasKubeadm, findMissingPkiInput } from './issue-files.ts';
 import type { Machine } from './machine.ts';
@@ -244,6 +245,9 @@ export function machineWarnings(machines: readonly Machine[], { old, files, endp
   const own = new Set(machines.flatMap(({ addresses }) => addresses));
   const beyond = [...new Set(machines.flatMap((machine) => machine.endpoint))].filter((address) => !own.has(address));
   return [
+    ...machines.flatMap(({ destination, missingMount }) =>
+      missingMount === undefined ? [] : unmountedDiskWarning(destination, missingMount),
+    ),
     ...machines.flatMap(({ destination, images }) => {
       const missing = images === undefined ? [] : old.images.filter((image) => !images.has(image));
       return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];

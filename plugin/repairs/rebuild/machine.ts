@@ -1,5 +1,6 @@
 /** A machine in --ssh, as reported by inspect.sh. */
 import * as v from 'valibot';
+import { findUnmountedFstabEntry, parseMountPoints } from '../../../core/files/mount-table.ts';
 import script from './inspect.sh';
 import type { BackedUpNode } from './old-node.ts';
 import type { ClusterInSnapshot } from './recorded-cluster.ts';
@@ -26,6 +27,8 @@ export interface Machine {
   readonly freeInodes?: number | undefined;
   /** Free space in /var/lib/etcd if that exists: it may be a separate disk. */
   readonly dataFreeBytes?: number | undefined;
+  /** Where /etc/fstab has a disk for etcd's data that isn't mounted. */
+  readonly missingMount?: string | undefined;
   /** Read-only folders that the rebuild needs to write to. */
   readonly readOnly?: readonly string[];
   /** Programs that the old units run, but this machine lacks. */
@@ -117,6 +120,11 @@ export function parseMachineInspection(
     freeBytes: Number(all('free')[0] ?? 0) * 1024,
     freeInodes: all('inodes').map(Number)[0],
     dataFreeBytes: all('datafree').map((kib) => Number(kib) * 1024)[0],
+    missingMount: findUnmountedFstabEntry(
+      all('datadir').join(),
+      all('fstab').join('\n'),
+      parseMountPoints(all('mount').join('\n')),
+    ),
     readOnly: all('readonly'),
     absent: all('absent'),
     absentFiles: all('nofile'),

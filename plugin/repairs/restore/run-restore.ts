@@ -218,7 +218,7 @@ async function inspectAndPlan({
   ];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
   const first = firstNode(onNode?.node.name ?? reach.fromNode, nodes);
-  const plan = planRestore({
+  const restore = planRestore({
     id: newOperationId('restore'),
     now: new Date(),
     by: defaultAccessFileOwner(),
@@ -249,6 +249,7 @@ async function inspectAndPlan({
       }),
     ],
   });
+  const plan = salvagedNode === undefined ? restore : { ...restore, salvagedFrom: salvagedNode };
   const planned = { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
   return { ...planned, cluster: seen, lines: renderRestorePlan(planned) };
 }

@@ -10,7 +10,7 @@ import { HostFilesystem } from '../../../agent/host/fs/root.ts';
 import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
 import { Failure } from '../../../core/failure.ts';
 import * as v from 'valibot';
-import { parseMountPoints } from '../../../agent/inspect/mounts.ts';
+import { parseMountPoints } from '../../../core/files/mount-table.ts';
 import { nodeStateReply } from '../../../core/operation/messages.ts';
 import type { EtcdSetup } from '../../../core/protocol/messages.ts';
 

@@ -18,21 +18,21 @@ import { reviewJoin, reviewOn } from './reviewed.ts';
  * A restore gives up newer writes on purpose, and lists them itself.
  */
 const table = `
-                        restore recover rejoin replace member-add member-remove member-start config-repair certs-renew config-set readdress defrag
-nothing                 .       .       .      .       .          .             .            .             .           .          .         .
-unmounted-disk          W       W       W      W       W          .             R            R             R           R          R         R
-damaged-database        .       .       .      .       .          .             W            W             R           R          W         R
-damaged-leader          .       .       R      R       R          .             .            .             R           R          .         R
-all-damaged             .       W       R      R       R          .             W            W             R           R          W         R
-force-flag              .       .       .      .       .          .             .            R             R           R          R         .
-uneditable-force-flag   R       R       R      R       R          .             R            R             R           R          R         .
-force-flag-on-leader    .       .       R      R       R          .             .            .             R           R          .         .
-rejected-setting        R       R       R      R       R          .             .            .             .           R          .         R
-dead-peer-url           R       R       R      R       R          .             .            .             .           .          .         .
-leader-drops-writes     .       .       R      R       R          .             .            .             .           .          .         .
-unread-data             W       W       W      W       W          W             .            .             .           .          .         .
-newer-writes            .       .       C      C       C          C             R            R             R           R          R         R
-forced-data             .       .       W      W       W          W             R            R             R           R          R         R
+                        restore salvage recover rejoin replace member-add member-remove member-start config-repair certs-renew config-set readdress defrag
+nothing                 .       .       .       .      .       .          .             .            .             .           .          .         .
+unmounted-disk          W       W       W       W      W       W          .             R            R             R           R          R         R
+damaged-database        .       .       .       .      .       .          .             W            W             R           R          W         R
+damaged-leader          .       .       .       R      R       R          .             .            .             R           R          .         R
+all-damaged             .       .       W       R      R       R          .             W            W             R           R          W         R
+force-flag              .       .       .       .      .       .          .             .            R             R           R          R         .
+uneditable-force-flag   R       R       R       R      R       R          .             R            R             R           R          R         .
+force-flag-on-leader    .       .       .       R      R       R          .             .            .             R           R          .         .
+rejected-setting        R       R       R       R      R       R          .             .            .             .           R          .         R
+dead-peer-url           R       R       R       R      R       R          .             .            .             .           .          .         .
+leader-drops-writes     .       .       .       R      R       R          .             .            .             .           .          .         .
+unread-data             W       W       W       W      W       W          W             .            .             .           .          .         .
+newer-writes            .       .       .       C      C       C          C             R            R             R           R          R         R
+forced-data             .       W       .       W      W       W          W             R            R             R           R          R         R
 `;
 
 type Change = (given: Node) => Node;
@@ -173,4 +173,10 @@ test("doctor --fix never sets aside data that is ahead of the cluster's, even wi
   const consent = { allowDataLoss: true, isAutomatic: true };
   const rejoin = typed(operations.rejoin, nodesWith('newer-writes', operations.rejoin), consent);
   await expect(rejoin).rejects.toMatchObject({ reason: 'would-lose-writes', exit: 5 });
+});
+
+test('a salvage warns of the writes of a member whose history differs', async () => {
+  const nodes = [node(0, 'stopped', copy(0, { 2: 90, 3: 100 })), node(1, 'stopped', inStep(1)), stoppedThird];
+  const { warnings } = await typed(operations.salvage, nodes);
+  expect(warnings).toContainEqual(expect.stringContaining('this loses the writes that only cp2 has'));
 });

@@ -58,11 +58,16 @@ function join(kind: JoinSpec['kind']): Operation {
 }
 
 /** The type makes a new kind of operation take its place in the table. `certs publish` leaves etcd alone. */
-export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'>, Operation>> = {
+export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'> | 'salvage', Operation>> = {
   restore: {
     stopped: 3,
     repair: { kind: 'restore', snapshot: 'latest' },
     plan: (nodes) => planRestore(factsOf(statesOf(nodes))),
+  },
+  salvage: {
+    stopped: 3,
+    repair: { kind: 'salvage', node: 'cp1' },
+    plan: (nodes) => ({ ...planRestore(factsOf(statesOf(nodes))), salvagedFrom: 'cp1' }),
   },
   recover: {
     stopped: 3,

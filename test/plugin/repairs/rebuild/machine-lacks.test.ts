@@ -149,3 +149,11 @@ test('asks for a file that the backup lacks, unless every machine has it', () =>
   expect(machineBlockers([bare], needs)).toEqual([]);
   expect(machineBlockers([bare, without], needs)[0]?.next).toContain('--supply /etc/audit.yaml=FILE');
 });
+
+test("warns if the disk for etcd's data is not mounted", () => {
+  const text = `${said('cp1', '10.0.0.11')}\ndatadir /var/lib/etcd\nfstab disk /var/lib/etcd type auto\nmount 1 0 8:1 / /`;
+  expect(machineWarnings([machine(text)], wanted)).toEqual([
+    expect.stringContaining('nothing is mounted at /var/lib/etcd'),
+  ]);
+  expect(machineWarnings([machine(`${text}\nmount 2 1 8:2 / /var/lib/etcd`)], wanted)).toEqual([]);
+});

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { findUnmountedFstabEntry } from '../../../agent/inspect/mounts.ts';
+import { findUnmountedFstabEntry } from '../../../core/files/mount-table.ts';
 
 test.each([
   ['/dev/sdb /var/lib/etcd ext4 nofail 0 2', [], '/var/lib/etcd'],
