@@ -1,4 +1,5 @@
 /** Compares two versions of a configuration file as text, because one of them often can't be parsed. Pure. */
+import { redactSetting } from '../../core/redact.ts';
 
 export interface ChangedLines {
   readonly removed: readonly string[];
@@ -32,25 +33,8 @@ function without(lines: readonly string[], others: readonly string[]): string[] 
 export function redactedDiffLines({ removed, added }: ChangedLines): string[] {
   const half = Math.max(mostShown / 2, mostShown - Math.min(removed.length, added.length));
   const show = (sign: string, lines: readonly string[]) => [
-    ...lines.slice(0, half).map((line) => `${sign} ${redacted(line).slice(0, 160)}`),
+    ...lines.slice(0, half).map((line) => `${sign} ${redactSetting(line).slice(0, 160)}`),
     ...(lines.length > half ? [`${sign} (${lines.length - half} more lines)`] : []),
   ];
   return [...show('-', removed), ...show('+', added)];
-}
-
-const secretWords =
-  /pass|pwd|secret|token|credential|key|bearer|header|\bauth(?:orization)?\b(?!-)|\bvalue\b|^Environment=/i;
-
-function redacted(line: string): string {
-  const [, name, value = ''] =
-    /^(--[\w-]+(?:[= ]|$)|"?[\w./-]{1,60}"?\s*(?::(?:\s+|$)|=\s*(?=[^=])))(.*)$/.exec(line) ?? [];
-  // A line without a name may be part of a key, or the value of the flag before it.
-  if (name === undefined) return /^\[[\w."-]+\]$|^[A-Z_]+=$/.test(line) ? line : '(hidden)';
-  const isPath = /^\/(?:etc|var|usr|opt|srv|run)\/[\w./-]*$/.test(value);
-  return value !== '' && !isPath && secretWords.test(line) ? `${name}(hidden)` : `${name}${withoutSecrets(value)}`;
-}
-
-/** Hides passwords in URLs, and long strings that look like keys. */
-export function withoutSecrets(text: string): string {
-  return text.replace(/(?<=\/\/)[^\s/@]+(?=@)|[A-Za-z0-9+/]{20,}={1,2}(?![\w"/])|[A-Za-z0-9+]{32,}/g, '(hidden)');
 }

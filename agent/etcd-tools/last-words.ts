@@ -1,4 +1,6 @@
+import { quoteMessage } from '../../core/redact.ts';
 import { lastErrorInLog } from '../runtime/logs/last-error.ts';
+import { isStackTraceLine } from '../runtime/logs/log-lines.ts';
 
 export const checksumMismatchText = 'its content does not match the checksum at its end';
 export const missingChecksumText = "it does not end in a checksum: it is truncated, or is a member's own database file";
@@ -9,16 +11,14 @@ export const missingChecksumText = "it does not end in a checksum: it is truncat
  */
 export function failureReasonFromOutput(output: string): string | undefined {
   const lines = output.split('\n').map((line) => line.trimEnd());
-  const said = lastErrorInLog(lines) ?? lines.findLast((line) => line !== '' && !isLog(line) && !isStack(line));
-  return said === undefined ? undefined : readable(said).slice(0, 300);
+  const said =
+    lastErrorInLog(lines) ??
+    lines.findLast((line) => line !== '' && !isLog(line) && !line.startsWith('\t') && !isStackTraceLine(line));
+  return said === undefined ? undefined : quoteMessage(readable(said));
 }
 
 function isLog(line: string): boolean {
   return /^\{"level"|^\d{4}-\d\d-\d\dT\S+\t/.test(line);
-}
-
-function isStack(line: string): boolean {
-  return /^(?:\t|goroutine \d+ |\[signal |created by |[\w./*()]+\(.*\)$)/.test(line);
 }
 
 /**
@@ -26,7 +26,7 @@ function isStack(line: string): boolean {
  * set.
  */
 function readable(said: string): string {
-  if (/^expected sha256 \[/.test(said)) return checksumMismatchText;
+  if (said.startsWith('expected sha256 ')) return checksumMismatchText;
   if (said.startsWith('snapshot missing hash')) return missingChecksumText;
   return said;
 }

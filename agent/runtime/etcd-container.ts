@@ -1,6 +1,7 @@
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import type { EtcdProcess } from '../../core/protocol/messages.ts';
+import { quoteMessage } from '../../core/redact.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { findContainerPid } from '../host/proc.ts';
 import { ContainerRuntime } from './cri.ts';
@@ -52,7 +53,7 @@ async function whyStopped(
   if (said !== undefined) return said;
   // A container that could not be started has no log; the runtime knows why.
   const runtimeWords = status.message === '' ? status.reason : status.message;
-  return ['', 'Completed', 'Error'].includes(runtimeWords) ? undefined : runtimeWords.slice(0, 200);
+  return ['', 'Completed', 'Error'].includes(runtimeWords) ? undefined : quoteMessage(runtimeWords);
 }
 
 /**

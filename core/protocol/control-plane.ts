@@ -1,8 +1,9 @@
 /** An agent's report on the programs that `kubectl` needs on its node. Contains no keys or credentials. */
 import * as v from 'valibot';
 import { wrongUsageFailure } from '../failure.ts';
+import { redactDiffLine } from '../redact.ts';
 import { settingRejected } from './rejected-settings.ts';
-import { nonNegativeInt, absolutePath, sha256, isoTimeString } from './values.ts';
+import { nonNegativeInt, absolutePath, sha256, isoTimeString, quotedText } from './values.ts';
 
 export const controlPlanePath = {
   /** GET: controlPlaneReport. */
@@ -43,13 +44,13 @@ export type ComponentSupervisor = v.InferOutput<typeof componentSupervisor>;
 const fault = v.variant('kind', [
   v.object({ kind: v.literal('manifest-missing'), file: absolutePath }),
   v.object({ kind: v.literal('manifests-not-read'), folder: absolutePath, file: absolutePath }),
-  v.object({ kind: v.literal('file-invalid'), file: absolutePath, why: v.string() }),
+  v.object({ kind: v.literal('file-invalid'), file: absolutePath, why: quotedText }),
   v.object({ kind: v.literal('file-missing'), file: absolutePath, flag: v.string() }),
   v.object({ kind: v.literal('not-mounted'), file: absolutePath, flag: v.string() }),
   v.object({ kind: v.literal('data-not-mounted'), folder: v.string(), mountedData: v.optional(absolutePath) }),
   v.object({ kind: v.literal('image-missing'), image: v.string() }),
   v.object({ kind: v.literal('port-taken'), port: nonNegativeInt, pid: nonNegativeInt, program: v.string() }),
-  v.object({ kind: v.literal('etcd-elsewhere'), servers: v.string(), listensAt: v.string() }),
+  v.object({ kind: v.literal('etcd-elsewhere'), servers: quotedText, listensAt: v.string() }),
   v.object({ kind: v.literal('port-blocked'), port: nonNegativeInt, why: v.string() }),
   v.object({ kind: v.literal('cache-ahead'), cached: nonNegativeInt, revision: nonNegativeInt }),
   v.object({ kind: v.literal('second-manifest'), file: absolutePath }),
@@ -78,7 +79,7 @@ const fileChange = v.object({
   /** Absent if the file is new. */
   before: v.optional(v.object({ ...previousFileVersion.entries, keptAt: absolutePath })),
   /** Each starts with `+` or `-`. Empty for files whose contents are never shown. */
-  lines: v.array(v.string()),
+  lines: v.array(v.pipe(v.string(), v.transform(redactDiffLine))),
 });
 export type FileChange = v.InferOutput<typeof fileChange>;
 
@@ -109,7 +110,7 @@ const component = v.object({
   state: v.picklist(['working', 'starting', 'unready', 'exiting', 'stopped', 'unknown']),
   startedAt: v.optional(v.string()),
   /** In the component's own words. */
-  error: v.optional(v.string()),
+  error: v.optional(quotedText),
   /** Set if systemd won't start it at boot. */
   isDisabled: v.optional(v.boolean()),
   /** Set if a pod is running, but its manifest has been edited or removed since it started. */

@@ -3,18 +3,29 @@
  * strings because they exceed 2^53; revisions, indexes and sizes are numbers.
  */
 import * as v from 'valibot';
+import { redactMessage } from '../redact.ts';
 import { nodeName, operationId } from './names.ts';
-import { nonNegativeInt, hexId, sha256 } from './values.ts';
+import { nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
+
+/** The failures whose `why` quotes a log or a file. */
+const quotingReasons = new Set(['not-started', 'settings-rejected', 'member-not-in-sync', 'kubelet-config-unreadable']);
 
 /** A serialized Failure. */
-export const failureRecord = v.object({
-  reason: v.string(),
-  what: v.string(),
-  node: v.optional(v.string()),
-  why: v.optional(v.string()),
-  next: v.optional(v.string()),
-  exit: v.optional(v.number()),
-});
+export const failureRecord = v.pipe(
+  v.object({
+    reason: v.string(),
+    what: v.string(),
+    node: v.optional(v.string()),
+    why: v.optional(v.string()),
+    next: v.optional(v.string()),
+    exit: v.optional(v.number()),
+  }),
+  v.transform((record) =>
+    record.why !== undefined && quotingReasons.has(record.reason)
+      ? { ...record, why: redactMessage(record.why) }
+      : record,
+  ),
+);
 export type FailureRecord = v.InferOutput<typeof failureRecord>;
 
 /** Installers that regenerate etcd's files at each start. We read those files but never edit them. */
@@ -71,7 +82,7 @@ export const etcdProcess = v.object({
   exitCode: v.optional(v.number()),
   restarts: v.optional(nonNegativeInt),
   /** Why it isn't running: the last error line in its log. */
-  lastError: v.optional(v.string()),
+  lastError: v.optional(quotedText),
 });
 export type EtcdProcess = v.InferOutput<typeof etcdProcess>;
 

@@ -1,5 +1,6 @@
 /** Field schemas shared by many messages and records. */
 import * as v from 'valibot';
+import { redactMessage } from '../redact.ts';
 
 export const nonNegativeInt = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 
@@ -18,3 +19,6 @@ export const shortText = v.pipe(v.string(), v.maxLength(300));
 
 /** An absolute path on a node. */
 export const absolutePath = v.pipe(v.string(), v.startsWith('/'), v.maxLength(4096));
+
+/** Another program's words. Redacted on arrival, because older agents hide less. */
+export const quotedText = v.pipe(v.string(), v.transform(redactMessage));

@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
+import { exitReasonFromLog } from '../../control-plane/last-words.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import type { NetworkNamespace } from './private-network.ts';
 import { relaySocket } from './relay.ts';
@@ -91,6 +92,9 @@ async function ownCommand(): Promise<readonly string[]> {
 
 function lastWords(output: string): string {
   const lines = output.split('\n');
-  const fatal = lines.findLast((line) => /^(F\d{4} |Error: |panic: |nsenter: )|"command failed"/.test(line));
-  return fatal?.replace(/^[EF]\d{4} .*?\] /, '').slice(0, 400) ?? 'it stopped, possibly because memory ran out';
+  return (
+    exitReasonFromLog(lines) ??
+    lines.findLast((line) => line.startsWith('nsenter: ')) ??
+    'it stopped, possibly because memory ran out'
+  );
 }

@@ -1,3 +1,5 @@
+import { quoteMessage } from '../../../core/redact.ts';
+
 /**
  * Extracts a short reason why etcd stopped from the end of its log. Understands zap's JSON (3.5 and later, optional in
  * 3.4), zap's text (--log-format=console, since 3.6), capnslog (3.4's default), and the output of the Go runtime and
@@ -84,6 +86,5 @@ function objectIn(text: string): object | undefined {
 }
 
 function shorten(text: string): string {
-  const plain = text.replace(/\s+/g, ' ').trim();
-  return plain.length > 160 ? `${plain.slice(0, 159)}…` : plain;
+  return quoteMessage(text, 160);
 }

@@ -2,7 +2,7 @@ import { open, stat, type FileHandle } from 'node:fs/promises';
 import { Readable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf } from '../../../core/failure.ts';
-import type { LineDecoder } from './log-lines.ts';
+import { isStackTraceLine, type LineDecoder } from './log-lines.ts';
 
 const blockBytes = 64 * 1024;
 /** Polling interval for new data. */
@@ -135,18 +135,30 @@ async function startOfLastLines(file: FileHandle, lines: number): Promise<number
   return 0;
 }
 
-/** Enough lines to get past a stack trace, which may follow the reason by several dozen lines. */
 const enoughLines = 200;
-
+/** A crashing Go program may print the stacks of thousands of goroutines after the reason. */
+const mostLines = 100_000;
 const enoughBytes = 256 * 1024;
 
-/** The end of a log, for finding why etcd stopped. Limited in lines and bytes; empty if the log can't be read. */
+/** The end of a log without stack traces, for finding why a program stopped. Empty if the log can't be read. */
 export async function readLastLogLines(log: Pick<LogSource, 'newest' | 'decoder'>): Promise<readonly string[]> {
+  const startsOf = (lines: readonly string[]) => lines.flatMap((line, at) => (/^\s/.test(line) ? [] : at));
+  const lines = await readTail(log, enoughLines);
+  if (startsOf(lines).length >= enoughLines / 2) return lines;
+  // The log is short, or ends in a stack trace or a message of many lines.
+  const more = await readTail(log, mostLines);
+  return more.slice(startsOf(more).at(-enoughLines / 2));
+}
+
+async function readTail(log: Pick<LogSource, 'newest' | 'decoder'>, tailLines: number): Promise<string[]> {
   let text = '';
   try {
-    const signal = AbortSignal.timeout(2_000);
-    for await (const chunk of readLog({ ...log, tailLines: enoughLines, follow: false, signal })) {
-      text = `${text}${String(chunk)}`.slice(-enoughBytes);
+    for await (const chunk of readLog({ ...log, tailLines, follow: false, signal: AbortSignal.timeout(2_000) })) {
+      text += String(chunk)
+        .split('\n')
+        .filter((line) => !isStackTraceLine(line))
+        .join('\n');
+      if (text.length > enoughBytes) text = text.slice(text.indexOf('\n', text.length - enoughBytes));
     }
   } catch {
     // The reason is optional: the state can be reported without a log.

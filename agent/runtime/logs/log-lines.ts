@@ -17,6 +17,8 @@ export function plainLogDecoder(): LineDecoder {
 /** Reads the kubelet's log files (CRI: `<time> stdout|stderr F|P <text>`) and Docker's (`{"log":"text\n",…}`). Other lines are kept as they are. */
 export function containerLogDecoder(): LineDecoder {
   const begun = new Map<string, string>();
+  // A program that dies in the middle of a line leaves only partial entries.
+  const unfinished = () => [...begun.values()].map((text) => (text === '' ? '' : `${text}\n`)).join('');
   return new Lines((line) => {
     const found = /^\S+ (stdout|stderr) ([A-Z:]+) ?(.*)$/s.exec(line);
     const [, stream, tag, text] = found ?? [];
@@ -25,7 +27,12 @@ export function containerLogDecoder(): LineDecoder {
     const partial = tag?.split(':')[0] === 'P' && whole.length < longestLineBytes;
     begun.set(stream, partial ? whole : '');
     return partial ? '' : `${whole}\n`;
-  });
+  }, unfinished);
+}
+
+/** Whether the line is part of a Go stack trace. */
+export function isStackTraceLine(line: string): boolean {
+  return /^(?:\s+\S+:\d+(?: \+0x| fp=|$)|goroutine \d+ |\[signal |created by |[\w./*()[\]%-]+\(.*\)$)/.test(line);
 }
 
 function dockerText(line: string): string {
@@ -42,9 +49,11 @@ function dockerText(line: string): string {
 /** Uses latin1, which maps each byte to one character, so that arbitrary bytes pass through unchanged. */
 class Lines implements LineDecoder {
   readonly #decode: (line: string) => string;
+  readonly #flush: () => string;
   #rest = '';
 
-  constructor(decode: (line: string) => string) {
+  constructor(decode: (line: string) => string, flush = () => '') {
+    this.#flush = flush;
     this.#decode = decode;
   }
 
@@ -61,6 +70,6 @@ class Lines implements LineDecoder {
   end(): Buffer {
     const line = this.#rest;
     this.#rest = '';
-    return Buffer.from(line === '' ? '' : this.#decode(line), 'latin1');
+    return Buffer.from((line === '' ? '' : this.#decode(line)) + this.#flush(), 'latin1');
   }
 }

@@ -206,6 +206,6 @@ describe('finding out from the log why etcd stopped', () => {
   });
 
   test('truncates a long reason', () => {
-    expect(lastErrorInLog([zap('fatal', 'x'.repeat(1000))])?.length).toBe(160);
+    expect(lastErrorInLog([zap('fatal', `${'long '.repeat(200)}cause`)])).toMatch(/^long.{140,151}cause$/);
   });
 });

@@ -1,0 +1,109 @@
+/**
+ * Decides which values from a node's files and logs may be shown. A value is harmless because of its form, or because
+ * we know the setting. Anything else may be a secret, whatever its name. Pure.
+ */
+export const hidden = '(hidden)';
+
+const switchOrDuration = /^(?:|true|false|yes|no|on|off|null|\{\}|\[\]|[|>]-?|-?(?:\d{1,6}(?:[mnu]?s|m|h))+)$/i;
+const harmlessForms = [
+  /^-?\d{1,5}(?:\.\d{1,3})?(?:[KMGT]i?B?|%)?$/i,
+  /^v?\d+\.\d+\.\d+(?:-\d+)?$/,
+  /^(?:\d{1,3}(?:\.\d{1,4}){2,3}|\[[\da-f:]+\]|[\da-f:]*::[\da-f:]*|localhost)(?:[:/]\d{1,6})?$/,
+  /^(?:[a-z.]+\.k8s\.io\/)?v\d(?:(?:alpha|beta)\d)?$/,
+  /^(?:-\w, )?--[a-z][a-z\d-]*$/,
+  /^(?:kube-[a-z-]+|kubelet|etcd|containerd|systemd|cgroupfs|Kind|apiVersion|REDACTED|(?:Create|Start|Kill)(?:Container|PodSandbox))$/,
+  /^\\?.$/,
+];
+
+/** Settings that take names or keywords, by the last words of their own names. */
+const takesNames = new RegExp(
+  `(?:^|-)(?:${`name namespace kind version image plugins? gates? modes? level format driver policy type scheme protocol
+    host hostname-override domain address(?:es)? address-types suites? controllers runtime-config initial-cluster
+    cluster-state snapshotter component tier logger log-outputs metrics file path dir volume pod container node field
+    resources? service webhook hook code reason scope restart exec deprecation`.replace(/\s+/g, '|')})$`,
+);
+const takesNumbers =
+  /(?:^|-)(?:bytes|size|count|seconds|timeout|interval|retention|index|revision|limit|max|pid)(?:-|$)/;
+const takesPath = /(?:file|path|dir|config|prefix|root)$/;
+
+/** `staticPodPath`, `--static-pod-path` and `STATIC_POD_PATH` all become `static-pod-path`. */
+function normalized(name: string): string {
+  return (
+    name
+      .replace(/([a-z])([A-Z])/g, '$1-$2')
+      .toLowerCase()
+      .match(/[a-z\d]+/g) ?? []
+  ).join('-');
+}
+
+/** Under such a name, not even a number is shown. */
+export function suggestsSecret(name: string): boolean {
+  return /(?:pass(?:wd|word|phrase|code)?|pwd?|secret|token|credentials?|key(?:-data|-id)?|(?:^|-)(?:pin|auth|authorization|cookie))$/.test(
+    normalized(name),
+  );
+}
+
+/** Whether a word looks generated, as keys and tokens do, rather than written. */
+export function looksRandom(word: string): boolean {
+  if (/\b[a-z\d]{6}\.(?=[a-z]*\d)[a-z\d]{16}\b|\beyJ[\w-]{8}/.test(word)) return true;
+  return (word.match(/[A-Za-z\d]{8,}/g) ?? []).some((run) => {
+    // Numbers, etcd's member IDs, and memory addresses.
+    if (/^(?:\d{1,20}|(?:0x)?[\da-f]{1,16}|\d{8}T\d{6}Z|(?:\d+[hms])+)$/.test(run)) return false;
+    const parts = run.replace(/v\d(?:alpha|beta)\d|k8s/i, '').match(/[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+/g) ?? [];
+    return (
+      parts.some(({ length }) => length > 31) ||
+      (parts.length > 3 && run.length / parts.length < 3) ||
+      (run.length >= 20 && /\d.*\d/.test(run))
+    );
+  });
+}
+
+/** Below the usual folders, generated names such as a pod's UID are fine. Elsewhere, the text may be base64. */
+export function isPath(value: string, name = ''): boolean {
+  if (/^\/(?:etc|var|usr|opt|srv|run|tmp|mnt|home|root|data|dev|proc|sys)(?:\/[\w./@:~*-]*)?$/.test(value)) return true;
+  const form = takesPath.test(normalized(name))
+    ? /^\/[\w./-]*$/
+    : /^[\w./-]+\.(?:ya?ml|json|toml|conf|crt|pem|csv|sock|go:\d+)$/;
+  return form.test(value) && !looksRandom(value);
+}
+
+/** Keeps the scheme, host and port. Webhooks and discovery services have their token in the path. */
+export function redactUrl(url: string): string {
+  const [, scheme = '', user, host = '', path = '', query = ''] =
+    /^(.*?:\/\/)(.*@)?([^/?#]*)([^?#]*)(.*)$/s.exec(url) ?? [];
+  const isKnown = /^\/?$|^\/(?:apis?|v\d|healthz?|livez|readyz|version|metrics|members|raft)(?:\/|$)/.test(path);
+  return [
+    scheme,
+    user === undefined ? '' : `${hidden}@`,
+    // A truncated URL may end in the middle of its password.
+    /^(?:[\w.-]*|\[[\da-f:]+\])(?::\d{0,6})?$/i.test(host) && !/[?#].*=/.test(user ?? '') ? host : hidden,
+    isPath(path) || (isKnown && !looksRandom(path)) ? path : `/${hidden}`,
+    /^$|^\?timeout=\d+m?s$/.test(query) ? query : `?${hidden}`,
+  ].join('');
+}
+
+/** Returns the value if it is known to be harmless, URLs without their secret parts, and otherwise `(hidden)`. */
+export function redactValue(value: string, name: string): string {
+  const [, quote, inner = ''] = /^(["'])(.*)\1,?$/.exec(value) ?? [];
+  if (quote !== undefined) return `${quote}${redactValue(inner, name)}${quote}`;
+  if (switchOrDuration.test(value) || isPath(value, name)) return value;
+  // `value` is that of an environment variable or a header, whose name is on another line.
+  if (suggestsSecret(name) || normalized(name) === 'value') return hidden;
+  if (/^(?:[\w.-]+=)?[a-z][a-z\d+]*:\/\/\S*$/.test(value))
+    return value
+      .split(/,(?=(?:[\w.-]+=)?\w+:\/\/)/)
+      .map(redactUrl)
+      .join(',');
+  const items = value
+    .replace(/^\[(.*)\]$/, '$1')
+    .split(/, ?/)
+    .map((item) => item.replace(/^(["'])(.*)\1$/, '$2'));
+  return isHarmless(value, name) || items.every((item) => isHarmless(item, name)) ? value : hidden;
+}
+
+function isHarmless(item: string, name: string): boolean {
+  if (isPath(item, name) || harmlessForms.some((form) => form.test(item))) return true;
+  if (/^\d+$/.test(item)) return takesNumbers.test(normalized(name));
+  const plain = item.replace(/@sha256:[\da-f]{64}$|=(?:true|false)$/, '');
+  return takesNames.test(normalized(name)) && /^[\w./:*[\]-]+$/.test(plain) && !looksRandom(plain);
+}

@@ -1,0 +1,132 @@
+/**
+ * Makes text from a node safe to paste into a ticket: it keeps a program's own words, and hides the values among them
+ * unless they are known to be harmless. Agents apply it before they shorten a text. The protocol's schemas apply it
+ * again, because older agents hide less. Pure.
+ */
+import { hidden, isPath, looksRandom, redactUrl, redactValue, suggestsSecret } from './harmless-values.ts';
+
+/** Limits the time that the patterns below can take. */
+const mostReadChars = 16_000;
+
+/** Redacts a message and fits it on a line. Cuts in the middle, because Go puts the cause at the end. */
+export function quoteMessage(text: string, mostChars = 300): string {
+  const plain = redactMessage(text);
+  if (plain.length <= mostChars) return plain;
+  const headChars = Math.floor(mostChars * 0.37);
+  const head = plain.slice(0, headChars).replace(/ \S*$/, '');
+  return `${head} ... ${plain.slice(headChars + 5 - mostChars).replace(/^\S* /, '')}`;
+}
+
+/** Redacts an error or a log message of another program. The result is a single line. */
+export function redactMessage(text: string): string {
+  const line = text
+    .slice(0, mostReadChars)
+    .replace(/\\+(")?([nt](?!'))?/g, (all, quote?: string, letter?: string) =>
+      quote === undefined ? (letter === undefined ? all : ' ') : `"${letter ?? ''}`,
+    )
+    .replace(/\s+/g, ' ')
+    .trim();
+  return [hideDocuments, hideStructures, hideQuoted, hideAssigned, hideWords].reduce((rest, hide) => hide(rest), line);
+}
+
+/** Redacts a line of a manifest, a unit or a configuration file. */
+export function redactSetting(line: string): string {
+  const [, name, value = ''] =
+    /^(--[\w-]+(?:[= ]|$)|"?[\w./-]{1,60}"?\s*(?::(?:\s+|$)|=\s*(?=[^=])))(.*)$/.exec(line) ?? [];
+  // A line without a name may be part of a key, or the value of the flag before it.
+  if (name === undefined) return /^\[[\w."-]+\]$|^[A-Z_]+=$/.test(line) && !looksRandom(line) ? line : hidden;
+  return looksRandom(name) ? hidden : `${name}${redactValue(value.replace(/\s#.*/, '').trim(), name)}`;
+}
+
+/** Redacts a line that starts with `+ ` or `- `. */
+export function redactDiffLine(line: string): string {
+  return /^[+-] \(\d+ more lines\)$/.test(line) ? line : `${line.slice(0, 2)}${redactSetting(line.slice(2))}`;
+}
+
+/** Decoders echo their input, quotes included, so nothing shows where it ends. */
+function hideDocuments(line: string): string {
+  return (
+    line
+      .replace(/-----BEGIN .*?(?:-----END [A-Z ]+-----|$)/g, hidden)
+      .replace(
+        /( is missing in |, error found in #\d+ byte of |[Ii]nvalid environment assignment |invalid map key: ).*/,
+        `$1${hidden}`,
+      )
+      .replace(/["'`]?\b(?:apiVersion|kind): \S+ \w+:.*/, hidden)
+      // Older agents cut the middle out, so the rest may begin inside a value.
+      .replace(/ … (?!\(hidden)(?:.*[}']|\S*)/, ` … ${hidden}`)
+  );
+}
+
+/** Go prints whole structures, maps and byte slices, often without the names of the fields. */
+function hideStructures(line: string): string {
+  const start = /(?<!['"])\{|\{(?!['"])|\bmap\[(?!string\])|\[(?=(?:\d+ ){5})/.exec(line);
+  if (start === null) return line;
+  // Strings in there aren't quoted and may contain brackets, so only the last one is sure to be outside.
+  const [open, close] = start[0] === '{' ? ['{', '}'] : ['[', ']'];
+  const rest = line.slice(start.index);
+  const isClosed = rest.split(close).length >= rest.split(open).length;
+  return `${line.slice(0, start.index)}${hidden}${isClosed ? hideStructures(rest.slice(rest.lastIndexOf(close) + 1)) : ''}`;
+}
+
+/** A quoted value. After `err=` and the like, quotes enclose a message instead, whose own values are looked at. */
+const quoted =
+  /(?<=^|[ [(=:,])(?<!\b(?:err|error|msg|desc) ?= ?|\.go:\d+\] |with \w+: )(["'`])(.*?)(?:\1(?=$|[ \]).:,;"])|$)/g;
+
+function hideQuoted(line: string): string {
+  return line.replace(quoted, (all, quote: string, value: string, at: number) => {
+    const shown = redactValue(value, nameOfQuoted(line.slice(Math.max(0, at - 200), at), line.slice(at + all.length)));
+    return shown === value ? all : `${quote}${shown}${quote}`;
+  });
+}
+
+/** The setting that a quoted value belongs to, according to the words around it. */
+function nameOfQuoted(before: string, after: string): string {
+  if (/supported values: (?:"\w*", )*$/.test(before) || /^ already (?:set|defined)/.test(after)) return 'name';
+  const flag = /^ for (?:flag )?"?(-[\w-]+|[A-Z_]+\b)/.exec(after)?.[1];
+  const subject = before.replace(/(?:: (?:\w+ value|Not found))?[ :=["]*$/, '');
+  return flag ?? subject.slice(subject.lastIndexOf(' ') + 1).replace(/^value$/, '');
+}
+
+/** In `cannot load the key: open FILE`, the colon is followed by a cause, not by the key. */
+const startsCause =
+  /^(?:open|read|stat|invalid|required|unsupported|forbidden|failed|unable|error|cannot|could|no|not|illegal|unexpected|unknown|missing|must|data|context|rpc|post|get|permission|unauthorized|(?:tls|x509|asn1|yaml|json|etcdserver):)$/i;
+
+function hideAssigned(line: string): string {
+  return line
+    .replace(/\b(Bearer|Basic) (?!token\b|auth)[^ "']+/g, `$1 ${hidden}`)
+    .replace(/(?<=^|[ [(,"'])([\w.-]+)=(?![="'` ])(\S+?)(?=[,;:\]"']*(?: |$))/g, (all, name: string, value: string) =>
+      value.startsWith(hidden) ? all : `${name}=${redactValue(value, name)}`,
+    )
+    .replace(
+      /(?<=(?:^|[ [(,.])(?:([\w-]+)(?::| =)|(--[\w-]+)) )[^ "'`-]\S*/g,
+      (value, field?: string, flag?: string) => {
+        const name = field ?? flag ?? '';
+        const isProse = startsCause.test(value) || /^(?:is|and|or|flag)$/.test(value) || value.startsWith(hidden);
+        return !isProse && suggestsSecret(name) ? redactValue(value, name) : value;
+      },
+    );
+}
+
+function hideWords(line: string): string {
+  return line.replace(/[^ "`]+/g, (token) => {
+    const word = token.replace(/(?<![.,:;'\]])[.,:;'\]]+$/, '');
+    return `${redactWord(word)}${token.slice(word.length)}`;
+  });
+}
+
+function redactWord(word: string): string {
+  if (word.includes('://'))
+    return word
+      .split(/,(?=(?:[\w.-]+=)?\w+:\/\/)/)
+      .map(redactUrl)
+      .join(',');
+  if (/^[^:]*:.*@(?!sha256:)/.test(word)) return `${hidden}${word.slice(word.lastIndexOf('@'))}`;
+  return word.replace(/[\w+/.~@-]+(?:=+$)?/g, (part) =>
+    !isPath(part) && (looksRandom(part) || isBase64(part)) ? hidden : part,
+  );
+}
+
+function isBase64(word: string): boolean {
+  return /^[A-Za-z\d+/]{6,}==$|^[A-Za-z\d+/]{19,}=$|^(?=.*\+)[A-Za-z\d+/]{20,}$/.test(word);
+}
