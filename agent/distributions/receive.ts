@@ -64,7 +64,7 @@ export async function receiveSnapshot({
 }
 
 /** Compares the file at `path` with the snapshot. */
-export async function compareFileWithSnapshot(
+async function compareFileWithSnapshot(
   path: string,
   { sizeBytes, sha256 }: UploadedFileInfo,
 ): Promise<'absent' | 'same' | 'other'> {

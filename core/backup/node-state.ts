@@ -48,7 +48,7 @@ export const runRecord = v.object({
 export type RunRecord = v.InferOutput<typeof runRecord>;
 
 /** A full backup or an increment that can be restored. */
-export const restorePoint = v.object({
+const restorePoint = v.object({
   name: v.string(),
   /** The store's name, or its URL if it has no name. */
   store: v.string(),
@@ -92,7 +92,7 @@ export const lastNotification = v.object({
 export type LastNotification = v.InferOutput<typeof lastNotification>;
 
 /** A run in progress. */
-export const activeRun = v.object({
+const activeRun = v.object({
   kind: v.picklist(['backup', 'drill', 'prune']),
   schedule: v.optional(v.string()),
   tick: v.optional(isoTimeString),

@@ -18,7 +18,7 @@ export interface RestorePointStatus {
 
 export type BrokenChain = NonNullable<BackupChainStatus['broken']> & { readonly node: string | null };
 
-type Account = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: readonly RunRecord[] };
+type NodeBackups = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: readonly RunRecord[] };
 
 /**
  * Works out what a schedule's backups can restore. A check of the store takes precedence over an agent's record of what
@@ -27,10 +27,10 @@ type Account = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: 
  */
 export function restorePointStatusOf(
   { name, store }: ScheduleRecord,
-  accounts: readonly Account[],
+  nodes: readonly NodeBackups[],
 ): RestorePointStatus {
   const checks = currentChecks(
-    accounts.flatMap(({ schedules }) =>
+    nodes.flatMap(({ schedules }) =>
       schedules.flatMap(({ schedule, check }) => (schedule.name === name && check?.store === store ? [check] : [])),
     ),
   );
@@ -40,8 +40,8 @@ export function restorePointStatusOf(
         (check.isShared || check.node === run.node) &&
         (run.kind === 'increment' || (run.store === store && check.at >= run.endedAt)),
     );
-  const runs = accounts
-    .flatMap((account) => [...account.runs, ...(account.increments ?? [])])
+  const runs = nodes
+    .flatMap((node) => [...node.runs, ...(node.increments ?? [])])
     .filter((run) => run.schedule === name && run.result !== 'failed' && ['backup', 'increment'].includes(run.kind))
     .filter((run) => !isOutranked(run));
   const fullTicks = [...checks.map(({ fullTick }) => fullTick), ...runs.filter(isFull).map(scheduledTimeOf)];
@@ -59,12 +59,12 @@ export function restorePointStatusOf(
 /** The newest restore point of the schedules and of `others`, which were saved manually or by a deleted schedule. */
 export function newestRestorePoint(
   schedules: readonly ScheduleRecord[],
-  accounts: readonly Account[],
+  nodes: readonly NodeBackups[],
   others: readonly (RestorePoint | undefined)[],
 ): RestorePoint | undefined {
   return newestPoint([
     ...others.filter((point) => !schedules.some(({ name }) => name === point?.schedule)),
-    ...schedules.map((schedule) => restorePointStatusOf(schedule, accounts).newest),
+    ...schedules.map((schedule) => restorePointStatusOf(schedule, nodes).newest),
   ]);
 }
 

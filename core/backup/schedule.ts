@@ -12,7 +12,7 @@ export const storeOrScheduleName = v.pipe(
   v.regex(/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/, 'a name has up to 63 lowercase letters, digits and dashes'),
 );
 
-export const cronSpec = v.object({
+const cronSpec = v.object({
   cron: v.pipe(v.string(), v.maxLength(200)),
   /** An IANA name; defaults to UTC. */
   timeZone: v.optional(v.pipe(v.string(), v.maxLength(100))),

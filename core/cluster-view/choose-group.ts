@@ -2,11 +2,7 @@
 import { isDataSubset, isFromNewerCluster } from './compare-data.ts';
 import { hasMajority, type MemberGroup } from './member-groups.ts';
 
-/** @param mayBeElsewhere whether the real cluster may be on a node that we couldn't inspect. */
-export function chooseAuthoritativeGroup(
-  groups: readonly MemberGroup[],
-  mayBeElsewhere: boolean,
-): MemberGroup | 'divided' | 'unknown' {
+export function chooseAuthoritativeGroup(groups: readonly MemberGroup[]): MemberGroup | 'divided' | 'unknown' {
   const listed = groups.filter(({ members }) => members.length > 0);
   const [most, next] = listed
     .filter((group) => isLarge(group) && hasMajority(group))
@@ -17,8 +13,7 @@ export function chooseAuthoritativeGroup(
     copies.some(({ writtenAt, log }) => (writtenAt ?? log) !== undefined),
   );
   const [only, ...more] = isOutlined ? byData(listed) : bySize(listed);
-  if (only === undefined || more.length > 0) return 'divided';
-  return !isLarge(only) && mayBeElsewhere ? 'unknown' : only;
+  return only === undefined || more.length > 0 ? 'divided' : only;
 }
 
 function isLarge({ members }: MemberGroup): boolean {

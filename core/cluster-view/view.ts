@@ -33,6 +33,8 @@ export interface AmbiguousCluster extends Common {
 }
 
 interface Common {
+  /** The group that is the cluster, unless the real one is on a node that we couldn't inspect. */
+  readonly likeliest: MemberGroup | undefined;
   /** The other groups on which a member responds. */
   readonly others: readonly MemberGroup[];
   /** The other groups that exist only on disks. */
@@ -50,9 +52,12 @@ export function buildClusterView(all: readonly NodeObservation[]): ClusterView {
   );
   const groups = memberGroupsOf(observations);
   const unknown = observations.flatMap(({ node, etcd }) => (etcd.state === 'unknown' ? [{ node, why: etcd.why }] : []));
-  const cluster = chooseAuthoritativeGroup(groups, observations.some(mayHoldTheCluster));
+  const chosen = chooseAuthoritativeGroup(groups);
+  const likeliest = typeof chosen === 'string' ? undefined : chosen;
+  const cluster = likeliest?.members.length === 1 && observations.some(mayHoldTheCluster) ? 'unknown' : chosen;
   const rest = groups.filter((group) => group !== cluster);
   const common = {
+    likeliest,
     observations,
     unknown,
     others: rest.filter(({ nodes }) => nodes.length > 0),
@@ -122,8 +127,7 @@ export function quorumOf({ quorum, observations, others }: ClusterView): {
 }
 
 /** If it is unclear which members form the cluster, any member with a leader counts, because it may belong to it. */
-export function hasQuorumNow(nodeStates: readonly NodeState[], unreached?: ReadonlyMap<string, Failure>): boolean {
-  const { quorum } = clusterViewFromStates(nodeStates, unreached);
+export function hasQuorumNow({ quorum }: ClusterView, nodeStates: readonly NodeState[]): boolean {
   return quorum === undefined
     ? nodeStates.some(({ status }) => status !== undefined && status.leader !== '0')
     : quorum.state === 'kept';

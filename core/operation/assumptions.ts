@@ -59,7 +59,7 @@ const configuration = v.object({
 /** This node is fenced by operation `by`, or not fenced if `by` is absent. */
 const fence = v.object({ that: v.literal('fence'), by: v.optional(shortText) });
 
-export const planAssumption = v.variant('that', [silent, members, serving, noQuorum, data, configuration, fence]);
+const planAssumption = v.variant('that', [silent, members, serving, noQuorum, data, configuration, fence]);
 export type PlanAssumption = v.InferOutput<typeof planAssumption>;
 export type AssumptionOfKind<That extends PlanAssumption['that']> = Extract<PlanAssumption, { that: That }>;
 

@@ -76,7 +76,7 @@ const quota = v.object({
   database: v.union([v.object({ bytes: nonNegativeInt }), v.literal('own'), v.object({ url: v.string() })]),
 });
 
-export const nodeRequirement = v.variant('need', [
+const nodeRequirement = v.variant('need', [
   space,
   spaceToDefragment,
   spaceToCompact,

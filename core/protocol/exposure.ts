@@ -9,4 +9,3 @@ export const securityExposure = v.object({
   /** Private keys and data that other users can read: the members of `group`, or else every user of the node. */
   readable: v.array(v.object({ path: v.string(), holds: v.picklist(['key', 'data']), group: v.optional(v.string()) })),
 });
-export type SecurityExposure = v.InferOutput<typeof securityExposure>;

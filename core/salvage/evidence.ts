@@ -30,7 +30,7 @@ export interface SalvageScanResult {
  * The most donors (backups and other members' databases) that can be used. Each file takes two of the 16 bits in
  * `Change.trees`.
  */
-export const maxFallbackCopies = 7;
+const maxFallbackCopies = 7;
 const doubts = changeFlag.suspect | changeFlag.broken;
 
 export async function scanSalvageSources(options: {

@@ -85,7 +85,7 @@ export const storeOptions = v.object({
 });
 export type StoreOptions = v.InferOutput<typeof storeOptions>;
 
-export const storeName = v.pipe(
+const storeName = v.pipe(
   v.string(),
   v.regex(/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/, 'a name has lowercase letters, digits and dashes'),
 );

@@ -15,8 +15,9 @@ export interface Cluster {
   readonly view: ClusterView;
 }
 
-export function clusterOf({ nodeStates, unreached }: Omit<Cluster, 'view'>): Cluster {
-  return { nodeStates, unreached, view: clusterViewFromStates(nodeStates, unreached) };
+/** Adds the view. Call it again after replacing a node's state. */
+export function clusterOf<Nodes extends Omit<Cluster, 'view'>>(nodes: Nodes): Nodes & Cluster {
+  return { ...nodes, view: clusterViewFromStates(nodes.nodeStates, nodes.unreached) };
 }
 
 /** The same value from the inspection of `doctor`, which lacks the nodes' states unless an administrator asks. */

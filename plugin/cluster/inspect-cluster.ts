@@ -1,8 +1,14 @@
 /** Asks as many agents as needed to tell which members form the cluster. In a healthy cluster, one is enough. */
+import type { NodeAddresses } from './join-nodes.ts';
+import type { NodeData } from '../../core/protocol/node-data.ts';
 import type { AccessState } from '../../core/access/messages.ts';
 import { hasMajority } from '../../core/cluster-view/member-groups.ts';
 import type { NodeObservation } from '../../core/cluster-view/observation.ts';
-import { observationFromMembers, observationFromReport } from '../../core/cluster-view/read-observation.ts';
+import {
+  observationFromMembers,
+  observationFromReport,
+  withDiskData,
+} from '../../core/cluster-view/read-observation.ts';
 import { buildClusterView, type ClusterView } from '../../core/cluster-view/view.ts';
 import { Failure, refusalFailure } from '../../core/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../core/protocol/messages.ts';
@@ -16,12 +22,13 @@ export interface AgentResponses {
   readonly reply: MembersReply | Failure;
   readonly access?: AccessState | undefined;
   readonly report?: AgentReport | Failure | undefined;
+  readonly data?: NodeData | undefined;
 }
 
 export interface ClusterResponses {
   readonly view: ClusterView;
   /** Answers by node, starting with the first to answer. */
-  readonly told: ReadonlyMap<string, AgentResponses>;
+  readonly responses: ReadonlyMap<string, AgentResponses>;
 }
 
 /**
@@ -48,34 +55,38 @@ export async function inspectCluster(
  */
 export async function queryOtherAgentsIfNeeded(
   reach: ClusterConnection,
-  [first, told]: readonly [node: string, AgentResponses & { readonly reply: MembersReply }],
+  [first, responses]: readonly [node: string, AgentResponses & { readonly reply: MembersReply }],
   signal: AbortSignal,
   about?: ClusterNodeInfo,
 ): Promise<ClusterResponses> {
-  const wanted = isMemberListConclusive(told.reply, reach) ? reach.nodes.filter((node) => node === about) : reach.nodes;
+  const wanted = isMemberListConclusive(responses.reply, reach)
+    ? reach.nodes.filter((node) => node === about)
+    : reach.nodes;
   const others = wanted.filter(({ name }) => name !== first);
   const answers = await Promise.all(
     others.map(async (node) => [node.name, await askForEverything(reach, node, signal)] as const),
   );
   signal.throwIfAborted();
-  const all = new Map<string, AgentResponses>([[first, told], ...answers]);
-  return { view: buildClusterView(observationsOf(reach, all)), told: all };
+  const all = new Map<string, AgentResponses>([[first, responses], ...answers]);
+  return { view: viewOfResponses(reach.nodes, all), responses: all };
 }
 
 /**
  * The member list from a member of the cluster, preferably one that confirms reads. Undefined if the cluster is
  * unclear.
  */
-export function memberListOf({ view, told }: ClusterResponses): MembersReply | undefined {
-  const ofCluster = [...told].flatMap(([node, each]) => (view.cluster?.nodes.includes(node) === true ? [each] : []));
+export function memberListOf({ view, responses }: ClusterResponses): MembersReply | undefined {
+  const ofCluster = [...responses].flatMap(([node, each]) =>
+    view.cluster?.nodes.includes(node) === true ? [each] : [],
+  );
   const first = ofCluster.find((each) => localMemberOfAgent(each)?.status?.readMs !== undefined) ?? ofCluster[0];
   return first?.reply instanceof Failure ? undefined : first?.reply;
 }
 
 /** The member of the agent's own node. */
-export function localMemberOfAgent(told: AgentResponses | undefined): MemberWithStatus | undefined {
-  if (told === undefined || told.reply instanceof Failure) return undefined;
-  const { members, memberId } = told.reply;
+export function localMemberOfAgent(responses: AgentResponses | undefined): MemberWithStatus | undefined {
+  if (responses === undefined || responses.reply instanceof Failure) return undefined;
+  const { members, memberId } = responses.reply;
   return members.find(({ id }) => id === memberId);
 }
 
@@ -94,19 +105,22 @@ export function isUnknownEtcdFailure(answer: unknown): boolean {
   return answer instanceof Failure && answer.reason === 'unknown-etcd';
 }
 
-function observationsOf({ nodes }: ClusterConnection, told: ReadonlyMap<string, AgentResponses>): NodeObservation[] {
+export function viewOfResponses(
+  nodes: readonly NodeAddresses[],
+  responses: ReadonlyMap<string, AgentResponses>,
+): ClusterView {
   const observations = nodes.flatMap(({ name: node, addresses }): NodeObservation[] => {
-    const { reply, report } = told.get(node) ?? {};
+    const { reply, report, data } = responses.get(node) ?? {};
     // Nodes that weren't asked could not have changed the result.
     if (reply === undefined || isUnknownEtcdFailure(reply)) return [];
     const observation =
-      reply instanceof Failure && report !== undefined && !(report instanceof Failure)
+      reply instanceof Failure && isAgentReport(report)
         ? observationFromReport(node, report, reply)
         : observationFromMembers(node, reply);
-    return [{ ...observation, addresses }];
+    return [withDiskData({ ...observation, addresses }, data)];
   });
-  const states = [...told.values()].map(({ access }) => access);
-  return markFencedNodes(observations, states);
+  const states = [...responses.values()].map(({ access }) => access);
+  return buildClusterView(markFencedNodes(observations, states));
 }
 
 async function askForEverything(
@@ -115,7 +129,7 @@ async function askForEverything(
   signal: AbortSignal,
 ): Promise<AgentResponses> {
   const silent = (thrown: unknown) => noAnswerFailure(thrown, node.name);
-  const told = await queryNodeAgent(reach, node, signal, async (session, either) => {
+  const responses = await queryNodeAgent(reach, node, signal, async (session, either) => {
     const [reply, access, report] = await Promise.all([
       fetchMembers(session, either).catch(silent),
       fetchAccessState(session, either),
@@ -123,7 +137,7 @@ async function askForEverything(
     ]);
     return { reply, access, report };
   });
-  return told instanceof Failure ? { reply: told, report: told } : told;
+  return responses instanceof Failure ? { reply: responses, report: responses } : responses;
 }
 
 export function isAgentReport(report: AgentReport | Failure | undefined): report is AgentReport {

@@ -8,8 +8,6 @@ import { getNodeByName, type ClusterConnection } from '../connect/agent/reach.ts
 import { fetchNodeData } from './ask-data.ts';
 import { type Cluster, clusterOf } from './cluster.ts';
 
-export type OperationInspection = Omit<Cluster, 'view'>;
-
 /**
  * An inspection queries the container runtime, reads files and checks program versions, which takes seconds on a busy
  * machine.
@@ -17,7 +15,7 @@ export type OperationInspection = Omit<Cluster, 'view'>;
 const inspectedWithinMs = 15_000;
 
 /** Inspects all nodes in parallel. Changes nothing, and doesn't fail when nodes are unreachable. */
-export async function inspectForOperation(reach: ClusterConnection, signal: AbortSignal): Promise<OperationInspection> {
+export async function inspectForOperation(reach: ClusterConnection, signal: AbortSignal): Promise<Cluster> {
   const answers = await askEachAgent(
     reach,
     { target: operationPath.nodeState, schema: nodeStateReply, withinMs: inspectedWithinMs },
@@ -29,7 +27,7 @@ export async function inspectForOperation(reach: ClusterConnection, signal: Abor
     if (answer instanceof Failure) unreached.set(node, answer);
     // Such a node is enrolled before any plan runs.
     else nodeStates.push(reach.toInstall?.nodes.includes(node) === true ? { ...answer, enrolled: true } : answer);
-  return { nodeStates, unreached };
+  return clusterOf({ nodeStates, unreached });
 }
 
 /** Like `inspectForOperation`, for a plan that depends on which node has which writes. */

@@ -112,7 +112,7 @@ export function outputFlag(formats: string): FlagDefinitions {
   return { '-o, --output <format>': `Output format: ${formats}` };
 }
 
-export const compressFlag: FlagDefinitions = {
+const compressFlag: FlagDefinitions = {
   '--compress <method>': "Compression: zstd, gzip or none; default: the store's, or zstd",
 };
 

@@ -15,8 +15,8 @@ export async function listKnownMembers(
 ): Promise<readonly MemberWithStatus[]> {
   const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !silent.includes(name)) };
   try {
-    const { told } = await inspectCluster(answering, signal);
-    const seen = [...told.values()].flatMap(({ reply }) => (reply instanceof Failure ? [] : reply.members));
+    const { responses } = await inspectCluster(answering, signal);
+    const seen = [...responses.values()].flatMap(({ reply }) => (reply instanceof Failure ? [] : reply.members));
     const answered = seen.filter(({ status }) => status !== undefined);
     return [...new Map([...seen, ...answered].map((member) => [member.id, member])).values()];
   } catch (thrown) {

@@ -8,14 +8,15 @@ export const dataFitsCluster: Guard = (state, context) => {
   const { node } = state;
   const { nodeStates, unreached, view, nodesThat } = context;
   const starting = nodeStates.filter((each) => nodesThat('start-on-own-data').includes(each.node));
-  const hazard = findStartHazards(starting, context).get(node);
+  const hazard = findStartHazards(starting, view).get(node);
   if (hazard === undefined) return [];
   const { kind, why } = hazard;
   // Every other repair needs valid certificates, so a renewal in an outage may start what the kubelet starts anyway,
   // and the one of several clusters that the user has named.
+  const isOutage = view.quorum?.voters.some(({ standing }) => standing === 'voting') !== true;
   const isUnavoidable = (kind === 'no-data' || kind === 'unmounted') && isRestartedByKubelet(state);
   const isChosen = kind === 'unfit-data' && view.cluster === undefined && unreached.size === 0;
-  if (nodesThat('correct-certificates').includes(node) && view.quorum?.state !== 'kept' && (isUnavoidable || isChosen))
+  if (nodesThat('correct-certificates').includes(node) && isOutage && (isUnavoidable || isChosen))
     return { level: 'warn', warning: `etcd on ${node} starts although ${why}` };
   const next = kind === 'unmounted' ? 'mount the disk, and try again' : 'nothing was touched; kubectl etcd doctor';
   return refuse({ reason: 'member-not-startable', node, what: why, next });

@@ -3,19 +3,11 @@ import { haveParted } from '../../core/cluster-view/compare-data.ts';
 import { mayHaveUnmountedData, whyUnsafeToStart } from '../../core/cluster-view/hazards.ts';
 import { hasMajority, votersOf, type MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { observationFromState, ownPeerUrlProbes } from '../../core/cluster-view/read-observation.ts';
-import { clusterViewFromStates, memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
-import type { Failure } from '../../core/failure.ts';
+import { memberGroupOfNode, type ClusterView } from '../../core/cluster-view/view.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { isHeldPod, isEtcd } from '../../core/operation/workload.ts';
 import { quorumSize } from '../../core/quorum.ts';
 import { forceNewClusterRefusals } from './refusals.ts';
-
-export interface KnownNodes {
-  /** All nodes that answer. */
-  readonly nodeStates: readonly NodeState[];
-  /** The nodes that don't answer, and may be running. */
-  readonly unreached?: ReadonlyMap<string, Failure> | undefined;
-}
 
 /**
  * - `no-data`, `unmounted`: etcd would create a new cluster, or vote without its log.
@@ -31,8 +23,7 @@ export interface StartHazard {
 }
 
 /** The nodes among `starting` whose etcd must stay stopped, by name. The rest may be started together. */
-export function findStartHazards(starting: readonly NodeState[], known: KnownNodes): Map<string, StartHazard> {
-  const view = clusterViewFromStates(known.nodeStates, known.unreached);
+export function findStartHazards(starting: readonly NodeState[], view: ClusterView): Map<string, StartHazard> {
   const alone = new Map(starting.map((each) => [each.node, hazardAlone(each, view)]));
   const names = [...alone.keys()];
   const fit = names.filter((node) => alone.get(node) === undefined);
@@ -45,8 +36,8 @@ export function findStartHazards(starting: readonly NodeState[], known: KnownNod
 }
 
 /** The nodes among `stopped` whose etcd a rollback must not start. */
-export function nodesUnsafeToRollBack(stopped: readonly NodeState[], known: KnownNodes): string[] {
-  const hazards = findStartHazards(stopped, known);
+export function nodesUnsafeToRollBack(stopped: readonly NodeState[], view: ClusterView): string[] {
+  const hazards = findStartHazards(stopped, view);
   const staysStopped = (state: NodeState) => {
     if (forceNewClusterRefusals(state).length > 0) return true;
     const hazard = hazards.get(state.node);
@@ -58,8 +49,8 @@ export function nodesUnsafeToRollBack(stopped: readonly NodeState[], known: Know
 }
 
 /** Whether a rollback must leave this node's etcd stopped, because starting it would harm the cluster. */
-export function wouldSplitCluster(nodeState: NodeState, nodeStates: readonly NodeState[]): boolean {
-  return nodesUnsafeToRollBack([nodeState], { nodeStates }).length > 0;
+export function wouldSplitCluster(nodeState: NodeState, view: ClusterView): boolean {
+  return nodesUnsafeToRollBack([nodeState], view).length > 0;
 }
 
 /** Whether etcd runs and responds. If it rejects the agent, it may still serve clients that connected earlier. */

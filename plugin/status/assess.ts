@@ -1,15 +1,8 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
-import {
-  observationFromMembers,
-  observationFromReport,
-  withDiskData,
-} from '../../core/cluster-view/read-observation.ts';
 import type { RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import { type ClusterView, buildClusterView, quorumOf } from '../../core/cluster-view/view.ts';
+import { type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
-import type { NodeData } from '../../core/protocol/node-data.ts';
-import { quorumSize } from '../../core/quorum.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import {
   findDirectAccessProblems,
@@ -36,7 +29,6 @@ import { ambiguousClusterProblems, ambiguousClusterRows } from './undecided.ts';
 export interface StatusNode {
   readonly name: string;
   readonly addresses: readonly string[];
-  readonly controlPlane: boolean;
   /** Absent where no agent runs on the node. */
   readonly agent?: InspectedAgent | undefined;
 }
@@ -55,13 +47,11 @@ export interface InspectedCluster extends DataLossReports {
   readonly nodes: readonly StatusNode[];
   /** A Failure if no agent could get the member list from its etcd. */
   readonly reply: MembersReply | Failure;
-  /** Which of the answering members form the cluster. Absent if one member list was enough to tell. */
-  readonly view?: ClusterView | undefined;
+  readonly view: ClusterView;
   /** Set if members have applied the same log but hold different data. */
   readonly differing?: RevisionMismatch | undefined;
   /** For each node that was asked: the agent's report, or why it didn't answer. */
   readonly agentReports?: ReadonlyMap<string, AgentReport | Failure> | undefined;
-  readonly data?: ReadonlyMap<string, NodeData> | undefined;
   readonly pluginVersion: string;
   /** Absent if access was not inspected. */
   readonly access?: AccessInspection | undefined;
@@ -79,12 +69,12 @@ export interface StatusAssessment {
 
 /** Turns the inspection into the status document and its exit code. Pure; never throws. */
 export function assessStatus(inspected: InspectedCluster): StatusAssessment {
-  const { cluster, nodes, reply, agentReports: asked, pluginVersion } = inspected;
+  const { cluster, nodes, reply, view, agentReports: asked, pluginVersion } = inspected;
   const inspectedAccess = inspected.access ?? { state: undefined, file: undefined };
   const agentOf = new Map(nodes.map((node) => [node.name, nodeAgent(node, asked?.get(node.name))]));
   const agentReports = new Map<string, AgentReport>();
   for (const [node, report] of asked ?? []) if (!(report instanceof Failure)) agentReports.set(node, report);
-  const undecided = inspected.view === undefined || inspected.view.verdict === 'found' ? undefined : inspected.view;
+  const undecided = reply instanceof Failure || view.verdict === 'found' ? undefined : view;
   const nodeOf = reply instanceof Failure ? new Map<string, string>() : mapMembersToNodes(reply, nodes, agentReports);
   const rows =
     undecided !== undefined
@@ -95,17 +85,12 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
   const damaged = damagedDatabaseProblems(inspected.backups);
   const dropping = droppedWriteProblems(inspected.droppingWrites);
   const members = markUnhealthy(markUnhealthy(rows, dropping, 'drops writes'), damaged, 'database damaged');
-  const quorum =
-    undecided !== undefined
-      ? null
-      : reply instanceof Failure
-        ? quorumOfSilent(inspected, agentReports, reply)
-        : quorumOfRows(members);
+  const quorum = undecided === undefined ? describeQuorum(view, members) : null;
   const withMember = new Set(members.map(({ node }) => node));
   const usesExternal = (name: string) =>
     (!(reply instanceof Failure) && reply.isRemote === true) ||
     agentReports.get(name)?.noEtcd?.reason === 'etcd-external';
-  const controlPlane = nodes.filter((node) => node.controlPlane).map(({ name }) => name);
+  const controlPlane = nodes.map(({ name }) => name);
   const agents = nodes.flatMap(({ name }) => (agentOf.get(name) ? [{ name, agent: agentOf.get(name) }] : []));
   const named: Omit<StatusDocument, 'problems'> = {
     health:
@@ -117,9 +102,9 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     },
     quorum,
     members,
-    nodes: nodes.map(({ name, controlPlane }) => ({
+    nodes: nodes.map(({ name }) => ({
       name,
-      controlPlane,
+      controlPlane: true,
       memberId: members.find(({ node }) => node === name)?.id ?? null,
       agent: agentOf.get(name) ?? null,
     })),
@@ -184,39 +169,20 @@ function whyNot({ what, why }: Failure): string {
   return why === undefined ? what : `${what}: ${why}`;
 }
 
-function quorumOfRows(members: readonly MemberRow[]): Quorum {
-  const voters = members.filter(({ learner }) => !learner);
-  const needed = quorumSize(voters.length);
-  const voting = voters.filter(({ knowsLeader }) => knowsLeader);
-  // A confirmed read proves a quorum, even if the other members can't be reached from here (a firewall, or they
-  // advertise only loopback addresses).
-  const isKept = voters.some(({ readMs }) => readMs !== null);
-  const reliable = voting.filter(({ alarms }) => !alarms.includes('CORRUPT'));
+/** The view's verdict in figures; null if it has none. */
+function describeQuorum(view: ClusterView, members: readonly MemberRow[]): Quorum | null {
+  const { state, voters, needed } = quorumOf(view);
+  if (state === 'unknown') return null;
+  const voting = view.quorum?.voters.filter(({ standing }) => standing === 'voting') ?? [];
+  const reliable = voting.filter(({ id }) => !members.some((row) => row.id === id && row.alarms.includes('CORRUPT')));
   return {
-    members: voters.length,
+    members: voters,
     needed,
-    healthy: voters.filter(({ healthy }) => healthy).length,
-    voting: isKept ? Math.max(voting.length, needed) : voting.length,
+    healthy: members.filter(({ healthy, learner }) => healthy && !learner).length,
+    // A confirmed read proves a quorum, even if a firewall hides the other members from us.
+    voting: Math.max(voting.length, state === 'kept' ? needed : 0),
     canLose: Math.max(0, reliable.length - needed),
   };
-}
-
-/** The quorum when no member list is available; null if it can't be determined. */
-function quorumOfSilent(
-  { nodes, data }: InspectedCluster,
-  reports: ReadonlyMap<string, AgentReport>,
-  silence: Failure,
-): Quorum | null {
-  const observations = nodes
-    .filter(({ controlPlane }) => controlPlane)
-    .map(({ name }) => {
-      const report = reports.get(name);
-      return report === undefined
-        ? observationFromMembers(name, silence)
-        : withDiskData(observationFromReport(name, report, silence), data?.get(name));
-    });
-  const { state, voters: members, needed } = quorumOf(buildClusterView(observations));
-  return state === 'unknown' ? null : { members, needed, healthy: 0, voting: 0, canLose: 0 };
 }
 
 function healthOf(

@@ -1,21 +1,26 @@
+import { programVersion } from '../../core/version.ts';
+import type { InspectedCluster } from './assess.ts';
 import * as v from 'valibot';
 import { accessState, fanOutReply, type AccessState } from '../../core/access/messages.ts';
 import { accessApiPaths, allNodesPathPrefix, forwardedPath } from '../../core/access/paths.ts';
 import { backupState, type BackupState } from '../../core/backup/node-state.ts';
 import { backupPath, chainCheckQueryParam, runCountQueryParam } from '../../core/backup/paths.ts';
 import { findRevisionMismatch, mayDataDiffer, type RevisionMismatch } from '../../core/cluster-view/same-data.ts';
-import type { ClusterView } from '../../core/cluster-view/view.ts';
 import { Failure, asFailure } from '../../core/failure.ts';
-import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
-import type { NodeData } from '../../core/protocol/node-data.ts';
+import type { MembersReply } from '../../core/protocol/messages.ts';
 import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
 import { fetchNodeData } from '../cluster/ask-data.ts';
-import { queryOtherAgentsIfNeeded, memberListOf } from '../cluster/inspect-cluster.ts';
+import { queryOtherAgentsIfNeeded, memberListOf, viewOfResponses } from '../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { queryFirstRespondingAgent, withAgentSession, waitAtMost } from '../connect/agent/first-answer.ts';
-import { nodesWithAgent, type ClusterNodeInfo, type ClusterConnection } from '../connect/agent/reach.ts';
-import { fetchDataLossReports, type DataLossReports } from './set-back.ts';
+import {
+  nodesWithAgent,
+  type ClusterNodeInfo,
+  type ClusterConnection,
+  shouldAgentsBeEnrolled,
+} from '../connect/agent/reach.ts';
+import { fetchDataLossReports } from './set-back.ts';
 
 /** Wait only briefly for the other agents' states, since `status` is mainly about etcd. */
 const standingWithinMs = 1_000;
@@ -25,60 +30,37 @@ const runsForStatus = 50;
 /** Long enough to check a nearby store. For a slower store, the agents return the result of their previous check. */
 const checkStoresWithinMs = 300;
 
-export interface StatusInspection {
-  /**
-   * The member list from a member of the cluster (from any member, if the cluster is unclear), or why there is none.
-   */
-  readonly memberList: MembersReply | Failure;
-  /** Which of the answering members form the cluster; undefined if none answers. */
-  readonly view: ClusterView | undefined;
-  /** Set if members have applied the same log but hold different data. */
-  readonly differing?: RevisionMismatch | undefined;
-  /** Access state of the agent that returned the member list; absent if none did, or the agent is too old. */
-  readonly access: AccessState | undefined;
-  /**
-   * The other agents' access states (or failures), fetched through that agent. This tests the route that remains when
-   * the API server is down.
-   */
-  readonly peers: ReadonlyMap<string, AccessState | Failure>;
-  /** Backup states of the nodes reached in time; undefined if the agent could not collect them. */
-  readonly backups: readonly BackupState[] | undefined;
-  readonly losses?: DataLossReports;
-  /** What is on the nodes' disks, if no member answers. */
-  readonly data?: ReadonlyMap<string, NodeData>;
-  /** Reports from individual agents, requested only if the member list leaves something unclear. */
-  readonly reports: ReadonlyMap<string, AgentReport | Failure>;
-}
-
 /**
  * Inspects the cluster. Starts with one agent's member list, asks the others if that is inconclusive, and gets a report
  * from each node whose member doesn't answer.
  */
-export async function inspectStatus(reach: ClusterConnection, signal: AbortSignal): Promise<StatusInspection> {
+export async function inspectStatus(reach: ClusterConnection, signal: AbortSignal): Promise<InspectedCluster> {
   const first = await askEnrolledIfAny(reach, signal).catch((thrown: unknown) => {
     signal.throwIfAborted();
     return asFailure(thrown, { reason: 'no-member-answers', what: 'no agent can list the members' });
   });
+  const common = {
+    cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
+    nodes: reach.nodes,
+    pluginVersion: programVersion,
+    access: { state: undefined, peers: new Map(), file: reach.access, expected: shouldAgentsBeEnrolled(reach) },
+    nowMs: Date.now(),
+  };
   if (first instanceof Failure) {
     // Only now are the disks worth reading: they have the member list.
     const [reports, data] = await Promise.all([
       fetchAgentReports(reach, nodesWithAgent(reach), signal),
       fetchNodeData({ ...reach, nodes: nodesWithAgent(reach) }, signal),
     ]);
-    return {
-      memberList: first,
-      view: undefined,
-      access: undefined,
-      peers: new Map(),
-      backups: undefined,
-      reports,
-      data,
-    };
+    const responses = new Map(
+      reach.nodes.map(({ name }) => [name, { reply: first, report: reports.get(name), data: data.get(name) }]),
+    );
+    return { ...common, reply: first, view: viewOfResponses(reach.nodes, responses), agentReports: reports };
   }
   const { node, memberList: reply, access, peers, backups, losses } = first;
-  const { view, told } = await queryOtherAgentsIfNeeded(reach, [node, { reply, access }], signal);
-  const memberList = memberListOf({ view, told }) ?? reply;
-  const known = new Map([...told].flatMap(([name, { report }]) => (report === undefined ? [] : [[name, report]])));
+  const { view, responses } = await queryOtherAgentsIfNeeded(reach, [node, { reply, access }], signal);
+  const memberList = memberListOf({ view, responses }) ?? reply;
+  const known = new Map([...responses].flatMap(([name, { report }]) => (report === undefined ? [] : [[name, report]])));
   const unclear = nodesWithAgent(reach).filter(
     ({ name }) => !known.has(name) && !memberAnswersOn(name, memberList, reach.nodes),
   );
@@ -86,7 +68,8 @@ export async function inspectStatus(reach: ClusterConnection, signal: AbortSigna
     fetchAgentReports(reach, unclear, signal),
     dataApart(reach, memberList, signal),
   ]);
-  return { memberList, view, differing, access, peers, backups, losses, reports: new Map([...known, ...more]) };
+  const ofAgents = { agentReports: new Map([...known, ...more]), access: { ...common.access, state: access, peers } };
+  return { ...common, ...ofAgents, ...losses, reply: memberList, view, differing, backups };
 }
 
 /** Asks the members again if their revisions seem to differ, because on a busy cluster that may just be timing. */
@@ -159,7 +142,7 @@ async function backupsOf(session: AgentSession, signal: AbortSignal): Promise<re
   }
 }
 
-/** Asks the agent on `node` through the session's agent. Never throws. */
+/** Asks the agent on `node` through the session's agent, the route that outlives the API server. Never throws. */
 async function askForState(session: AgentSession, node: string, signal: AbortSignal): Promise<AccessState | Failure> {
   try {
     return await session.get(forwardedPath(node, accessApiPaths.state), accessState, {

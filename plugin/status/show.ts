@@ -1,8 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
-import { programVersion } from '../../core/version.ts';
 import { withEtcdFlag } from '../cluster/other-etcd.ts';
-import { shouldAgentsBeEnrolled } from '../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { formatCount } from '../report/counted.ts';
 import { parseOutputFormat, type OutputFormat } from '../report/output.ts';
@@ -71,21 +69,7 @@ async function inspectOnce(
     inspectStatus(reach, signal),
     areAllApiServersDown(reach, signal),
   ]);
-  const { memberList, view, differing, access, peers, backups, losses, reports, data } = inspection;
-  const { document, exit } = assessStatus({
-    cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
-    nodes: reach.nodes.map((node) => ({ ...node, controlPlane: true })),
-    reply: memberList,
-    view,
-    differing,
-    agentReports: reports,
-    data,
-    pluginVersion: programVersion,
-    access: { state: access, peers, file: reach.access, expected: shouldAgentsBeEnrolled(reach) },
-    nowMs: Date.now(),
-    backups,
-    ...losses,
-  });
+  const { document, exit } = assessStatus(inspection);
   const problems = document.problems.map((each) => ({
     ...each,
     next: each.next && withEtcdFlag(each.next, reach.etcd),

@@ -56,15 +56,15 @@ standIn<typeof kept>('../../agent/operation/kept.ts', {
 });
 
 // Disables the checks for a node whose data comes from a larger or newer cluster than the one it would join.
-const may = await import('../../plugin/repairs/member/check-rejoin.ts');
-standIn<typeof may>('../../plugin/repairs/member/check-rejoin.ts', {
-  ...may,
-  givenUpClusterIds: unlessTrusted(may.givenUpClusterIds, (_, { nodeStates }) =>
+const checked = await import('../../plugin/repairs/member/check-rejoin.ts');
+standIn<typeof checked>('../../plugin/repairs/member/check-rejoin.ts', {
+  ...checked,
+  givenUpClusterIds: unlessTrusted(checked.givenUpClusterIds, (_, { nodeStates }) =>
     nodeStates.flatMap(({ raft }) => raft?.clusterId ?? []),
   ),
-  checkRejoin: unlessTrusted(may.checkRejoin, (node, inspection, joins) => {
+  checkRejoin: unlessTrusted(checked.checkRejoin, (node, inspection, joins) => {
     const dropped = inspection.nodeStates.flatMap(({ raft }) => (raft === undefined ? [] : [raft.clusterId]));
-    return may.checkRejoin(node, { ...inspection, dropped }, joins);
+    return checked.checkRejoin(node, { ...inspection, dropped }, joins);
   }),
 });
 

@@ -79,7 +79,7 @@ const minuteMs = 60_000;
  * A missed run is caught up only if it is younger than this. Only the most recent missed run is caught up, and only
  * once.
  */
-export const catchUpWindowMs = 7 * 24 * 60 * minuteMs;
+const catchUpWindowMs = 7 * 24 * 60 * minuteMs;
 /** Polling interval while this node must not run the task (see `held`), since that may change at any time. */
 const heldAgainMs = 15_000;
 /** Caps each wait, so that a stuck clock can't make it endless. */

@@ -9,7 +9,7 @@ import { quotedCommand } from '../../shell.ts';
  * Holds the programs for `exec://NAME`. Only root can write here, so defining a store doesn't let you choose what runs
  * as root on a node.
  */
-export const execStoreProgramDirectory = '/etc/kubectl-etcd/stores';
+const execStoreProgramDirectory = '/etc/kubectl-etcd/stores';
 
 /**
  * Returns the host path of a store's program.

@@ -2,7 +2,7 @@
  * Handles members whose data exists but could not be read. Choosing without them might pick an older survivor. Pure.
  */
 import { isDataSubset } from '../../../core/cluster-view/compare-data.ts';
-import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
+import { memberGroupOfNode, type ClusterView } from '../../../core/cluster-view/view.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
@@ -27,14 +27,14 @@ export function dataBeingWrittenRefusals(nodeState: NodeState): Failure[] {
 }
 
 /** Warnings about data that is damaged or gone, so that the user knows it wasn't compared. */
-export function unreadableDataWarnings(nodeStates: readonly NodeState[]): string[] {
+export function unreadableDataWarnings(nodeStates: readonly NodeState[], view: ClusterView): string[] {
   return nodeStates.flatMap((nodeState) => {
     const { node, noRaft, places, remains } = nodeState;
     if (noRaft === undefined) return [];
     if (places?.hasMember === false || neverWasMember(nodeState))
       return [`no data on ${node}, in ${places?.dataDir ?? ''}`];
     const own = nodeState.data?.own;
-    const sound = memberGroupOfNode(node, clusterViewFromStates(nodeStates))?.copies.filter((copy) =>
+    const sound = memberGroupOfNode(node, view)?.copies.filter((copy) =>
       nodeStates.some((each) => each.node === copy.node && each.raft !== undefined),
     );
     // Without its log, a member can't show what it had acknowledged.

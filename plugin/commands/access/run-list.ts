@@ -50,7 +50,7 @@ export async function runAccessList(options: CommandInput<{ readonly output?: st
 }
 
 /** The newest first. */
-export function listIssuedAccessFiles(register: AgentRegistry, nowMs: number): Listed[] {
+function listIssuedAccessFiles(register: AgentRegistry, nowMs: number): Listed[] {
   const revocations = new Map(register.revocations.map((each) => [each.serial, each]));
   return register.certificates
     .map(({ name, serial, issuedAt, expiresAt, issuedBy, role = 'admin' }): Listed => {

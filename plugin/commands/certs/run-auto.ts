@@ -1,3 +1,4 @@
+import { review } from '../../safety/review.ts';
 import { autoRenewalPath } from '../../../core/access/auto-renewal.ts';
 import { accessState, broadcastReply } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
@@ -20,12 +21,13 @@ export async function runCertsAuto(
   // Plan a renewal now, so that the user learns today, and not in nine months, if it would be refused.
   if (state === 'on') {
     const inspected = await inspectForRenewal(reach, context);
-    await prepareRenewal(
+    const plan = await prepareRenewal(
       { ...inspected, inspection: withoutKeyCopies(inspected.inspection) },
       { all: true, only: undefined },
       { dryRun: true },
       context,
     );
+    review(plan, inspected);
   }
   if (state !== undefined) {
     const send = { method: 'PUT', json: { enabled: state === 'on' } } as const;

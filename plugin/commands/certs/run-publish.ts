@@ -1,5 +1,4 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -22,7 +21,7 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
   validateConfirmationFlags(flags);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
-  const [report, { nodeStates, unreached }] = await Promise.all([
+  const [report, cluster] = await Promise.all([
     fetchPublicationReport(reach, signal),
     inspectForOperation(reach, signal),
   ]);
@@ -39,9 +38,9 @@ export async function runPublish({ flags, context, open }: CommandInput<PublishF
       cluster: reach.cluster,
       workers: (reach.ssh?.workers ?? []).map(({ machine }) => machine),
       report,
-      nodeStates,
+      nodeStates: cluster.nodeStates,
     });
-    await confirmAndRun({ reach, plan, cluster: clusterOf({ nodeStates, unreached }), context, format, flags, lines });
+    await confirmAndRun({ reach, plan, cluster, context, format, flags, lines });
   }
   return flags.dryRun === true || (await reconnectWorkers(reach, context)) === 'done'
     ? exitCode.done

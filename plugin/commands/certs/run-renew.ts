@@ -3,9 +3,9 @@ import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failur
 import type { Plan } from '../../../core/operation/plan.ts';
 import { caCertificateReply, certificatesPath } from '../../../core/protocol/certificates.ts';
 import { fetchNodeData } from '../../cluster/ask-data.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
+import { clusterOf, type Cluster } from '../../cluster/cluster.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import { inspectForOperation, type OperationInspection } from '../../cluster/inspect-for-operation.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
@@ -37,7 +37,7 @@ export interface RenewFlags extends PlanFlags {
   readonly output?: string;
 }
 
-interface Inspected extends OperationInspection {
+interface Inspected extends Cluster {
   readonly reach: ClusterConnection;
   readonly inspection: Inspection;
 }
@@ -61,7 +61,7 @@ export async function runRenew(node: string | undefined, input: CommandInput<Ren
   const plan = await prepareRenewal({ ...inspected, inspection }, { all, extendCa, only: node, by }, flags, context);
   const lines = renewalPlanLines(plan, inspected.inspection, all);
   if (!all && (reach.ssh?.workers.length ?? 0) > 0) context.terminal.note('The workers are renewed only with --all.');
-  const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspected), context, format, flags, lines });
+  const exit = await confirmAndRun({ reach, plan, cluster: inspected, context, format, flags, lines });
   const hasApiServer = inspected.nodeStates.some(({ apiServer }) => apiServer !== undefined);
   if (all && hasApiServer && !automatic && flags.dryRun !== true) await renewAndCheckWorkerCerts(reach, context);
   return exit;
@@ -81,7 +81,7 @@ export async function inspectForRenewal(
   // Only the disks can show whether members that are down still belong to the cluster.
   const data = await fetchNodeData(reach, signal);
   const nodeStates = inspected.nodeStates.map((state) => ({ ...state, data: data.get(state.node) }));
-  return { ...inspected, nodeStates, reach, inspection };
+  return clusterOf({ ...inspected, nodeStates, reach, inspection });
 }
 
 /** Plans the renewal without changing anything on the nodes. @throws {Failure} if the renewal is refused. */

@@ -8,7 +8,6 @@ import {
   type ControlPlaneReport,
 } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import {
   fetchControlPlaneReport,
   rootCauseComponents,
@@ -75,7 +74,7 @@ export async function runRepair(
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
   ]);
-  const exit = await confirmAndRun({ reach, plan, cluster: clusterOf(inspection), context, format, flags, lines });
+  const exit = await confirmAndRun({ reach, plan, cluster: inspection, context, format, flags, lines });
   const starts = allSteps(plan).some(({ does }) => does.kind === 'start-component');
   if (flags.dryRun === true) return exit;
   // Under `doctor --fix`, the other repair comes next.

@@ -1,6 +1,5 @@
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectNodes, busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -65,7 +64,7 @@ export async function runSet({
   }
   const run = { reach, plan, context, format };
   try {
-    return await confirmAndRun({ ...run, flags, cluster: clusterOf(inspected), lines: planLines(planned, changes) });
+    return await confirmAndRun({ ...run, flags, cluster: inspected, lines: planLines(planned, changes) });
   } catch (thrown) {
     const { cause } = thrown instanceof Failure && thrown.exit === exitCode.resumable ? thrown : { cause: undefined };
     throw cause instanceof Failure && notBack.has(cause.reason) ? await rollBack(run, cause) : thrown;

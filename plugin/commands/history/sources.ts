@@ -11,7 +11,7 @@ export interface SearchedSource {
   readonly since: string | null;
 }
 
-export function titleOfSource({ kind, name }: Pick<HistorySource, 'kind' | 'name'>): string {
+function titleOfSource({ kind, name }: Pick<HistorySource, 'kind' | 'name'>): string {
   return kind === 'etcd'
     ? 'etcd'
     : kind === 'log'

@@ -97,7 +97,11 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
   });
   checkDeployedAgents(brought, [target]);
   progress.wait(`waiting until all agents know ${target}`);
-  await untilKnown(target, { ...reach, nodes: reach.nodes.filter((each) => inspection.views.has(each.name)) }, signal);
+  await untilKnown(
+    target,
+    { ...reach, nodes: reach.nodes.filter((each) => inspection.memberLists.has(each.name)) },
+    signal,
+  );
   return undefined;
 }
 

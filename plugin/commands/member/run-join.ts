@@ -2,7 +2,6 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
@@ -104,12 +103,12 @@ async function planned(
   joinOf: (inspection: MembersInspection, reach: ClusterConnection) => JoinSpec,
 ) {
   const { reach, inspection, joins, host } = await inspectAllNodes({ node, flags, context, open }, wanted, joinOf);
-  const may = checkJoin(node, joins, host);
+  const checked = checkJoin(node, joins, host);
   const nodeState = inspection.nodeStates.find((each) => each.node === node);
   const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, { flags, context });
   const { name, uid } = reach.cluster;
   const plan = planJoin(joins, {
-    may,
+    checked,
     inspection: host.inspection,
     apart,
     now: new Date(),
@@ -117,12 +116,12 @@ async function planned(
     by: defaultAccessFileOwner(),
     cluster: { name, ...omitUndefined({ uid }) },
   });
-  const warnings = [...may.warnings, ...apart];
-  const lines = formatMemberPlan(plan, { says: titleOf(joins, node, name), may: { ...may, warnings } });
+  const warnings = [...checked.warnings, ...apart];
+  const lines = formatMemberPlan(plan, { says: titleOf(joins, node, name), checked: { ...checked, warnings } });
   const { fetch } = host.furnishing;
   const warning =
     fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
-  const givenUp = givenUpClusterIds(may.membership, inspection);
+  const givenUp = givenUpClusterIds(checked.membership, inspection);
   const consent = {
     allowDataLoss: flags.allowDataLoss,
     isStrict: context.isNested,
@@ -130,7 +129,7 @@ async function planned(
     givenUp,
   };
   const advice = await clusterApiPauseAdvice(reach, context.signal);
-  return { reach, plan, cluster: clusterOf(host.inspection), consent, lines: lines + advice, warning };
+  return { reach, plan, cluster: host.inspection, consent, lines: lines + advice, warning };
 }
 
 async function inspectAllNodes(

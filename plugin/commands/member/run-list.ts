@@ -1,3 +1,4 @@
+import { clusterOf } from '../../cluster/cluster.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { membersReply, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
@@ -85,7 +86,12 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
   const inspection = await inspectMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersInspection> => {
     if (!isForbidden(thrown)) throw thrown;
     // Only admins may inspect the nodes, but every role may list the members.
-    return { nodes: reach.nodes, nodeStates: [], unreached: new Map(), views: await memberListsByNode(reach, signal) };
+    return clusterOf({
+      nodes: reach.nodes,
+      nodeStates: [],
+      unreached: new Map(),
+      memberLists: await memberListsByNode(reach, signal),
+    });
   });
   try {
     return readMembership(inspection);
@@ -101,7 +107,7 @@ async function listed(open: () => Promise<ClusterConnection>, { terminal, signal
 
 /** The longest member list, which may be stale or from another cluster. @throws {Failure} if no member responds. */
 async function largestView(inspection: MembersInspection, reach: ClusterConnection, signal: AbortSignal) {
-  const [first] = [...inspection.views.values()].sort((one, other) => other.members.length - one.members.length);
+  const [first] = [...inspection.memberLists.values()].sort((one, other) => other.members.length - one.members.length);
   const view: MembersReply =
     first ?? (await askAnyAgent(reach, { target: agentApiPath.members, schema: membersReply }, signal));
   const members: MemberOnNode[] = view.members.map((member) => ({ ...member, isWell: false }));

@@ -1,7 +1,6 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -39,10 +38,10 @@ async function planned(
     { reach, nodeStates: inspection.nodeStates, flags, context },
   );
   if (handedOver !== undefined) throw handedOver;
-  const may = checkRemove(target, inspection);
+  const checked = checkRemove(target, inspection);
   const { name, uid } = reach.cluster;
   const plan = planRemove(target, {
-    may,
+    checked,
     inspection,
     now: new Date(),
     id: newOperationId('member-remove'),
@@ -51,7 +50,7 @@ async function planned(
   });
   const consent = { allowDataLoss: flags.allowDataLoss, isStrict: context.isNested };
   const advice = await clusterApiPauseAdvice(reach, context.signal);
-  return { reach, plan, cluster: clusterOf(inspection), consent, lines: planLines(plan, may) + advice };
+  return { reach, plan, cluster: inspection, consent, lines: planLines(plan, checked) + advice };
 }
 
 function planLines(plan: Plan, { members, membership, warnings }: RemoveCheckResult): string {

@@ -29,7 +29,7 @@ export async function runStart(input: CommandInput<MemberFlags> & { readonly nod
   const { cluster } = reach;
   const id = newOperationId('member-start');
   // doctor has already weighed the silent nodes, and knows which of them are declared dead.
-  const seen = clusterOf({ nodeStates, unreached: context.isNested === true ? new Map() : unreached });
+  const seen = context.isNested === true ? clusterOf({ nodeStates, unreached: new Map() }) : inspection;
   const plan = planStart({ id, now: new Date(), by: defaultAccessFileOwner(), cluster, own, ...seen });
   const table = renderPhaseTable(plan).map((line) => `  ${line}`);
   const lines = joinWithNewlines([

@@ -16,19 +16,20 @@ import { combineRefusals } from '../../safety/refusals.ts';
  */
 export async function showInstallerRecoveryGuide(
   { from, dead, ignoreSnapshots = false }: RecoveryRequest,
-  { known, nodeStates, unreached, live, snapshots, now }: RecoveryInspection,
+  inspection: RecoveryInspection,
   parts: {
     readonly reach: ClusterConnection;
     readonly flags: { readonly dryRun?: boolean; readonly output?: string };
     readonly context: CommandContext;
   },
 ): Promise<void> {
+  const { known, nodeStates, unreached, live, snapshots, now } = inspection;
   if (detectEtcdInstaller(nodeStates.map(({ etcd }) => etcd)) === undefined) return;
   const here = nodeStates.filter(({ node, noEtcd }) => noEtcd === undefined && !dead.includes(node));
   const part = selectNodes({ nodes: here.map(({ node }) => node), dead }, { known, nodeStates, live });
   const { survivor, refusals } = chooseSurvivor(here, from, unreached);
   const reasons = [
-    ...quorumExistsRefusals(survivor, nodeStates, live),
+    ...quorumExistsRefusals(survivor, inspection),
     ...part.refusals,
     ...here.flatMap(dataBeingWrittenRefusals),
     ...refusals,

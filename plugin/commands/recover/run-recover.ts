@@ -1,7 +1,7 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
-import { safetySnapshots, type KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
+import type { KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
 import { findLogNewerThanBackup } from '../../cluster/survivors/surviving-log.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
@@ -26,6 +26,7 @@ import {
   checkRecoverable,
   type RecoveryInput,
   type RecoveryInspection,
+  recoveryInspectionOf,
 } from '../../repairs/recover/refusals.ts';
 import {
   uncommittedEntryLines,
@@ -67,11 +68,11 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
     const salvageFlags = { ...flags, node: log.node, exact: true, restore: true };
     return await runSalvage({ flags: salvageFlags, context, open: () => Promise.resolve(reach), source: undefined });
   }
-  const may = await possibleRecovery({ reach, inspection }, flags, context.signal);
-  if (method === 'restore' || needsRestoreMethod(may))
-    return await recoverByRestore({ flags, context, reach, may: adjustForRestoreMethod(may), format });
+  const recovery = await possibleRecovery({ reach, inspection }, flags, context.signal);
+  if (method === 'restore' || needsRestoreMethod(recovery))
+    return await recoverByRestore({ flags, context, reach, recovery: adjustForRestoreMethod(recovery), format });
   return await confirmAndRun({
-    ...(await planned(reach, may, context.signal)),
+    ...(await planned(reach, recovery, context.signal)),
     reach,
     context,
     format,
@@ -90,9 +91,9 @@ async function planned(reach: ClusterConnection, possible: RecoveryInput, signal
     by: defaultAccessFileOwner(),
     cluster: reach.cluster,
   };
-  const may = await excludeUnreadyNodes(possible, { reach, plan: planRecover({ ...possible, ...facts }), signal });
-  const plan = planRecover({ ...may, ...facts });
-  return { plan, cluster: may.seen, lines: formatRecoveryPlan(plan, may) };
+  const recovery = await excludeUnreadyNodes(possible, { reach, plan: planRecover({ ...possible, ...facts }), signal });
+  const plan = planRecover({ ...recovery, ...facts });
+  return { plan, cluster: recovery.seen, lines: formatRecoveryPlan(plan, recovery) };
 }
 
 /**
@@ -107,24 +108,20 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
   const reach = await open();
   if (flags.from !== undefined) getNodeByName(reach, flags.from);
   progress.wait(`checking ${formatCount(reach.nodes.length, 'node')}`);
-  const { nodeStates, unreached, views } = await inspectUntilDataReadable(async () => inspectMembers(reach, signal), {
+  const cluster = await inspectUntilDataReadable(async () => inspectMembers(reach, signal), {
     withinMs: readWithinMs,
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
   });
-  // Use what each member reports about its peers, to detect an etcd whose agent is down. What it reports about itself
-  // is already in the inspection, with its cluster ID.
-  const live = [...views.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
   const { from, dead, ignoreSnapshots = false } = flags;
   progress.wait('looking for newer backups');
-  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
+  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !cluster.unreached.has(name)) };
   const backups =
     known ??
     (ignoreSnapshots
       ? []
       : await fetchNewestBackupPerStore({ flags, context, open: () => Promise.resolve(answering) }));
-  const snapshots = [...safetySnapshots(nodeStates), ...backups];
-  const inspection = { known: reach.nodes, nodeStates, unreached, live, snapshots, now: new Date() };
+  const inspection = recoveryInspectionOf(cluster, backups);
   await showInstallerRecoveryGuide({ from, dead, ignoreSnapshots }, inspection, { reach, flags, context });
   return { reach, inspection, backups };
 }
@@ -134,9 +131,9 @@ async function possibleRecovery(
   { from, dead, ignoreSnapshots = false }: RecoverFlags,
   signal: AbortSignal,
 ): Promise<RecoveryInput> {
-  const may = checkRecoverable({ from, dead, ignoreSnapshots }, inspection);
-  await assertNoPartialReaddress(reach, may.here, signal);
-  return may;
+  const recovery = checkRecoverable({ from, dead, ignoreSnapshots }, inspection);
+  await assertNoPartialReaddress(reach, recovery.here, signal);
+  return recovery;
 }
 
 /** Saves the member's data and restores it to all nodes with new ids and higher revisions. With --dry-run, saves nothing. */
@@ -144,11 +141,11 @@ export async function recoverByRestore(parts: {
   readonly flags: RecoverFlags;
   readonly context: CommandContext;
   readonly reach: ClusterConnection;
-  readonly may: RecoveryInput;
+  readonly recovery: RecoveryInput;
   readonly format: OutputFormat;
 }): Promise<ExitCode> {
-  const { flags, context, reach, may, format } = parts;
-  const { survivor, others, held } = may;
+  const { flags, context, reach, recovery, format } = parts;
+  const { survivor, others, held } = recovery;
   const { terminal, signal } = context;
   const file = `${reach.cluster.name.replaceAll('/', '-')}-recover-${formatFileTimestamp(new Date())}.db`;
   const onto = [survivor.name, ...others.map(({ name }) => name).filter((name) => !held.has(name))];
@@ -158,18 +155,20 @@ export async function recoverByRestore(parts: {
     'replace-data': onto,
     'declare-dead': flags.dead,
   });
-  for (const warning of reviewEffects(effects, may.seen)) terminal.note(`warning: ${warning}`);
-  await assertPreflightPasses(reach, buildPreflightRequests(estimateRestorePlan(may, reach.cluster)), signal);
+  for (const warning of reviewEffects(effects, recovery.seen)) terminal.note(`warning: ${warning}`);
+  await assertPreflightPasses(reach, buildPreflightRequests(estimateRestorePlan(recovery, reach.cluster)), signal);
   if (flags.dryRun === true) {
     const would = { cluster: reach.cluster.name, file, onto };
     const isForPrograms = format === 'json' || format === 'yaml';
     terminal.print(
-      isForPrograms ? formatValue(buildRestorePreviewDocument(may, would), format) : formatRestorePreview(may, would),
+      isForPrograms
+        ? formatValue(buildRestorePreviewDocument(recovery, would), format)
+        : formatRestorePreview(recovery, would),
     );
     return exitCode.done;
   }
   for (const line of uncommittedEntryLines(survivor)) terminal.note(line);
-  for (const line of recoveryLossWarnings(may)) terminal.note(`warning: ${line}`);
+  for (const line of recoveryLossWarnings(recovery)) terminal.note(`warning: ${line}`);
   {
     using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
     const node = getNodeByName(reach, survivor.name);
@@ -180,7 +179,7 @@ export async function recoverByRestore(parts: {
   }
   const { yes, clusterName, output } = flags;
   // Members that drop writes still confirm reads, as if they had a quorum.
-  const stillLost = dropsWrites(may) ? [] : noQuorumAssumptions(may);
+  const stillLost = dropsWrites(recovery) ? [] : noQuorumAssumptions(recovery);
   return await runRestore({
     given: file,
     isJustSaved: true,

@@ -66,7 +66,7 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
     const report = reports.get(name);
     // Prefer what the node reports about its own member, so that a member that has split off still shows its version.
     const member =
-      localMemberOfAgent(inspection?.told.get(name)) ??
+      localMemberOfAgent(inspection?.responses.get(name)) ??
       memberList?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;
     if (report === undefined) return { node: name, agent: null, etcd, problem: 'no agent' };

@@ -55,14 +55,14 @@ export const ambiguousClusterRule: Rule = (inspection) => {
   const unknown = view.unknown.map(({ node }) => node);
   const silent = unreachableNodesNotMarkedDead(inspection);
   const choices =
-    unknown.length > 0 || view.verdict !== 'divided' ? [] : groups.flatMap((group) => keepSide(group, inspection));
+    unknown.length > 0 || view.verdict !== 'divided' ? [] : groups.flatMap((group) => keepGroup(group, inspection));
   return {
     severity: 'critical',
     rule: 'cluster-unclear',
     what: whyOutsideCluster(view, running.join(', ')) ?? '',
     where: groups.flatMap(({ holders }) => holders).sort(),
     evidence: [
-      ...groups.map((group) => describeSide(group, view)),
+      ...groups.map((group) => describeGroup(group, view)),
       ...reachableNodes(inspection).flatMap((node) => {
         const down = diagnoseDownMember(node, inspection);
         return down === undefined ? [] : `${node.name}: ${down.text}`;
@@ -82,7 +82,7 @@ export const ambiguousClusterRule: Rule = (inspection) => {
   };
 };
 
-function describeSide({ clusterId, holders, members, revision, copies }: MemberGroup, view: ClusterView): string {
+function describeGroup({ clusterId, holders, members, revision, copies }: MemberGroup, view: ClusterView): string {
   const shutOut = listMemberDataCopies(view)
     .filter((other) => copies.some((copy) => hasRemovedMember(copy, other)))
     .map(({ node }) => node)
@@ -94,7 +94,7 @@ function describeSide({ clusterId, holders, members, revision, copies }: MemberG
   ].join('; ');
 }
 
-function keepSide({ holders, copies, nodes }: MemberGroup, inspection: Inspection): Advice[] {
+function keepGroup({ holders, copies, nodes }: MemberGroup, inspection: Inspection): Advice[] {
   const best = copies.find(({ node }) => nodes.includes(node)) ?? copies[0];
   const when = `if you want only the data of ${holders.join(', ')}`;
   return best === undefined ? [] : recoverFromDataCopyCommands(best, inspection).map((args) => ({ when, args }));

@@ -1,8 +1,8 @@
 /** Keeps a rollback from taking down a cluster that its operation has brought back. */
-import { clusterViewFromStates, hasQuorumNow } from '../../../core/cluster-view/view.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
-import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
 import type { MergedOperation } from './gather.ts';
 
 /** Long enough for an election. */
@@ -16,7 +16,7 @@ const pollEveryMs = 250;
  */
 export async function assertRollbackKeepsQuorum(
   { plan, state }: Pick<MergedOperation, 'plan' | 'state'>,
-  inspect: () => Promise<OperationInspection>,
+  inspect: () => Promise<Cluster>,
   signal: AbortSignal,
 ): Promise<void> {
   if (plan.beganWithoutQuorum !== true || !state.touched || state.undoing) return;
@@ -24,9 +24,11 @@ export async function assertRollbackKeepsQuorum(
   const hasQuorum = await pollUntil(polling, async (hasTimedOut) => {
     // Decide before looking, so that a slow inspection is still followed by another.
     const isLast = hasTimedOut();
-    const inspection = await inspect();
-    if (hasQuorumNow(inspection.nodeStates, inspection.unreached)) return true;
-    return mayBeElecting(inspection) && !isLast ? keepPolling : false;
+    const { view, nodeStates } = await inspect();
+    if (hasQuorumNow(view, nodeStates)) return true;
+    const mayBeElecting =
+      view.quorum === undefined ? nodeStates.some(({ status }) => status) : view.quorum.state === 'leaderless';
+    return mayBeElecting && !isLast ? keepPolling : false;
   });
   if (!hasQuorum) return;
   throw refusalFailure({
@@ -38,10 +40,4 @@ export async function assertRollbackKeepsQuorum(
       `roll it back anyway: kubectl etcd operation rollback ${plan.id} --force`,
     ].join('\n'),
   });
-}
-
-/** Whether enough members may be running to elect a leader. */
-function mayBeElecting({ nodeStates, unreached }: OperationInspection): boolean {
-  const { quorum } = clusterViewFromStates(nodeStates, unreached);
-  return quorum === undefined ? nodeStates.some(({ status }) => status !== undefined) : quorum.state === 'leaderless';
 }

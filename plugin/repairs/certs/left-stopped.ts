@@ -25,8 +25,8 @@ export function findLeftStopped(
   second: SecondCluster | undefined,
 ): LeftStopped[] {
   const states = nodes.map(({ nodeState }) => nodeState).filter(({ etcd }) => etcd !== undefined);
-  const hazards = findStartHazards(states, facts);
-  const unsafe = nodesUnsafeToRollBack(states, facts);
+  const hazards = findStartHazards(states, facts.view);
+  const unsafe = nodesUnsafeToRollBack(states, facts.view);
   return nodes.flatMap((renewed) => {
     const { nodeState } = renewed;
     const { node, etcd } = nodeState;

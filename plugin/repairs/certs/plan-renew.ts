@@ -1,4 +1,5 @@
 /** Plans a certificate renewal from the inspection, or explains why it is refused. Pure. */
+import { quorumSize } from '../../../core/quorum.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import type { Phase, Plan, Step, StepOfKind } from '../../../core/operation/plan.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
@@ -19,7 +20,7 @@ import {
   stopAndReplaceCertsSteps,
 } from './renew-steps.ts';
 import { assertFaultTolerance, planNodeRenewals, type NodeRenewal, type RenewPlanInput } from './renewed-nodes.ts';
-import { assertSafeToRestart, findSecondCluster } from './second-cluster.ts';
+import { findSecondCluster } from './second-cluster.ts';
 
 /**
  * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with
@@ -33,7 +34,6 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const chosen = planNodeRenewals(facts, seen);
   const names = chosen.map(({ node }) => node.name);
   const rolling = seen.quorum === 'kept';
-  if (rolling) assertSafeToRestart(chosen, facts);
   if (rolling) assertFaultTolerance(chosen, seen);
   const second = rolling ? undefined : findSecondCluster(facts);
   const leftStopped = rolling ? [] : findLeftStopped(chosen, facts, second);
@@ -160,7 +160,7 @@ function willServe({ started, needed }: Restart): boolean {
 
 function votersNeeded({ inspection }: RenewPlanInput, seen: ClusterFacts): number {
   const withEtcd = inspection.nodes.length - apiServerNodes(inspection).length;
-  return seen.main === undefined ? Math.floor(withEtcd / 2) + 1 : seen.needed;
+  return seen.main === undefined ? quorumSize(withEtcd) : seen.needed;
 }
 
 /**

@@ -1,15 +1,14 @@
 /** Chooses the nodes to renew and their order, or refuses. */
+import type { Cluster } from '../../cluster/cluster.ts';
 import { exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, type ClusterFacts, type ReachableNode } from '../../cluster/facts.ts';
-import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { isFatalCertificateProblem, certificateProblems } from '../../cluster/judge-certificates.ts';
 import type { RenewScope } from '../../cluster/renew-command.ts';
-import { forceNewClusterRefusals } from '../../safety/refusals.ts';
 import { kubeletDownReasons } from '../../safety/start-guard.ts';
 import { hasDamagedData } from '../unusable-data.ts';
 import type { ExtendedCaCertificate } from './extended-authorities.ts';
@@ -18,7 +17,7 @@ import { keyCopyFor, withCopiedKeys } from './lost-keys.ts';
 import { controlPlaneRenewalFiles, type ControlPlaneRenewalFiles } from './renewed-control-plane.ts';
 import { keyPairsToRenew, type KeyPairsToRenew } from './renewed-pairs.ts';
 
-export interface RenewPlanInput extends OperationInspection, RenewScope {
+export interface RenewPlanInput extends Cluster, RenewScope {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
@@ -97,8 +96,6 @@ function renewedNode(
       node: name,
       why: noEtcd?.why,
     });
-  const [forced] = forceNewClusterRefusals(nodeState);
-  if (forced !== undefined) throw forced;
   const controlPlane = all === true ? controlPlaneRenewalFiles(node, inspection) : undefined;
   assertRestartable(node, nodeState, {
     startsKubelet: (controlPlane?.kubeletFiles.length ?? 0) > 0,

@@ -1,11 +1,10 @@
-/** Keeps a renewal from starting a second cluster, or a member that would harm the first. Pure. */
+/** Keeps a renewal from starting a second cluster. Pure. */
 import { hasMajority, votersOf, type MemberGroup } from '../../../core/cluster-view/member-groups.ts';
-import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { canServe, findStartHazards, isEtcdUp } from '../../safety/start-guard.ts';
-import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
+import { canServe, isEtcdUp } from '../../safety/start-guard.ts';
+import type { RenewPlanInput } from './renewed-nodes.ts';
 
 export interface SecondCluster {
   /** The nodes whose data would serve a separate cluster. Their etcd and API server must stay stopped. */
@@ -22,8 +21,8 @@ export interface SecondCluster {
  * @throws {Failure} exit code 5 if the separate cluster serves now, or if a member runs and only the user can say which
  * cluster is real.
  */
-export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInput): SecondCluster | undefined {
-  const { verdict, cluster, others, stopped } = clusterViewFromStates(nodeStates, unreached);
+export function findSecondCluster({ nodeStates, view, only }: RenewPlanInput): SecondCluster | undefined {
+  const { verdict, cluster, others, stopped } = view;
   const rivals = [...others, ...stopped].filter(canServe);
   const real = cluster ?? rivals.find(({ holders }) => only !== undefined && holders.includes(only));
   if (real === undefined) {
@@ -51,26 +50,6 @@ export function findSecondCluster({ nodeStates, unreached, only }: RenewPlanInpu
   return nodes.length === 0
     ? undefined
     : { nodes, needed: quorumSize(votersOf(real).length), isChosen: cluster === undefined };
-}
-
-/**
- * For a cluster that serves: new certificates may be all that keeps a forced, restored or copied member from running.
- * @throws {Failure} `member-not-startable`, exit code 5.
- */
-export function assertSafeToRestart(nodes: readonly NodeRenewal[], facts: RenewPlanInput): void {
-  const states = nodes.map(({ nodeState }) => nodeState);
-  for (const [node, { kind, why }] of findStartHazards(states, facts)) {
-    throw refusalFailure({
-      reason: 'member-not-startable',
-      node,
-      what: 'a renewal would start etcd on data that does not fit the running cluster',
-      why,
-      next:
-        kind === 'unmounted'
-          ? 'mount the disk, and try again'
-          : `nothing was touched; give it the cluster's data first: ${quotedCommand`kubectl etcd member rejoin ${node}`}`,
-    });
-  }
 }
 
 function renewEach({ holders }: MemberGroup): string {

@@ -29,7 +29,7 @@ export function etcdToStart(facts: RepairPlanInput): Component | undefined {
  * for data need a working kubelet and manifest.
  */
 export function etcdToHold(facts: RepairPlanInput): Extract<Workload, { by: 'static-pod' }> | undefined {
-  const { own, nodeStates, unreached } = facts;
+  const { own, nodeStates, view } = facts;
   const etcd = affectedEtcd(facts);
   const pod = own.workloads.find((each) => each.component === 'etcd');
   if (etcd === undefined || pod?.by !== 'static-pod' || own.openOperation !== undefined) return undefined;
@@ -39,7 +39,7 @@ export function etcdToHold(facts: RepairPlanInput): Extract<Workload, { by: 'sta
   const mayHaveData = etcd.state === 'working' || mayHaveUnmountedData(own.data) || hasFault('data-not-mounted');
   const canStop = !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
   // A rejoin writes a new manifest.
-  const canRejoin = hasFault('manifest-missing') && hasQuorumNow(nodeStates, unreached);
+  const canRejoin = hasFault('manifest-missing') && hasQuorumNow(view, nodeStates);
   return canStop && !mayHaveData && !canRejoin ? pod : undefined;
 }
 
@@ -79,7 +79,7 @@ function harmOfSecondCluster(facts: RepairPlanInput): Failure[] {
   const { own, nodeStates } = facts;
   const { node } = own;
   if (etcdToStart(facts) === undefined) return [];
-  const rivals = findStartHazards([own], facts).get(node)?.rivals ?? [];
+  const rivals = findStartHazards([own], facts.view).get(node)?.rivals ?? [];
   return nodeStates
     .filter((each) => rivals.includes(each.node))
     .map(({ node: rival, etcd }) =>
@@ -119,17 +119,14 @@ function harmOfStartingEtcd(facts: RepairPlanInput): Failure[] {
 /** etcd exits on such files without changing them. The repairs for them need a kubelet and a manifest. */
 const harmlessDamage = new Set(['not-a-database', 'snapshot-damaged', 'wal-damaged']);
 
-function whyEtcdMustNotStart(
-  { faults }: Component,
-  { own, nodeStates, unreached }: RepairPlanInput,
-): string | undefined {
+function whyEtcdMustNotStart({ faults }: Component, { own, view }: RepairPlanInput): string | undefined {
   const unmounted = faults.find(({ kind }) => kind === 'data-not-mounted');
   if (unmounted !== undefined) return faultText(unmounted);
   if (mayHaveUnmountedData(own.data)) return `nothing is mounted at ${own.data?.missingMount ?? ''}`;
   if (own.etcd?.initial?.forcesNewCluster === true) return 'it has --force-new-cluster';
   // An etcd that answers is running already.
   if (own.status !== undefined) return undefined;
-  const hazard = findStartHazards([own], { nodeStates, unreached }).get(own.node);
+  const hazard = findStartHazards([own], view).get(own.node);
   if (hazard?.kind === 'no-data') return hazard.why;
   // A second cluster has a refusal of its own, with other advice.
   return whyDataUnusable(own) ?? (hazard?.kind === 'second-cluster' ? undefined : hazard?.why);

@@ -1,9 +1,10 @@
+import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { type NodeState, nodeStateReply } from '../../../core/operation/messages.ts';
 import { controlPlanePath } from '../../../core/protocol/control-plane.ts';
 import { nodeData } from '../../../core/protocol/node-data.ts';
 import { fetchNodeData } from '../../cluster/ask-data.ts';
-import { inspectForOperation, type OperationInspection } from '../../cluster/inspect-for-operation.ts';
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { type ClusterConnection, getNodeByName } from '../../connect/agent/reach.ts';
 
@@ -18,7 +19,7 @@ export async function inspectForRepair(
   reach: ClusterConnection,
   node: string,
   signal: AbortSignal,
-): Promise<OperationInspection & { readonly own: NodeState }> {
+): Promise<Cluster & { readonly own: NodeState }> {
   const earlierState = (name: string) =>
     askAgent(
       reach,
@@ -43,5 +44,5 @@ export async function inspectForRepair(
   ]);
   const others = await Promise.all(nodeStates.map((state) => withManifest({ ...state, data: data.get(state.node) })));
   const own = { ...ownState, data: data.get(node) ?? (await earlierData(node)) };
-  return { own, nodeStates: [own, ...others], unreached };
+  return clusterOf({ own, nodeStates: [own, ...others], unreached });
 }

@@ -134,9 +134,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
     nodes: (report.stalledOperation === undefined ? nodeStates : [own])
       .flatMap((each) => (each === own || (each.fencedBy === undefined && each.data !== undefined) ? [each.node] : []))
       .sort(),
-    ...(etcdToStart(facts) === undefined || hasQuorumNow(nodeStates, facts.unreached)
-      ? {}
-      : { beganWithoutQuorum: true }),
+    ...(etcdToStart(facts) === undefined || hasQuorumNow(facts.view, nodeStates) ? {} : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? [...unchanged, ...sameData] : [])),
     aftermath: [
       ...(held === undefined && !staysDown

@@ -1,11 +1,11 @@
 /** Checks that every member can take the new settings, or refuses. Pure. */
+import type { Cluster } from '../../cluster/cluster.ts';
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
 import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../../cluster/facts.ts';
-import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
 import { formatSize } from '../../report/units.ts';
 import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
 
@@ -34,7 +34,7 @@ const ownPlace: Readonly<Record<Installer, string>> = {
 export function listMembersToConfigure(
   changes: SettingChanges,
   seen: ClusterFacts,
-  found: OperationInspection,
+  found: Cluster,
 ): MemberToConfigure[] {
   const installer = found.nodeStates.find(({ etcd }) => etcd?.managedBy !== undefined)?.etcd?.managedBy;
   if (installer !== undefined)
@@ -58,7 +58,7 @@ function configuredMember(
   member: MemberObservation,
   changes: SettingChanges,
   { answering }: ClusterFacts,
-  { nodeStates, unreached }: OperationInspection,
+  { nodeStates, unreached }: Cluster,
 ): MemberToConfigure {
   const { status, learner } = member;
   const node = memberDisplayName(member);

@@ -1,9 +1,9 @@
 /** Plans a change of etcd's settings, or explains why it is refused. Pure. */
+import type { Cluster } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import type { EtcdFlags, Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
 import { deriveClusterFacts } from '../../cluster/facts.ts';
-import type { OperationInspection } from '../../cluster/inspect-for-operation.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { endpointsOf, votersServingAssumptions } from '../../operation/assumptions.ts';
 import {
@@ -17,7 +17,7 @@ import { participatingNodes } from '../participating-nodes.ts';
 import { listMembersToConfigure, type MemberToConfigure } from './configured-members.ts';
 import { configSetArguments, type SettingChanges } from './settings.ts';
 
-export interface ConfigPlanInput extends OperationInspection {
+export interface ConfigPlanInput extends Cluster {
   readonly id: string;
   readonly now: Date;
   readonly by: string;

@@ -6,7 +6,6 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { quorumSize } from '../../../core/quorum.ts';
-import { clusterOf } from '../../cluster/cluster.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import { combineRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
@@ -64,7 +63,7 @@ export function checkRejoin(
   // A member that was taken over leaves last, because the other removal may need its vote.
   const stale = copied === undefined ? listed : [...listed.filter((each) => each !== copied.member), copied.member];
   const others = members.filter((member) => !stale.includes(member));
-  const node = toRejoiningNode(nodeState, inspection.nodeStates, host?.parked);
+  const node = toRejoiningNode(nodeState, inspection.view, host?.parked);
   const reasons = [
     ...largerCluster(inspection, membership),
     ...(replaces === 'own' ? [] : memberExists(target, members)),
@@ -75,7 +74,7 @@ export function checkRejoin(
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
     ...walMountPointRefusals(nodeState),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
-    ...additionReasons({ others, stale, through, view: clusterOf(inspection).view }),
+    ...additionReasons({ others, stale, through, view: inspection.view }),
   ];
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
@@ -155,8 +154,8 @@ export function ancestorClusterIds(clusterId: string, nodeStates: readonly NodeS
 }
 
 /** Warns if the node has started a separate cluster, because anything written to that cluster will be set aside. */
-function ownCluster(target: string, { views }: MembersInspection, { clusterId }: Membership): string[] {
-  const own = views.get(target)?.etcdClusterId;
+function ownCluster(target: string, { memberLists }: MembersInspection, { clusterId }: Membership): string[] {
+  const own = memberLists.get(target)?.etcdClusterId;
   if (own === undefined || own === clusterId) return [];
   return [`${target} has its own cluster, ${own}: what was written there is moved aside too`];
 }

@@ -57,7 +57,7 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
     members: leaving,
     membership,
     nodeState,
-    wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, inspection.nodeStates),
+    wouldSplit: nodeState !== undefined && wouldSplitCluster(nodeState, inspection.view),
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumSize(voters.length),
     warnings: [
       ...learnerRestartBugWarnings(staying),

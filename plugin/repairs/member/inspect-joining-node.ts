@@ -2,6 +2,7 @@
  * Inspects the node where a member will be added, by asking its agent and the agent of a healthy member. Changes
  * nothing.
  */
+import { clusterOf } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, type Failure, refusalFailure } from '../../../core/failure.ts';
 import {
@@ -70,7 +71,7 @@ export async function inspectJoiningNode(
   const process = draft === undefined && mayRestart(found) ? await fetchEtcdProcess(reach, node, signal) : undefined;
   const others = inspection.nodeStates.filter((each) => each.node !== node);
   return {
-    inspection: { ...inspection, nodeStates: [...others, { ...nodeState, data, noData, process }] },
+    inspection: clusterOf({ ...inspection, nodeStates: [...others, { ...nodeState, data, noData, process }] }),
     parked,
     furnishing: planJoiningNodeSetup({
       node,
@@ -106,8 +107,8 @@ async function templateWithKey(
     certificates.some(({ role, facts }) => role === 'etcd-ca' && facts?.key !== 'matches');
   const first = await ask(through);
   if (!lacksKey(first.template)) return first;
-  const clusterId = inspection.views.get(through)?.etcdClusterId;
-  for (const [other, { etcdClusterId }] of inspection.views) {
+  const clusterId = inspection.memberLists.get(through)?.etcdClusterId;
+  for (const [other, { etcdClusterId }] of inspection.memberLists) {
     if (other === through || other === node || etcdClusterId !== clusterId) continue;
     const found = await ask(other).catch(() => undefined);
     if (found !== undefined && !lacksKey(found.template)) return found;

@@ -2,12 +2,12 @@
  * Reads the member list from the healthy members, and maps each member to its node. Pure, except for the requests to
  * the agents.
  */
-import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure, refusalFailure, type FailureDetails } from '../../../core/failure.ts';
 import { membersReply, type MemberWithStatus, type MembersReply } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { type OperationInspection, inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
+import { inspectNodesAndEtcdData } from '../../cluster/inspect-for-operation.ts';
 import { mapMembersToNodes, type NodeAddresses } from '../../cluster/join-nodes.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
@@ -30,10 +30,10 @@ export interface Membership {
   readonly through: MembershipApiNode;
 }
 
-export interface MembersInspection extends OperationInspection {
+export interface MembersInspection extends Cluster {
   readonly nodes: readonly NodeAddresses[];
   /** Each answering member's member list, by node. */
-  readonly views: ReadonlyMap<string, MembersReply>;
+  readonly memberLists: ReadonlyMap<string, MembersReply>;
   /** IDs of larger clusters whose members may join another cluster anyway (`--drop-cluster`). */
   readonly dropped?: readonly string[];
 }
@@ -48,10 +48,10 @@ export async function inspectMembers(
   wiped: readonly string[] = [],
 ): Promise<MembersInspection> {
   for (const node of wiped) getNodeByName(reach, node);
-  const { nodeStates, unreached } = await inspectNodesAndEtcdData(reach, signal);
-  const answering = new Set(nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
+  const cluster = await inspectNodesAndEtcdData(reach, signal);
+  const answering = new Set(cluster.nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
   const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)) };
-  return { nodes: reach.nodes, nodeStates, unreached, views: await memberListsByNode(asked, signal) };
+  return { ...cluster, nodes: reach.nodes, memberLists: await memberListsByNode(asked, signal) };
 }
 
 /** Each member's list of members, by node. Leaves out nodes that do not answer. */
@@ -59,14 +59,14 @@ export async function memberListsByNode(
   reach: ClusterConnection,
   signal: AbortSignal,
 ): Promise<Map<string, MembersReply>> {
-  const views = new Map<string, MembersReply>();
+  const memberLists = new Map<string, MembersReply>();
   for (const [node, answer] of await askEachAgent(
     reach,
     { target: agentApiPath.members, schema: membersReply },
     signal,
   ))
-    if (!(answer instanceof Failure)) views.set(node, answer);
-  return views;
+    if (!(answer instanceof Failure)) memberLists.set(node, answer);
+  return memberLists;
 }
 
 /**
@@ -74,29 +74,30 @@ export async function memberListsByNode(
  * @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5.
  */
 export function readMembership(inspection: MembersInspection, without?: string): Membership {
-  const candidates = [...inspection.views]
-    .filter(([node, view]) => node !== without && ownOf(view)?.status?.readMs !== undefined)
+  const candidates = [...inspection.memberLists]
+    .filter(([node, list]) => node !== without && ownOf(list)?.status?.readMs !== undefined)
     .sort(
-      ([one, view], [other, otherView]) => Number(leads(otherView)) - Number(leads(view)) || (one < other ? -1 : 1),
+      ([one, list], [other, otherList]) => Number(leads(otherList)) - Number(leads(list)) || (one < other ? -1 : 1),
     );
   // A node that started over or was forced keeps the cluster's ID, and leads itself.
-  const apartFromCluster = clusterViewFromStates(inspection.nodeStates).others.flatMap(({ nodes }) => nodes);
+  const { others, likeliest } = inspection.view;
+  const apartFromCluster = others.flatMap((group) => (group === likeliest ? [] : group.nodes));
   const first = candidates.find(([node]) => !apartFromCluster.includes(node)) ?? candidates[0];
   if (first === undefined) throw noQuorum(inspection, without);
   const apart = candidates.find(([, { etcdClusterId }]) => etcdClusterId !== first[1].etcdClusterId);
   if (apart !== undefined) throw twoClusters(first, apart, without);
-  const [node, view] = first;
-  const own = ownOf(view);
+  const [node, list] = first;
+  const own = ownOf(list);
   if (own?.status === undefined) throw noQuorum(inspection, without);
   const nodeOf = mapMembersToNodes(
-    view,
+    list,
     inspection.nodes,
     new Map(inspection.nodeStates.map((each) => [each.node, each])),
   );
   return {
-    clusterId: view.etcdClusterId,
+    clusterId: list.etcdClusterId,
     leader: own.status.leader,
-    members: view.members.map((member) => {
+    members: list.members.map((member) => {
       const on = nodeOf.get(member.id);
       return { ...member, isWell: isWell(member), ...omitUndefined({ node: on }) };
     }),
@@ -127,8 +128,8 @@ function ownOf({ members, memberId }: MembersReply): MemberWithStatus | undefine
   return members.find(({ id }) => id === memberId);
 }
 
-function leads(view: MembersReply): boolean {
-  return ownOf(view)?.status?.leader === view.memberId;
+function leads(list: MembersReply): boolean {
+  return ownOf(list)?.status?.leader === list.memberId;
 }
 
 /**
@@ -136,11 +137,11 @@ function leads(view: MembersReply): boolean {
  * since this node may then have been wiped.
  */
 function onlyMember(
-  { views, nodeStates, unreached }: MembersInspection,
+  { memberLists, nodeStates, unreached }: MembersInspection,
   node: string | undefined,
 ): Failure | undefined {
-  const view = node === undefined ? undefined : views.get(node);
-  if (node === undefined || view?.members.length !== 1 || ownOf(view)?.status?.readMs === undefined) return undefined;
+  const list = node === undefined ? undefined : memberLists.get(node);
+  if (node === undefined || list?.members.length !== 1 || ownOf(list)?.status?.readMs === undefined) return undefined;
   const hasData = nodeStates.some(
     (each) => each.node !== node && each.fencedBy === undefined && each.places?.hasMember,
   );
@@ -161,7 +162,7 @@ export function soleMemberAdvice(target: string): string {
 function noQuorum(inspection: MembersInspection, without: string | undefined): Failure {
   const otherReason = onlyMember(inspection, without) ?? etcdAuthRefusal(inspection.nodeStates);
   if (otherReason !== undefined) return otherReason;
-  const { views, nodeStates } = inspection;
+  const { memberLists, nodeStates } = inspection;
   const others = nodeStates.filter(({ node }) => node !== without);
   return refusalFailure({
     reason: 'no-quorum',
@@ -171,7 +172,7 @@ function noQuorum(inspection: MembersInspection, without: string | undefined): F
         ? undefined
         : others
             .map(({ node, silent, noEtcd }) =>
-              views.has(node)
+              memberLists.has(node)
                 ? `${node}: no quorum`
                 : `${node}: ${silent?.why ?? silent?.what ?? noEtcd?.what ?? 'it does not answer'}`,
             )
@@ -180,9 +181,9 @@ function noQuorum(inspection: MembersInspection, without: string | undefined): F
   });
 }
 
-type NodeAndView = readonly [string, MembersReply];
+type NodeAndList = readonly [string, MembersReply];
 
-function twoClusters(one: NodeAndView, other: NodeAndView, without: string | undefined): Failure {
+function twoClusters(one: NodeAndList, other: NodeAndList, without: string | undefined): Failure {
   return refusalFailure({
     reason: 'two-clusters',
     what: `${one[0]} and ${other[0]} are in two separate clusters, both active`,
@@ -196,8 +197,8 @@ function twoClusters(one: NodeAndView, other: NodeAndView, without: string | und
  * confirm it.
  */
 function twoClustersAdvice(
-  one: NodeAndView,
-  other: NodeAndView,
+  one: NodeAndList,
+  other: NodeAndList,
   without: string | undefined,
 ): Pick<FailureDetails, 'next' | 'overrule'> {
   const [alone, ...more] = [one, other].filter(([, { members }]) => members.length === 1);

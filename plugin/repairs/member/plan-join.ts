@@ -26,7 +26,7 @@ export interface JoinSpec {
 }
 
 export interface JoinPlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
-  readonly may: RejoinCheckResult;
+  readonly checked: RejoinCheckResult;
   readonly inspection: MembersInspection;
   readonly now: Date;
   /** Sentences describing writes that only this node has. */
@@ -36,11 +36,11 @@ export interface JoinPlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
 /** Plans the join. Every answering node takes part, so that none of them can start another operation meanwhile. */
 export function planJoin(
   { kind, leaving }: JoinSpec,
-  { may, inspection, now, apart, id, by, cluster }: JoinPlanInput,
+  { checked, inspection, now, apart, id, by, cluster }: JoinPlanInput,
 ): Plan {
-  const target = may.facts.node.name;
-  const { told, truth } = updateOthers({ may, inspection, id, leaving, kind });
-  const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
+  const target = checked.facts.node.name;
+  const { told, truth } = updateOthers({ checked, inspection, id, leaving, kind });
+  const facts = { ...checked.facts, id, by, etcdServers: told.etcdServers };
   // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, because a
   // recovery removes lost members from their --etcd-servers.
   const isExternal = inspection.nodeStates.some(
@@ -62,17 +62,17 @@ export function planJoin(
     phases: withAssumptions(
       [
         ...preparationPhases(facts),
-        ...quorumPhases(may),
+        ...quorumPhases(checked),
         ...(leaving === undefined
           ? [...buildRejoinPhases(facts), ...others.flatMap(({ phases }) => phases)]
           : [...buildReplacementPhases(facts, leaving, told.phases), ...truth.phases]),
       ],
-      may,
+      checked,
       inspection.nodeStates,
     ),
     aftermath: [
-      ...apart.map((what) => ({ what, next: compareOldDataAdvice(id, may.facts.node) })),
-      ...may.aftermath,
+      ...apart.map((what) => ({ what, next: compareOldDataAdvice(id, checked.facts.node) })),
+      ...checked.aftermath,
       ...(leaving === undefined ? [] : aftermathOf(leaving, isExternal)),
       ...others.flatMap(({ aftermath }) => aftermath),
     ],
@@ -128,12 +128,12 @@ function titleOf({ kind, leaving }: JoinSpec, target: string): string {
 
 /** Plans the updates to the API servers' --etcd-servers and the other nodes' --initial-cluster. */
 function updateOthers({
-  may: { facts, membership },
+  checked: { facts, membership },
   inspection,
   id,
   leaving,
   kind,
-}: Pick<JoinPlanInput, 'may' | 'inspection' | 'id'> & JoinSpec): {
+}: Pick<JoinPlanInput, 'checked' | 'inspection' | 'id'> & JoinSpec): {
   readonly told: EtcdServersUpdate;
   readonly truth: InitialClusterUpdate;
 } {

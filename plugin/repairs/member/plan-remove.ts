@@ -16,16 +16,16 @@ import { planEtcdServersUpdate } from './update-etcd-servers.ts';
 import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-cluster.ts';
 
 export interface RemovePlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
-  readonly may: RemoveCheckResult;
+  readonly checked: RemoveCheckResult;
   readonly inspection: MembersInspection;
   readonly now: Date;
 }
 
 /** @param target the node or member ID as the user gave it. @throws {Failure} the errors of planEtcdServersUpdate. */
-export function planRemove(target: string, { may, inspection, now, id, by, cluster }: RemovePlanInput): Plan {
-  const own = may.nodeState?.node;
-  const { members, leader } = may.membership;
-  const staying = members.filter((each) => !may.members.some((gone) => gone.id === each.id));
+export function planRemove(target: string, { checked, inspection, now, id, by, cluster }: RemovePlanInput): Plan {
+  const own = checked.nodeState?.node;
+  const { members, leader } = checked.membership;
+  const staying = members.filter((each) => !checked.members.some((gone) => gone.id === each.id));
   const there = inspection.nodeStates.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
   // Update the API servers first, so that none of them uses a removed member, and so that the update can still be
   // rolled back.
@@ -50,7 +50,7 @@ export function planRemove(target: string, { may, inspection, now, id, by, clust
       .filter(({ fencedBy }) => fencedBy === undefined)
       .map(({ node }) => node)
       .sort(),
-    phases: withAssumptions([...told.phases, ...buildRemovalPhases(id, may), ...truth.phases], may),
+    phases: withAssumptions([...told.phases, ...buildRemovalPhases(id, checked), ...truth.phases], checked),
     aftermath: [
       ...(own === undefined
         ? []
@@ -91,10 +91,10 @@ function withAssumptions(phases: readonly Phase[], { members, membership, nodeSt
 }
 
 /** Removes the member, stops it on its node, and sets its data aside so that nothing there looks like a member. */
-export function buildRemovalPhases(id: string, may: Omit<RemoveCheckResult, 'warnings'>): Phase[] {
-  const { members, membership, removeFirst } = may;
+export function buildRemovalPhases(id: string, checked: Omit<RemoveCheckResult, 'warnings'>): Phase[] {
+  const { members, membership, removeFirst } = checked;
   const remove = memberRemovalPhase(membership.through.node, members);
-  const apart = stopAndRetainDataPhases(id, may);
+  const apart = stopAndRetainDataPhases(id, checked);
   if (removeFirst) return [remove, ...apart];
   const staying = membership.members.filter((each) => !members.some((gone) => gone.id === each.id));
   const stopsVoter = apart.length > 0 && members.some(({ learner }) => !learner);

@@ -38,7 +38,7 @@ export function findLeavingMember(node: string, inspection: MembersInspection, d
       next: `nothing was touched; make sure that the node is off and stays off; then add --dead ${node}`,
     });
   const nodeState = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
-  const wouldSplit = nodeState !== undefined && wouldSplitCluster(nodeState, inspection.nodeStates);
+  const wouldSplit = nodeState !== undefined && wouldSplitCluster(nodeState, inspection.view);
   return {
     node,
     members,

@@ -1,4 +1,5 @@
 /** Plans the start of a member that is down but has its data. Pure. */
+import type { Cluster } from '../../cluster/cluster.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
@@ -15,20 +16,16 @@ import {
 } from '../../operation/plan-parts.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 
-export interface StartPlanInput {
+export interface StartPlanInput extends Cluster {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly own: NodeState;
-  /** All nodes that answer. */
-  readonly nodeStates: readonly NodeState[];
-  /** The nodes that don't answer, and may be running. */
-  readonly unreached?: ReadonlyMap<string, Failure>;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
-export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: StartPlanInput): Plan {
+export function planStart({ id, now, by, cluster, own, nodeStates, view }: StartPlanInput): Plan {
   const { node, denied, etcd } = own;
   const reasons = [
     ...nodeStates.flatMap(openOperationRefusals),
@@ -81,7 +78,7 @@ export function planStart({ id, now, by, cluster, own, nodeStates, unreached }: 
     createdAt: now.toISOString(),
     by,
     nodes: nodeStates.flatMap((each) => (each.fencedBy === undefined ? [each.node] : [])).sort(),
-    ...(hasQuorumNow(nodeStates, unreached) ? {} : { beganWithoutQuorum: true }),
+    ...(hasQuorumNow(view, nodeStates) ? {} : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? nodeUnchangedAssumptions(own) : [])),
   };
 }

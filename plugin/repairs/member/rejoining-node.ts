@@ -1,4 +1,5 @@
 /** Facts about a node whose member is to be replaced by a new one. Pure. */
+import type { ClusterView } from '../../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -28,12 +29,12 @@ export interface RejoiningNode {
 /** @throws {Failure} exit code 5, if the node isn't set up to run etcd. */
 export function toRejoiningNode(
   nodeState: NodeState,
-  nodeStates: readonly NodeState[],
+  view: ClusterView,
   parked: readonly Workload[] = [],
 ): RejoiningNode {
   const { node: name, etcd, places, workloads, apiServer, fencedBy } = nodeState;
   if (etcd === undefined || places === undefined) throw etcdNotConfiguredFailure(nodeState);
-  const wouldSplit = wouldSplitCluster(nodeState, nodeStates);
+  const wouldSplit = wouldSplitCluster(nodeState, view);
   return { name, etcd, places, workloads, fencedBy, parked, wouldSplit, ...omitUndefined({ apiServer }) };
 }
 

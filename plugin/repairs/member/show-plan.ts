@@ -8,9 +8,9 @@ import type { RejoinPlanInput } from './plan-rejoin.ts';
 /** The plan as shown before confirmation. */
 export function formatMemberPlan(
   plan: Plan,
-  { says, may }: { readonly says: string; readonly may: RejoinCheckResult },
+  { says, checked }: { readonly says: string; readonly checked: RejoinCheckResult },
 ): string {
-  const { facts, membership, warnings } = may;
+  const { facts, membership, warnings } = checked;
   const { node, through, stale } = facts;
   const others = membership.members.filter(({ learner, id }) => !learner && !stale.some((gone) => gone.id === id));
   const well = others.filter(({ isWell }) => isWell).length;

@@ -4,16 +4,15 @@ import { mayHaveUnmountedData } from '../../../core/cluster-view/hazards.ts';
 import { hasMajority } from '../../../core/cluster-view/member-groups.ts';
 import { findCloneSourceNode } from '../../../core/cluster-view/node-of-member.ts';
 import { describeOtherClusters } from '../../../core/cluster-view/outside.ts';
-import { clusterViewFromStates, hasQuorumNow } from '../../../core/cluster-view/view.ts';
+import { hasQuorumNow, type ClusterView } from '../../../core/cluster-view/view.ts';
 import { Failure, refusalFailure } from '../../../core/failure.ts';
 import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
 import type { MemberIdentity } from '../../../core/operation/identity.ts';
-import type { NodeState } from '../../../core/operation/messages.ts';
 import { unrecordedMoves } from '../../../core/operation/plan.ts';
 import { nodeDetailsPath, nodeDetails, type NodeDetails } from '../../../core/protocol/inspection.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
-import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
-import { safetySnapshots, type KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
 import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
@@ -23,12 +22,11 @@ import {
   obstaclesToRefusals,
   openOperationRefusals,
   unknownVersionRefusal,
-  forceNewClusterRefusals,
 } from '../../safety/refusals.ts';
 import { findStartHazards } from '../../safety/start-guard.ts';
 import { inspectMembers } from '../member/membership.ts';
 import { listsRemovedMembers } from '../recover/method.ts';
-import { checkRecoverable } from '../recover/refusals.ts';
+import { checkRecoverable, recoveryInspectionOf } from '../recover/refusals.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
 import { hasUnusableData } from '../unusable-data.ts';
 import { completedReaddressPlans } from './earlier-moves.ts';
@@ -59,16 +57,12 @@ export async function inspectAddressChanges(
   signal: AbortSignal,
 ): Promise<ReaddressInspection | undefined> {
   const inspect = async () => inspectMembers(reach, signal);
-  const { nodeStates, unreached, views } = await inspectUntilDataReadable(inspect, {
-    withinMs: readWithinMs,
-    signal,
-    waiting: () => undefined,
-  });
-  const seen = clusterOf({ nodeStates, unreached });
+  const seen = await inspectUntilDataReadable(inspect, { withinMs: readWithinMs, signal, waiting: () => undefined });
+  const { nodeStates, unreached, view } = seen;
   const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
   const answers = await askEachAgent(answering, { target: nodeDetailsPath, schema: nodeDetails }, signal);
   const reasons: Failure[] = nodeStates.flatMap(openOperationRefusals);
-  const outsiders = [...nodesOutsideServingCluster(nodeStates), ...nodesWithCopiedData(nodeStates)];
+  const outsiders = [...nodesOutsideServingCluster(view), ...nodesWithCopiedData(seen)];
   const nodes: { node: RestorableNode; details: NodeDetails }[] = [];
   for (const nodeState of nodeStates.filter(({ fencedBy, etcd }) => fencedBy === undefined && etcd !== undefined)) {
     if (outsiders.includes(nodeState.node)) continue;
@@ -137,10 +131,10 @@ export async function inspectAddressChanges(
   reasons.push(
     ...nodeStates
       .filter(({ node }) => relisted.includes(node))
-      .flatMap((state) => deadPeerUrlRefusal(state, seen.view) ?? []),
+      .flatMap((state) => deadPeerUrlRefusal(state, view) ?? []),
     ...unverifiedPeerUrlRefusals(
       relisted.filter((node) => serving.some(({ name }) => name === node)),
-      seen.view,
+      view,
     ),
   );
   for (const { node, to } of own) {
@@ -149,29 +143,19 @@ export async function inspectAddressChanges(
     if (holder !== undefined && !own.some((each) => each.node === holder)) reasons.push(taken(node, to, holder));
   }
   for (const { node } of changes) reasons.push(...obstaclesToRefusals(node.name, node.nodeState.obstacles));
-  for (const { node, restartsEtcd } of changing)
-    if (restartsEtcd && !needsRecovery) reasons.push(...forceNewClusterRefusals(node.nodeState));
   for (const change of needsRecovery ? [] : changing) {
     const { nodeState } = change.node;
     // A running etcd may have the last copy of deleted files.
     const holdsDeletedFiles = nodeState.process?.state === 'running' && nodeState.places?.hasMember === false;
     const mayHaveData = holdsDeletedFiles || mayHaveUnmountedData(nodeState.data);
     if (change.restartsEtcd && hasUnusableData(nodeState) && !mayHaveData) continue;
-    const why = findStartHazards([change.node.nodeState], seen).get(change.node.name)?.why;
+    const why = findStartHazards([nodeState], view).get(change.node.name)?.why;
     if (why !== undefined || findMemberOfNode(change, members) === undefined)
       reasons.push(noMember(change.node.name, why));
   }
   if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
-  const live = [...views.values()].flatMap((view) => view.members.filter(({ id }) => id !== view.memberId));
   const backups = needsRecovery && !ignoreSnapshots ? await backupsOf(answering) : [];
-  const inspection = {
-    known: reach.nodes,
-    nodeStates,
-    unreached,
-    live,
-    snapshots: [...safetySnapshots(nodeStates), ...backups],
-    now: new Date(),
-  };
+  const inspection = recoveryInspectionOf(seen, backups);
   const recovery = needsRecovery ? checkRecoverable({ from: undefined, dead, ignoreSnapshots }, inspection) : undefined;
   if (recovery !== undefined && listsRemovedMembers(recovery.survivor)) throw cannotBeForced(recovery.survivor.name);
   return {
@@ -188,10 +172,10 @@ export async function inspectAddressChanges(
 }
 
 /** A copy has its original's member ID, so its addresses would be written into the original's entry. */
-function nodesWithCopiedData(nodeStates: readonly NodeState[]): string[] {
+function nodesWithCopiedData({ view, nodeStates }: Cluster): string[] {
   // Without a quorum, the recovery replaces the copy's data anyway.
-  if (!hasQuorumNow(nodeStates)) return [];
-  const { observations } = clusterViewFromStates(nodeStates);
+  if (!hasQuorumNow(view, nodeStates)) return [];
+  const { observations } = view;
   const idOn = (node: string | undefined) => observations.find((each) => each.node === node)?.data?.own?.memberId;
   // Machines that have swapped addresses also look like copies, but no two of them have the same ID.
   return observations
@@ -205,12 +189,11 @@ function nodesWithCopiedData(nodeStates: readonly NodeState[]): string[] {
  * The nodes that serve another cluster. Their members may have the same IDs, but can't change this cluster's list.
  * @throws {Failure} `cluster-unclear`, exit code 5.
  */
-function nodesOutsideServingCluster(nodeStates: readonly NodeState[]): string[] {
-  const view = clusterViewFromStates(nodeStates);
-  const serving = view.others.filter(hasMajority);
+function nodesOutsideServingCluster(view: ClusterView): string[] {
+  const serving = view.others.filter((group) => group !== view.likeliest && hasMajority(group));
   const nodes = serving.flatMap((group) => group.nodes);
   if (view.cluster !== undefined && hasMajority(view.cluster)) return nodes;
-  if (serving.length < (view.cluster === undefined ? 2 : 1)) return [];
+  if (serving.length < (view.likeliest === undefined ? 2 : 1)) return [];
   throw refusalFailure({
     reason: 'cluster-unclear',
     what: 'the nodes run separate clusters, so it is unclear which member list to change',

@@ -168,7 +168,7 @@ function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressPlanI
  * A shell command that replaces the addresses in a node's kubelet.conf and hosts file, and keeps the originals. Running
  * it again doesn't repeat the edit.
  */
-export function addressReplacementCommand(id: string, moves: AddressMappings): string {
+function addressReplacementCommand(id: string, moves: AddressMappings): string {
   const edit = quotedCommand`sed -E ${`-i.${id}`} ${addressReplacementSedScript(moves)} /etc/kubernetes/kubelet.conf /etc/hosts`;
   return `{ test -e /etc/hosts.${id} || ${edit}; } && systemctl restart kubelet`;
 }

@@ -3,7 +3,7 @@ import { lastRaftLogEntry } from '../../cluster/survivors/rank.ts';
 import { unreadableDataWarnings } from '../../cluster/survivors/unread.ts';
 import type { RecoveryInput } from './refusals.ts';
 
-export function recoveryLossWarnings({ here, survivor }: Pick<RecoveryInput, 'here' | 'survivor'>): string[] {
+export function recoveryLossWarnings({ here, survivor, seen }: RecoveryInput): string[] {
   // If a disk wasn't read, only a later term shows that the histories have parted.
   const uncompared = here.filter(
     ({ raft, data }) =>
@@ -12,7 +12,7 @@ export function recoveryLossWarnings({ here, survivor }: Pick<RecoveryInput, 'he
       lastRaftLogEntry(raft).term > lastRaftLogEntry(survivor.raft).term,
   );
   return [
-    ...unreadableDataWarnings(here),
+    ...unreadableDataWarnings(here, seen.view),
     ...uncompared.map(({ node }) => `this loses any writes that ${node} took in a later term than ${survivor.name}`),
   ];
 }

@@ -2,7 +2,7 @@
 import { wrongUsageFailure } from '../../../core/failure.ts';
 import type { RecoveryInput } from './refusals.ts';
 
-export const recoveryMethods = ['force-new-cluster', 'restore'] as const;
+const recoveryMethods = ['force-new-cluster', 'restore'] as const;
 export type RecoveryMethod = (typeof recoveryMethods)[number];
 
 /** @throws {Failure} `wrong-usage`, exit code 2. */
@@ -17,8 +17,8 @@ export function parseMethod(flag: string | undefined): RecoveryMethod | undefine
 }
 
 /** Whether --force-new-cluster can't continue from this data, so that only a restore can recover it. */
-export function needsRestoreMethod(may: RecoveryInput): boolean {
-  return dropsWrites(may) || listsRemovedMembers(may.survivor);
+export function needsRestoreMethod(recovery: RecoveryInput): boolean {
+  return dropsWrites(recovery) || listsRemovedMembers(recovery.survivor);
 }
 
 /** A member that drops writes has no log to continue, and its growing log can't be compared with the others'. */

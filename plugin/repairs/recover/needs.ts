@@ -8,15 +8,15 @@ import type { RecoveryInput } from './refusals.ts';
 
 /** Leaves out the nodes that could not rejoin, so that they don't block the recovery. */
 export async function excludeUnreadyNodes(
-  may: RecoveryInput,
+  recovery: RecoveryInput,
   { reach, plan, signal }: { readonly reach: ClusterConnection; readonly plan: Plan; readonly signal: AbortSignal },
 ): Promise<RecoveryInput> {
-  const ofOthers = [...buildPreflightRequests(plan)].filter(([node]) => node !== may.survivor.name);
+  const ofOthers = [...buildPreflightRequests(plan)].filter(([node]) => node !== recovery.survivor.name);
   const { unmet } = await runPreflightChecks(reach, new Map(ofOthers), signal);
-  const held = new Map<string, readonly Failure[]>(may.held);
+  const held = new Map<string, readonly Failure[]>(recovery.held);
   for (const [node, failures] of Map.groupBy(unmet, (failure) => failure.node ?? ''))
     held.set(node, [...(held.get(node) ?? []), ...failures]);
-  return { ...may, held };
+  return { ...recovery, held };
 }
 
 /**

@@ -227,7 +227,7 @@ function rejoins(facts: RecoverPlanInput): RejoinPlanInput[] {
     by,
     through,
     asLearner,
-    node: toRejoiningNode(node.nodeState, facts.here),
+    node: toRejoiningNode(node.nodeState, facts.seen.view),
     suffix: `-${node.name}`,
     // force-new-cluster has already removed their old members.
     stale: [],

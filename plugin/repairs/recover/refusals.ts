@@ -1,14 +1,15 @@
 /** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
-import { memberGroupOfNode, clusterViewFromStates } from '../../../core/cluster-view/view.ts';
+import type { MembersInspection } from '../member/membership.ts';
+import { buildQuorumView } from '../../../core/cluster-view/quorum.ts';
+import { memberGroupOfNode } from '../../../core/cluster-view/view.ts';
 import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
-import { quorumSize } from '../../../core/quorum.ts';
-import { type Cluster, clusterOf } from '../../cluster/cluster.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import type { NodeAddresses } from '../../cluster/join-nodes.ts';
 import { chooseSurvivor, type SurvivorCandidate } from '../../cluster/survivors/choose-survivor.ts';
-import { newerSnapshotRefusals, type KnownSnapshot } from '../../cluster/survivors/newer-snapshot.ts';
+import { newerSnapshotRefusals, type KnownSnapshot, safetySnapshots } from '../../cluster/survivors/newer-snapshot.ts';
 import { dataBeingWrittenRefusals } from '../../cluster/survivors/unread.ts';
 import type { PresumedDeadNode } from '../../operation/assumptions.ts';
 import {
@@ -25,16 +26,24 @@ import { selectNodes, type ExcludedNode } from '../restore/left-out.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
 import { chooseRecoveryRevisionBump, type RevisionBump } from './raise.ts';
 
-export interface RecoveryInspection {
+export interface RecoveryInspection extends Cluster {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
-  /** The states of the nodes whose agents answer. */
-  readonly nodeStates: readonly NodeState[];
-  readonly unreached: ReadonlyMap<string, Failure>;
-  /** The member list from an answering member; empty if none answers. */
+  /** What the members report about their peers. This reveals an etcd whose agent is down. */
   readonly live: readonly MemberWithStatus[];
   readonly snapshots: readonly KnownSnapshot[];
   readonly now: Date;
+}
+
+export function recoveryInspectionOf(
+  cluster: MembersInspection,
+  backups: readonly KnownSnapshot[],
+): RecoveryInspection {
+  const { nodes: known, nodeStates, memberLists } = cluster;
+  const live = [...memberLists.values()].flatMap(({ members, memberId }) =>
+    members.filter(({ id }) => id !== memberId),
+  );
+  return { ...cluster, known, live, snapshots: [...safetySnapshots(nodeStates), ...backups], now: new Date() };
 }
 
 export interface RecoveryRequest {
@@ -84,7 +93,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
   const ready = here.flatMap((nodeState) => toRestorableNode(nodeState) ?? []);
   const own = ready.find(({ name }) => name === survivor?.node);
   const reasons = [
-    ...quorumExistsRefusals(survivor, nodeStates, live),
+    ...quorumExistsRefusals(survivor, inspection),
     ...roles.refusals,
     ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
     ...notMadeOut.values(),
@@ -104,7 +113,7 @@ export function checkRecoverable(all: RecoveryRequest, inspection: RecoveryInspe
     throw new Error('no surviving member was chosen, and no reason was given');
   const others = ready.filter(({ name }) => name !== own.name);
   return {
-    seen: clusterOf(inspection),
+    seen: inspection,
     candidates,
     others,
     here,
@@ -136,30 +145,24 @@ function leftOutOf(
 /** Refuses while a quorum exists, since a recovery would gain nothing and could lose data. */
 export function quorumExistsRefusals(
   survivor: SurvivorCandidate | undefined,
-  nodeStates: readonly NodeState[],
-  live: readonly MemberWithStatus[],
+  { nodeStates, view, live }: RecoveryInspection,
 ): Failure[] {
   const unasked = etcdAuthRefusal(nodeStates);
   if (unasked !== undefined) return [unasked];
-  if (survivor === undefined) return [];
-  const voters = (survivor.nodeState.members ?? []).filter(({ learner }) => learner !== true);
-  const led = new Map<string, string>();
-  const { holders } = memberGroupOfNode(survivor.node, clusterViewFromStates(nodeStates)) ?? {};
-  for (const { node, raft, status } of nodeStates)
-    if (
-      holders?.includes(node) !== false &&
-      raft !== undefined &&
-      raft.clusterId === survivor.raft.clusterId &&
-      status !== undefined &&
-      status.leader !== '0'
-    )
-      led.set(raft.memberId, node);
-  for (const { id, name, status } of live)
-    if (status !== undefined && status.leader !== '0' && !led.has(id)) led.set(id, name);
-  for (const { raft, data } of nodeStates) if (data?.writes === 'dropped') led.delete(raft?.memberId ?? '');
-  const healthy = voters.filter(({ id }) => led.has(id)).map(({ id }) => led.get(id) ?? id);
-  if (healthy.length < quorumSize(voters.length)) return [];
-  const away = voters.filter(({ id }) => !led.has(id)).map(({ name, id }) => name || id);
+  const group = survivor && (memberGroupOfNode(survivor.node, view) ?? view.likeliest);
+  if (group === undefined) return [];
+  const dropping = nodeStates.flatMap(({ raft, data }) => (data?.writes === 'dropped' ? (raft?.memberId ?? []) : []));
+  const members = group.members.map((member) => {
+    const { status } =
+      [...live, member].find((each) => each.id === member.id && (each.status?.leader ?? '0') !== '0') ?? {};
+    if (status === undefined || dropping.length === 0) return { ...member, status };
+    // Members that drop writes still vote and confirm reads, but are of no use.
+    return { ...member, status: dropping.includes(member.id) ? undefined : { ...status, readMs: undefined } };
+  });
+  const { state, voters } = buildQuorumView({ ...group, members }, view.observations);
+  if (state !== 'kept') return [];
+  const healthy = voters.filter(({ standing }) => standing === 'voting').map(({ node, name }) => node ?? name);
+  const away = voters.filter(({ standing }) => standing !== 'voting').map(({ name, id }) => name || id);
   return [
     refusalFailure({
       reason: 'quorum-exists',
@@ -194,9 +197,9 @@ function notUnderstood(nodeStates: readonly NodeState[], { dead }: RecoveryReque
 }
 
 /** Adjusts for `--method restore`, which supplies a log and so works with a mounted WAL directory. */
-export function adjustForRestoreMethod(may: RecoveryInput): RecoveryInput {
-  const held = [...may.held].map(([node, reasons]) => [node, reasons.filter(needsMending)] as const);
-  return { ...may, held: new Map(held.filter(([, reasons]) => reasons.length > 0)) };
+export function adjustForRestoreMethod(recovery: RecoveryInput): RecoveryInput {
+  const held = [...recovery.held].map(([node, reasons]) => [node, reasons.filter(needsMending)] as const);
+  return { ...recovery, held: new Map(held.filter(([, reasons]) => reasons.length > 0)) };
 }
 
 function needsMending({ reason }: Failure): boolean {

@@ -11,8 +11,8 @@ import { recoveryLossWarnings } from './losses.ts';
 import type { RecoveryInput } from './refusals.ts';
 
 /** The plan as shown before confirmation. */
-export function formatRecoveryPlan(plan: Plan, may: RecoveryInput): string {
-  const { survivor, candidates, others, here, held, leftOut, raise } = may;
+export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string {
+  const { survivor, candidates, others, here, held, leftOut, raise } = recovery;
   const { name, raft, places } = survivor;
   const back = others.filter((node) => !held.has(node.name)).map((node) => node.name);
   return joinWithNewlines([
@@ -29,7 +29,7 @@ export function formatRecoveryPlan(plan: Plan, may: RecoveryInput): string {
     '  Writes that this member never received are lost.',
     ...(raise.why === undefined ? [] : [`  ${raise.why}`]),
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
-    ...warningLines(may),
+    ...warningLines(recovery),
     ...here
       .flatMap((nodeState) => {
         const dataBytes = nodeState.node === name ? places.usedBytes + dataOverheadBytes : 0;
@@ -60,8 +60,8 @@ export interface RestorePreview {
 }
 
 /** The dry run of `--method restore`. The real restore plan needs the saved file, so it can't be shown yet. */
-export function formatRestorePreview(may: RecoveryInput, { cluster, file, onto }: RestorePreview): string {
-  const { survivor, candidates, leftOut } = may;
+export function formatRestorePreview(recovery: RecoveryInput, { cluster, file, onto }: RestorePreview): string {
+  const { survivor, candidates, leftOut } = recovery;
   const { name, raft, places } = survivor;
   return joinWithNewlines([
     `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and higher revisions than clients have seen`,
@@ -72,7 +72,7 @@ export function formatRestorePreview(may: RecoveryInput, { cluster, file, onto }
     `  would save the data of ${name} (revision ${raft.revision}; at most ${formatSize(places.usedBytes)}) to ${file}, then restore it to ${onto.join(', ')}`,
     ...uncommittedEntryLines(survivor).map((line) => `  ${line}`),
     '  Nothing was saved. The restore plan is made from that file, and shown before anything stops.',
-    ...warningLines(may),
+    ...warningLines(recovery),
     '',
   ]);
 }
@@ -100,10 +100,10 @@ export function buildRestorePreviewDocument(
   };
 }
 
-function warningLines(may: RecoveryInput): string[] {
-  const { held } = may;
+function warningLines(recovery: RecoveryInput): string[] {
+  const { held } = recovery;
   return [
-    ...recoveryLossWarnings(may),
+    ...recoveryLossWarnings(recovery),
     ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
   ].map((warning) => `  warning: ${warning}`);
 }

@@ -14,7 +14,7 @@ export interface OldMember {
   readonly peerUrls: readonly string[];
 }
 
-/** One account of the old cluster's members. `source` is set if it is only a hint. */
+/** One list of the old cluster's members. `source` is set if it is only a hint. */
 export interface OldMemberList {
   readonly members: readonly OldMember[];
   readonly source?: string;
@@ -124,7 +124,7 @@ export function placeMember({ id, name, peerUrls, learner }: UnverifiedMember, i
   return { id, name, on: node ?? (name || id), isOnNode: node !== undefined, votes: learner !== true, peerUrls };
 }
 
-/** Unlike the accounts of the cluster view, these include the addresses, and the configuration of fenced nodes. */
+/** Unlike the observations of the cluster view, these include the addresses, and the configuration of fenced nodes. */
 function nodeIdentities({ known, nodeStates }: OldMembersInput): NodeIdentity[] {
   return known.map(({ name: node, addresses }) => {
     const { etcd, raft, members, fencedBy } = nodeStates.find((each) => each.node === node) ?? {};

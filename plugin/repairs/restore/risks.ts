@@ -4,8 +4,7 @@ import {
   listMemberDataCopies,
   dataOfServingMembers,
 } from '../../../core/cluster-view/hazards.ts';
-import { clusterViewFromStates, memberGroupOfNode } from '../../../core/cluster-view/view.ts';
-import type { NodeState } from '../../../core/operation/messages.ts';
+import { memberGroupOfNode, type ClusterView } from '../../../core/cluster-view/view.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
 import type { RestorableNode } from './ready-node.ts';
@@ -32,9 +31,8 @@ export function restoreWarnings(
  * The plan compares the snapshot with one member. After a repair by hand, other nodes may have writes of their own.
  * @param compared the node of that member.
  */
-export function uncomparedDataWarnings(nodeStates: readonly NodeState[], compared: string): string[] {
-  const view = clusterViewFromStates(nodeStates);
-  const copies = listMemberDataCopies(view);
+export function uncomparedDataWarnings(view: ClusterView, replaced: readonly string[], compared: string): string[] {
+  const copies = listMemberDataCopies(view).filter(({ node }) => replaced.includes(node));
   const kept = copies.filter(({ node }) => node === compared);
   // Members that serve together differ only because they aren't read at the same moment.
   const serving = dataOfServingMembers(view, memberGroupOfNode(compared, view)).map(({ node }) => node);

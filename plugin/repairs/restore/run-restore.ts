@@ -198,7 +198,7 @@ async function inspectAndPlan({
   const doubt = snapshotOriginWarning(identities);
   progress.wait('comparing with the current data');
   const lost = await computeDataLoss(checked, { reach, nodes, keys, signal });
-  const replaced = nodes.map(({ nodeState }) => nodeState).filter(({ node }) => node !== salvagedNode);
+  const replaced = nodes.map(({ name }) => name).filter((name) => name !== salvagedNode);
   const publication = publicationAfterRestore({
     snapshot,
     isOurs: verdict.whose === 'ours',
@@ -214,7 +214,7 @@ async function inspectAndPlan({
     ...(losesNothing ? [] : ofBump),
     ...missing.map(({ what, next }) => `${what}; ${next}`),
     ...restoreWarnings(nodes, snapshot),
-    ...(losesNothing || lost.live === null ? [] : uncomparedDataWarnings(replaced, lost.live.node)),
+    ...(losesNothing || lost.live === null ? [] : uncomparedDataWarnings(seen.view, replaced, lost.live.node)),
   ];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
   const first = firstNode(onNode?.node.name ?? reach.fromNode, nodes);

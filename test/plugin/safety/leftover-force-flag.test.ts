@@ -1,4 +1,5 @@
 /** A plan that gives a node new data removes a leftover --force-new-cluster there, or is refused. */
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
@@ -30,8 +31,8 @@ function restore(nodeStates: readonly NodeState[]): Plan {
 function recover(nodeStates: readonly NodeState[]): Plan {
   const now = new Date();
   const inspection = { known, nodeStates, now, unreached: new Map(), live: [], snapshots: [] };
-  const may = checkRecoverable({ from: undefined, dead: [] }, inspection);
-  return reviewOn(nodeStates, planRecover({ ...may, now, id: 'v-7kq2m', by: 'anna', cluster: prod })).plan;
+  const checked = checkRecoverable({ from: undefined, dead: [] }, clusterOf(inspection));
+  return reviewOn(nodeStates, planRecover({ ...checked, now, id: 'v-7kq2m', by: 'anna', cluster: prod })).plan;
 }
 
 function withFlagOnFirst(workload: Workload, more: Partial<NodeState> = {}): NodeState[] {

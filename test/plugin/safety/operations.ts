@@ -51,8 +51,8 @@ function join(kind: JoinSpec['kind']): Operation {
     repair: { kind: isNew ? 'add' : 'rejoin', node: 'cp3' },
     plan: (nodes) => {
       const inspection = membersInspection(nodes, isNew ? 'unlisted' : 'down');
-      const may = checkRejoin('cp3', inspection, { replaces: isNew ? 'none' : 'own' });
-      return planJoin({ kind, leaving: undefined }, { ...facts, may, inspection, apart: [] });
+      const checked = checkRejoin('cp3', inspection, { replaces: isNew ? 'none' : 'own' });
+      return planJoin({ kind, leaving: undefined }, { ...facts, checked, inspection, apart: [] });
     },
   };
 }
@@ -84,7 +84,7 @@ export const operations: Readonly<Record<Exclude<Plan['kind'], 'certs-publish'> 
     stopped: 1,
     plan: (nodes) => {
       const inspection = membersInspection(nodes, 'down');
-      return planRemove('cp3', { ...facts, inspection, may: checkRemove('cp3', inspection) });
+      return planRemove('cp3', { ...facts, inspection, checked: checkRemove('cp3', inspection) });
     },
   },
   'member-start': { stopped: 1, plan: (nodes) => planStart(inputOf(nodes)) },

@@ -18,7 +18,11 @@ export function reviewJoin(
   replaces: 'own' | 'none' = 'own',
   consent?: Consent,
 ) {
-  const may = checkRejoin(node, inspection, { replaces });
+  const checked = checkRejoin(node, inspection, { replaces });
   const kind = replaces === 'own' ? 'rejoin' : 'member-add';
-  return review(planJoin({ kind, leaving: undefined }, { ...common, may, inspection }), clusterOf(inspection), consent);
+  return review(
+    planJoin({ kind, leaving: undefined }, { ...common, checked, inspection }),
+    clusterOf(inspection),
+    consent,
+  );
 }

@@ -1,4 +1,5 @@
 /** Plans and their rollbacks agree on which etcds may start together. */
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
@@ -61,13 +62,15 @@ test.each<[string, Node[], RegExp]>([
 ])('neither a renewal nor its rollback starts %s', (_, nodes, why) => {
   const off = new Failure({ reason: 'node-not-reached', what: 'it is off' });
   const seen = [...nodes, ...intact.slice(nodes.length)];
-  const { phases, aftermath } = planRenew({
-    ...facts,
-    only: undefined,
-    inspection: inspectionOf(seen.map((each) => ({ ...each, seen: { ...each.seen, certificates: withCaKey } }))),
-    nodeStates: asUnits(nodes),
-    unreached: new Map(members.slice(nodes.length).map(({ name }) => [name, off])),
-  });
+  const { phases, aftermath } = planRenew(
+    clusterOf({
+      ...facts,
+      only: undefined,
+      inspection: inspectionOf(seen.map((each) => ({ ...each, seen: { ...each.seen, certificates: withCaKey } }))),
+      nodeStates: asUnits(nodes),
+      unreached: new Map(members.slice(nodes.length).map(({ name }) => [name, off])),
+    }),
+  );
   expect(phases.map(({ name }) => name)).toEqual(['prepare', 'keep-stopped', 'exchange']);
   expect(startedByRollback(phases)).toEqual([]);
   expect(aftermath?.[0]?.what).toMatch(why);
@@ -88,9 +91,9 @@ test.each<[string, Node[], string[]]>([
 test('member start is refused while a separate cluster serves', () => {
   const nodeStates = statesOf(refounded);
   for (const state of nodeStates.slice(1))
-    expect(() => reviewOn(nodeStates, planStart({ ...facts, own: state, nodeStates }))).toThrow(
-      /a separate cluster serves on cp1/,
-    );
+    expect(() =>
+      reviewOn(nodeStates, planStart(clusterOf({ unreached: new Map(), ...facts, own: state, nodeStates }))),
+    ).toThrow(/a separate cluster serves on cp1/);
 });
 
 test.each<[string, Node[], string]>([

@@ -1,4 +1,6 @@
 /** No plan, rollback or remedy starts etcd on data that would harm the cluster, or drops such data unannounced. */
+import { clusterOf } from '../../../plugin/cluster/cluster.ts';
+import { clusterViewFromStates } from '../../../core/cluster-view/view.ts';
 import { describe, expect, test } from '@jest/globals';
 import { nodeOfMemberId } from '../../../plugin/distributions/servers.ts';
 import { planRenew } from '../../../plugin/repairs/certs/plan-renew.ts';
@@ -41,17 +43,20 @@ describe('beside a cluster that serves', () => {
     const third = { ...stopped, seen: { ...stopped.seen, certificates: withCaKey } };
     const nodes = [...serving, third];
     const renew = () =>
-      planRenew({
-        ...facts,
-        only: 'cp3',
-        inspection: inspectionOf(nodes),
-        nodeStates: statesOf(nodes),
-        unreached: new Map(),
-      });
-    if (isHarmful) expect(renew).toThrow(/a renewal would start etcd on data that does not fit/);
-    else expect(renew().kind).toBe('certs-renew');
+      planRenew(
+        clusterOf({
+          ...facts,
+          only: 'cp3',
+          inspection: inspectionOf(nodes),
+          nodeStates: statesOf(nodes),
+          unreached: new Map(),
+        }),
+      );
+    const reviewed = () => reviewOn(statesOf(nodes), renew()).plan;
+    if (isHarmful) expect(reviewed).toThrow(/cp3: its data /);
+    else expect(reviewed().kind).toBe('certs-renew');
     const etcd = third.state.etcd && { etcd: { ...third.state.etcd, host: 'systemd' as const } };
-    expect(wouldSplitCluster({ ...third.state, ...etcd }, statesOf(nodes))).toBe(isHarmful);
+    expect(wouldSplitCluster({ ...third.state, ...etcd }, clusterViewFromStates(statesOf(nodes)))).toBe(isHarmful);
   });
 });
 
@@ -69,18 +74,15 @@ describe('a renewal', () => {
   };
   const renew = (given: readonly Node[], only?: string) => {
     const nodes = given.map((each) => ({ ...each, seen: { ...each.seen, certificates: withCaKey } }));
-    return planRenew({
-      ...facts,
-      only,
-      inspection: inspectionOf(nodes),
-      nodeStates: statesOf(nodes),
-      unreached: new Map(),
-    });
+    return planRenew(
+      clusterOf({ ...facts, only, inspection: inspectionOf(nodes), nodeStates: statesOf(nodes), unreached: new Map() }),
+    );
   };
 
-  test('is refused for a node without data while the others serve', () => {
-    const serving = [1, 2].map((at) => node(at, 'serves', copy(at, { 2: 100 })));
-    expect(() => renew([wiped(0), ...serving], 'cp1')).toThrow(/there is no data in/);
+  test.each([[[1, 2]], [[1]]])('is refused for a node without data while the others serve (agents: %j)', (agents) => {
+    const serving = agents.map((at) => node(at, 'serves', copy(at, { 2: 100 })));
+    const nodes = [wiped(0), ...serving];
+    expect(() => reviewOn(statesOf(nodes), renew(nodes, 'cp1'))).toThrow(/there is no data in/);
   });
 
   test.each<[string, Node[], string[], boolean]>([
@@ -121,7 +123,9 @@ describe("after two disks were reset, and went on without the third member's wri
   ])('member %i is not started beside a running member of the other history', (at, nodes, why) => {
     const nodeStates = statesOf(nodes);
     for (const own of nodeStates.slice(at, at + 1))
-      expect(() => reviewOn(nodeStates, planStart({ ...facts, own, nodeStates }))).toThrow(why);
+      expect(() =>
+        reviewOn(nodeStates, planStart(clusterOf({ unreached: new Map(), ...facts, own, nodeStates }))),
+      ).toThrow(why);
   });
 });
 

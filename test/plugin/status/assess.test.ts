@@ -334,19 +334,12 @@ test('sorts members by node name, comparing numbers numerically', () => {
 });
 
 test('keeps the quorum figures consistent for any combination of member states', () => {
-  const kind = fc.constantFrom(
-    'leader',
-    'follower',
-    'down',
-    'no-leader',
-    'slow',
-    'learner',
-    'learner down',
-    'follower NOSPACE',
-    'follower CORRUPT',
-  );
+  const voters = ['leader', 'follower', 'down', 'no-leader', 'slow', 'follower NOSPACE', 'follower CORRUPT'];
+  const kind = fc.constantFrom(...voters, 'learner', 'learner down');
   fc.assert(
     fc.property(fc.array(kind, { minLength: 1, maxLength: 9 }), (kinds) => {
+      // The list comes from a voter that answers.
+      fc.pre(kinds.some((each) => !/down|learner/.test(each)));
       const members = kinds.map((each, at) => `cp${at} ${each}`);
       const { document, exit } = assessStatus(inspected(membersOf(members), nodesNamed(['cp0'])));
       const { quorum, health } = document;
@@ -371,7 +364,7 @@ test('when the leader has just gone silent, first reports that no member can con
       ? { ...member, error: 'no answer within 2 s' }
       : { ...member, status },
   );
-  const { document, exit } = assessStatus(inspected({ ...reply, members }, three));
+  const { document, exit } = assessStatus(inspected({ ...reply, node: 'cp2', memberId: 'a002', members }, three));
   expect(exit).toBe(3);
   expect(document.problems[0]).toEqual({
     node: null,

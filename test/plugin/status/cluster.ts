@@ -1,5 +1,6 @@
 /** Builds clusters for table-driven tests from one short line per member. */
-import type { Failure } from '../../../core/failure.ts';
+import { viewOfResponses } from '../../../plugin/cluster/inspect-cluster.ts';
+import { Failure } from '../../../core/failure.ts';
 import type { AgentReport, MemberWithStatus, MembersReply } from '../../../core/protocol/messages.ts';
 import type { InspectedAgent, InspectedCluster, StatusNode } from '../../../plugin/status/assess.ts';
 
@@ -21,7 +22,8 @@ export function membersOf(lines: readonly string[]): MembersReply {
   return {
     node: 'cp1',
     etcdClusterId: 'c0ffee',
-    memberId: 'a001',
+    // Only a member that answers can return the list.
+    memberId: described.find(({ words }) => !words.includes('down') && !words.includes('unstarted'))?.id ?? 'a001',
     alarms,
     members: described.map(({ words, id, at }): MemberWithStatus => {
       const has = (word: string) => words.includes(word);
@@ -63,7 +65,6 @@ export function nodesNamed(
   return names.map((name, at) => ({
     name,
     addresses: [`10.0.0.${11 + at}`],
-    controlPlane: true,
     agent: name in agents ? agents[name] : { pod: `agent-${name}`, ready: true, version: pluginVersion },
   }));
 }
@@ -74,7 +75,13 @@ export function inspected(
   reports: readonly (readonly [string, AgentReport | Failure])[] = [],
 ): InspectedCluster {
   const cluster = { name: 'prod-eu1', uid: '91fe22b0' };
-  return { cluster, nodes, reply, agentReports: new Map(reports), pluginVersion };
+  const agentReports = new Map(reports);
+  const asked = reply instanceof Failure ? nodes : [{ name: reply.node, addresses: [] }];
+  const view = viewOfResponses(
+    asked,
+    new Map(asked.map(({ name }) => [name, { reply, report: agentReports.get(name) }])),
+  );
+  return { cluster, nodes, reply, view, agentReports, pluginVersion };
 }
 
 /** An agent's report: etcd has exited with `lastError`, or is running if that is omitted. */

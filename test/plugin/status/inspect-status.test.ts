@@ -108,13 +108,13 @@ describe('asking any agent', () => {
         return Promise.resolve(ours);
       },
     };
-    expect((await inspectStatus(reach, never)).access).toMatchObject({ node: 'cp3', authority });
+    expect((await inspectStatus(reach, never)).access?.state).toMatchObject({ node: 'cp3', authority });
   });
 
   test('includes failures in the inspection instead of throwing', async () => {
-    const { memberList, reports } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
-    expect(memberList).toMatchObject({ reason: 'link-lost' });
-    expect([...reports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
+    const { reply, agentReports = [] } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
+    expect(reply).toMatchObject({ reason: 'link-lost' });
+    expect([...agentReports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
   });
 
   test('stops on Ctrl-C', async () => {

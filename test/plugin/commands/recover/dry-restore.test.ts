@@ -1,4 +1,5 @@
 /** `recover --method restore --dry-run` describes the recovery and saves nothing. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
 import { recoverByRestore } from '../../../../plugin/commands/recover/run-recover.ts';
@@ -18,9 +19,9 @@ const reach: ClusterConnection = {
 async function dry(format: 'table' | 'json'): Promise<string> {
   const { terminal, written } = openScreen();
   const nodeStates = [leftOver('cp1', '5000/7.5003'), wiped('cp2'), unread('cp3', 'wal-damaged')];
-  const may = checkRecoverable(
+  const recovery = checkRecoverable(
     { from: undefined, dead: [] },
-    { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() },
+    clusterOf({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
   );
   const context = {
     terminal,
@@ -29,7 +30,7 @@ async function dry(format: 'table' | 'json'): Promise<string> {
     run: () => Promise.reject(new Error('not asked for')),
   };
   const flags = { dead: [], dryRun: true };
-  expect(await recoverByRestore({ flags, context, reach, may, format })).toBe(exitCode.done);
+  expect(await recoverByRestore({ flags, context, reach, recovery, format })).toBe(exitCode.done);
   return written.stdout;
 }
 

@@ -1,4 +1,5 @@
 /** Rolls back on real agents with harmless steps. They have no etcd, so the test supplies the inspections. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, jest, test } from '@jest/globals';
 import { leftOver, raftOf } from '../../repairs/recover/facts.ts';
 import { nodeStateOf } from '../../repairs/restore/facts.ts';
@@ -7,7 +8,7 @@ const up = ['cp1', 'cp2', 'cp3'].map((node) =>
   nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) }),
 );
 const answers = [up.map(({ node }) => leftOver(node, '5000/7.5000'))];
-const inspect = () => Promise.resolve({ nodeStates: answers.shift() ?? up, unreached: new Map() });
+const inspect = () => Promise.resolve(clusterOf({ nodeStates: answers.shift() ?? up, unreached: new Map() }));
 jest.unstable_mockModule('../../../../plugin/cluster/inspect-for-operation.ts', () => ({
   inspectForOperation: inspect,
   inspectNodesAndEtcdData: inspect,

@@ -1,4 +1,5 @@
 /** Tests which nodes a renewal covers, in what order, and when it is refused. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -64,15 +65,17 @@ function plan(
   unreached: ReadonlyMap<string, Failure> = new Map(),
 ): Plan {
   const nodeStates = [0, 1, 2, 3, 4].map(nodeState).filter(({ node }) => !unreached.has(node));
-  const made = planRenew({
-    id: 'c-test1',
-    now: new Date(0),
-    by: 'anna',
-    inspection: inspection(changes),
-    nodeStates,
-    unreached,
-    only,
-  });
+  const made = planRenew(
+    clusterOf({
+      id: 'c-test1',
+      now: new Date(0),
+      by: 'anna',
+      inspection: inspection(changes),
+      nodeStates,
+      unreached,
+      only,
+    }),
+  );
   // Round-trip through the schema, as the agents do.
   return v.parse(planSchema, JSON.parse(JSON.stringify(made)));
 }

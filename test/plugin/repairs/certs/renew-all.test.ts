@@ -2,6 +2,7 @@
  * Tests the whole renewal on a node's real files: inspection, doctor, the planner, and the steps that replace the
  * files.
  */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -59,16 +60,18 @@ function planOf(inspection: Inspection, all = true, state: Partial<NodeState> = 
   );
   const obstacles = [{ reason: 'kubelet-not-running', what: 'the kubelet is not running', exit: 1 } as const];
   const nodeStates = [{ node: 'cp1', workloads, obstacles, apiServer: { url: 'https://x' }, ...state }];
-  return planRenew({
-    id: 'c-test1',
-    now: new Date(),
-    by: 'anna',
-    inspection,
-    nodeStates,
-    unreached: new Map(),
-    ...scope,
-    extended,
-  });
+  return planRenew(
+    clusterOf({
+      id: 'c-test1',
+      now: new Date(),
+      by: 'anna',
+      inspection,
+      nodeStates,
+      unreached: new Map(),
+      ...scope,
+      extended,
+    }),
+  );
 }
 
 /** Runs the steps that write files, each one twice, as would happen after a crash. */

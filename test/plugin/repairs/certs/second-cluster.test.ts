@@ -1,4 +1,5 @@
 /** A renewal of a down cluster must not start a second cluster beside it. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
@@ -32,7 +33,9 @@ function plan(first: NodeState, only?: string): Plan {
   }).map((each) => ({ ...each, hasKey: true }));
   const inspection = inspected(names.map(() => exits('certificate has expired', { certificates: withKeys })));
   const nodeStates = [first, stopped('cp2'), stopped('cp3')];
-  return planRenew({ id: 'c-test1', now: new Date(0), by: 'anna', inspection, nodeStates, unreached: new Map(), only });
+  return planRenew(
+    clusterOf({ id: 'c-test1', now: new Date(0), by: 'anna', inspection, nodeStates, unreached: new Map(), only }),
+  );
 }
 
 const nodesWith = (made: Plan, kind: string) => [

@@ -1,3 +1,4 @@
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -20,14 +21,17 @@ function planOf(
 ) {
   const own = { ...stopped, ...change };
   const made = { id: 'f-7kq2m', now: new Date(0), by: 'anna', cluster: { name: 'prod', uid: undefined } };
-  return planRepair({
-    ...made,
-    own,
-    nodeStates: [own, ...others],
-    report: chainOf({ [role]: trouble }),
-    component: componentOf(role, trouble),
-    ...more,
-  });
+  return planRepair(
+    clusterOf({
+      unreached: new Map(),
+      ...made,
+      own,
+      nodeStates: [own, ...others],
+      report: chainOf({ [role]: trouble }),
+      component: componentOf(role, trouble),
+      ...more,
+    }),
+  );
 }
 
 test('puts files back before it starts the component, and says where the edit is', () => {

@@ -53,7 +53,7 @@ describe('rejoining a node', () => {
     ],
     [
       'replaces a member that has formed its own cluster',
-      { views: { cp3: { etcdClusterId: 'dead', members: [memberOf('cp3')] } }, standings: { cp3: 'well' } },
+      { memberLists: { cp3: { etcdClusterId: 'dead', members: [memberOf('cp3')] } }, standings: { cp3: 'well' } },
       usual,
     ],
   ])('%s', (_, cluster, phases) => {
@@ -86,7 +86,11 @@ describe('rejoining a node', () => {
       { nodeStates: { cp3: { places: { ...placesWith(20 * gib), walDir: '/wal', walIsMounted: true } } } },
       'wal-dir-mounted',
     ],
-    ['the other members form two different clusters', { views: { cp2: { etcdClusterId: 'dead' } } }, 'two-clusters'],
+    [
+      'the other members form two different clusters',
+      { memberLists: { cp2: { etcdClusterId: 'dead' } } },
+      'two-clusters',
+    ],
   ])('is refused when %s', (_, cluster, reason) => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(reason);
   });
@@ -94,7 +98,7 @@ describe('rejoining a node', () => {
   test.each<[what: string, cluster: Cluster, next: string]>([
     [
       'another of five members was wiped and started its own cluster',
-      { nodes: 5, views: { cp5: { etcdClusterId: 'dead', members: [memberOf('cp5')] } } },
+      { nodes: 5, memberLists: { cp5: { etcdClusterId: 'dead', members: [memberOf('cp5')] } } },
       'if cp5 lost its data and started over: try again with --wiped cp5',
     ],
     [

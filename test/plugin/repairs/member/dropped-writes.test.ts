@@ -7,7 +7,7 @@ function rejoinLast(nodes: number, dropping: readonly string[]) {
   const data = { writes: 'dropped' as const, setAside: [], peers: [], listenPeerUrls: [] };
   const nodeStates = Object.fromEntries(dropping.map((node) => [node, { data }]));
   const inspection = inspectionOf({ nodes, nodeStates, leader: 'cp1' });
-  const members = inspection.views.get('cp1')?.members;
+  const members = inspection.memberLists.get('cp1')?.members;
   return reviewJoin(`cp${nodes}`, {
     ...inspection,
     nodeStates: inspection.nodeStates.map((each) => ({ ...each, members })),

@@ -1,4 +1,5 @@
 /** Builds the inspection that precedes a membership change. Everything is healthy unless a test says otherwise. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberWithStatus, MembersReply } from '../../../../core/protocol/messages.ts';
@@ -24,7 +25,7 @@ export interface Cluster {
   readonly nodeStates?: Readonly<Record<string, Partial<NodeState>>>;
   /** Extra members that are on none of the nodes. */
   readonly more?: readonly MemberWithStatus[];
-  readonly views?: Readonly<Record<string, Partial<MembersReply>>>;
+  readonly memberLists?: Readonly<Record<string, Partial<MembersReply>>>;
 }
 
 export function memberOf(
@@ -87,7 +88,7 @@ export function inspectionOf({
   const members = listed.map((member) => (hasQuorum ? member : withoutRead(member)));
   const answering = names(nodes).filter((name) => standingOf(name) !== 'off');
   const runs = (name: string) => ['well', 'learner'].includes(standingOf(name));
-  return {
+  return clusterOf({
     nodes: names(nodes).map((name) => ({ name, addresses: [addressOf(name)] })),
     nodeStates: answering.map((name) => {
       const nodeState = nodeStateOf(name, rest.nodeStates?.[name]);
@@ -98,7 +99,7 @@ export function inspectionOf({
         .filter((name) => standingOf(name) === 'off')
         .map((node) => [node, new Failure({ reason: 'agent-silent', what: 'its agent does not answer', node })]),
     ),
-    views: new Map(
+    memberLists: new Map(
       answering
         .filter(runs)
         .map((node) => [
@@ -109,11 +110,11 @@ export function inspectionOf({
             memberId: `a00${node.slice(2)}`,
             members,
             alarms: [],
-            ...rest.views?.[node],
+            ...rest.memberLists?.[node],
           },
         ]),
     ),
-  };
+  });
 }
 
 function withoutRead(member: MemberWithStatus): MemberWithStatus {

@@ -1,4 +1,5 @@
 /** Builds and prints plans for the tests of `member add` and `member replace`. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { MemberHostState } from '../../../../core/operation/member-host.ts';
@@ -37,20 +38,20 @@ export function truthful(cluster: Cluster, count: number, initial = { state: 'ex
           etcd: { ...nodeState.etcd, initial: { cluster: cluster_, forcesNewCluster: false, ...initial } },
         },
   );
-  return { ...inspection, nodeStates };
+  return clusterOf({ ...inspection, nodeStates });
 }
 
 export function added({ furnishing = complete, parked = [], ...cluster }: Case, target = 'cp3', members = 3): Plan {
   const inspection = truthful(cluster, members);
-  const may = checkRejoin(target, inspection, { replaces: 'none', host: { furnishing, parked } });
-  return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
+  const checked = checkRejoin(target, inspection, { replaces: 'none', host: { furnishing, parked } });
+  return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, checked, inspection });
 }
 
 export function replaced(cluster: Cluster, dead: readonly string[] = []): Plan {
   const inspection = truthful(cluster, 3);
   const leaving = findLeavingMember('cp3', inspection, dead);
-  const may = checkRejoin('cp4', inspection, { replaces: leaving, host: { furnishing: complete, parked: [] } });
-  return planJoin({ kind: 'replace', leaving }, { ...common, may, inspection });
+  const checked = checkRejoin('cp4', inspection, { replaces: leaving, host: { furnishing: complete, parked: [] } });
+  return planJoin({ kind: 'replace', leaving }, { ...common, checked, inspection });
 }
 
 export const common = {

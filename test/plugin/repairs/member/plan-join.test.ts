@@ -1,4 +1,5 @@
 /** Plans for adding a member on a new node, or replacing another node's member. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../../core/failure.ts';
@@ -74,16 +75,16 @@ describe('adding a member', () => {
   ])('%s if the database has %d MiB', (_, mebibytes, isPatient) => {
     const inspection = truthful(unlisted, 3);
     const dbSizeBytes = mebibytes * 1024 * 1024;
-    const views = new Map(
-      [...inspection.views].map(([node, view]) => {
+    const memberLists = new Map(
+      [...inspection.memberLists].map(([node, view]) => {
         const members = view.members.map((member) =>
           member.status === undefined ? member : { ...member, status: { ...member.status, dbSizeBytes } },
         );
         return [node, { ...view, members }];
       }),
     );
-    const may = checkRejoin('cp3', { ...inspection, views }, { replaces: 'none' });
-    const { phases } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
+    const checked = checkRejoin('cp3', { ...inspection, memberLists }, { replaces: 'none' });
+    const { phases } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, checked, inspection });
     const steps = phases.flatMap((phase) => phase.steps);
     expect(steps.find(({ id }) => id === 'start-etcd.cp3.start')?.does).toMatchObject(
       isPatient ? { copiesFirst: true } : {},
@@ -121,8 +122,8 @@ describe('adding a member', () => {
       ['cp1', one],
       ['cp2', other],
     ]);
-    const views = new Map(
-      [...cluster.views].map(([node, view]) => [
+    const memberLists = new Map(
+      [...cluster.memberLists].map(([node, view]) => [
         node,
         {
           ...view,
@@ -134,8 +135,8 @@ describe('adding a member', () => {
         },
       ]),
     );
-    const may = checkRejoin('cp3', { ...cluster, views }, { replaces: 'none' });
-    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection: cluster });
+    const checked = checkRejoin('cp3', { ...cluster, memberLists }, { replaces: 'none' });
+    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, checked, inspection: cluster });
     const add = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'member-add')?.does;
     expect(add).toMatchObject({ asLearner: isLearner });
     // The promote phase exists even for a member that joins as a voter, because it also confirms the join.
@@ -169,8 +170,11 @@ describe('adding a member', () => {
 describe("the other nodes' manifests", () => {
   const say = (count: number, initial?: { state: string }) => truthful(unlisted, count, initial);
   const manifests = (inspection: MembersInspection) => {
-    const may = checkRejoin('cp3', inspection, { replaces: 'none' });
-    const { phases, aftermath } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
+    const checked = checkRejoin('cp3', inspection, { replaces: 'none' });
+    const { phases, aftermath } = planJoin(
+      { kind: 'member-add', leaving: undefined },
+      { ...common, checked, inspection },
+    );
     return { phases: phases.filter(({ name }) => name.startsWith('manifest-')), aftermath };
   };
 
@@ -201,7 +205,7 @@ describe("the other nodes' manifests", () => {
       ...each,
       ...(etcd && { etcd: { ...etcd, initial: { ...etcd.initial, forcesNewCluster: each.node === 'cp1' } } }),
     }));
-    const { phases, aftermath = [] } = manifests({ ...inspection, nodeStates });
+    const { phases, aftermath = [] } = manifests(clusterOf({ ...inspection, nodeStates }));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
     expect(aftermath[0]?.what).toContain('--force-new-cluster');
   });
@@ -212,7 +216,7 @@ describe("the other nodes' manifests", () => {
     const nodeStates = inspection.nodeStates.map((nodeState) =>
       nodeState.node === 'cp1' ? { ...nodeState, etcdFlagsFixed } : nodeState,
     );
-    const { phases, aftermath = [] } = manifests({ ...inspection, nodeStates });
+    const { phases, aftermath = [] } = manifests(clusterOf({ ...inspection, nodeStates }));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
     expect(aftermath).toEqual([
       {
@@ -228,7 +232,7 @@ describe("the other nodes' manifests", () => {
     const inspection = say(2);
     const plan = planJoin(
       { kind: 'member-add', leaving: undefined },
-      { ...common, inspection, may: checkRejoin('cp3', inspection, { replaces: 'none' }) },
+      { ...common, inspection, checked: checkRejoin('cp3', inspection, { replaces: 'none' }) },
     );
     const named = JSON.stringify(plan).replaceAll(/\bcp(\d)\b/g, 'ip-10-0-0-$1.eu-central-1.compute.internal');
     expect(named).toContain('"manifest-ip-10-0-0-1.eu-central-1.compute.internal"');
@@ -237,10 +241,10 @@ describe("the other nodes' manifests", () => {
 
   test('are reported but not rewritten in a two-member cluster', () => {
     const inspection = truthful({ nodes: 2, standings: { cp2: 'unlisted' } }, 1);
-    const may = checkRejoin('cp2', inspection, { replaces: 'none' });
+    const checked = checkRejoin('cp2', inspection, { replaces: 'none' });
     const { phases, aftermath = [] } = planJoin(
       { kind: 'member-add', leaving: undefined },
-      { ...common, may, inspection },
+      { ...common, checked, inspection },
     );
     expect(phases.filter(({ name }) => name.startsWith('manifest-'))).toEqual([]);
     expect(aftermath.map(({ what }) => what).join()).toContain('with 2 members each restart loses quorum');
@@ -313,8 +317,8 @@ describe('replacing a member with another node', () => {
 describe('stopping the member that runs on the joining node', () => {
   const rejoined = (cluster: Cluster, nodes: number) => {
     const inspection = truthful(cluster, nodes);
-    const may = checkRejoin('cp2', inspection, { replaces: 'own', host: { furnishing: complete, parked: [] } });
-    return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, may, inspection });
+    const checked = checkRejoin('cp2', inspection, { replaces: 'own', host: { furnishing: complete, parked: [] } });
+    return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, checked, inspection });
   };
   const begins = (plan: Plan) => plan.phases.slice(0, 4).map(({ name }) => name);
 

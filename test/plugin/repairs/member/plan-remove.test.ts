@@ -8,8 +8,8 @@ import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
 
 function outcome(cluster: Cluster, target: string): string {
   try {
-    const may = checkRemove(target, inspectionOf(cluster));
-    return buildRemovalPhases('m-23456', may)
+    const checked = checkRemove(target, inspectionOf(cluster));
+    return buildRemovalPhases('m-23456', checked)
       .map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)
       .join(' ');
   } catch (thrown) {
@@ -155,7 +155,7 @@ describe('removing a member', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
     const inspection = inspectionOf(five);
     const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), inspection };
-    const { phases } = planRemove('cp4', { ...facts, may: checkRemove('cp4', inspection) });
+    const { phases } = planRemove('cp4', { ...facts, checked: checkRemove('cp4', inspection) });
     const before = phases.slice(1, phases.findIndex(({ name }) => name === 'remove') + 1);
     expect(before.map(({ name }) => name)).toEqual(['stop', 'set-aside', 'remove']);
     for (const { assumes = [] } of before) {

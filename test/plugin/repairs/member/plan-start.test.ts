@@ -1,3 +1,4 @@
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
@@ -16,7 +17,17 @@ function stopped(forcesNewCluster: boolean): NodeState {
 
 function planOf(own: NodeState, ...others: readonly NodeState[]) {
   const cluster = { name: 'prod', uid: undefined };
-  return planStart({ id: 's-7kq2m', now: new Date(0), by: 'anna', cluster, own, nodeStates: [own, ...others] });
+  return planStart(
+    clusterOf({
+      unreached: new Map(),
+      id: 's-7kq2m',
+      now: new Date(0),
+      by: 'anna',
+      cluster,
+      own,
+      nodeStates: [own, ...others],
+    }),
+  );
 }
 
 test.each([

@@ -69,7 +69,7 @@ const lists = (plan: Plan) =>
 describe("updating the API servers' --etcd-servers", () => {
   const remove = (nodeStates: Cluster['nodeStates']) => {
     const inspection = inspectionOf({ nodeStates: nodeStates ?? {} });
-    return planRemove('cp3', { ...common, inspection, may: checkRemove('cp3', inspection) });
+    return planRemove('cp3', { ...common, inspection, checked: checkRemove('cp3', inspection) });
   };
 
   test('updates API servers one at a time before a member leaves, while rollback is still possible', () => {
@@ -84,8 +84,8 @@ describe("updating the API servers' --etcd-servers", () => {
 
   test("updates the existing API servers once the new member votes, and the new node's API server at startup", () => {
     const inspection = inspectionOf({ standings: { cp3: 'unlisted' }, nodeStates: explicit(list(1, 2), 3) ?? {} });
-    const may = checkRejoin('cp3', inspection, { replaces: 'none' });
-    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
+    const checked = checkRejoin('cp3', inspection, { replaces: 'none' });
+    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, checked, inspection });
     expect(order(plan).slice(0, 5)).toEqual([
       'stop',
       'promote',
@@ -103,8 +103,8 @@ describe("updating the API servers' --etcd-servers", () => {
       nodeStates: explicit(list(1, 2, 3), 4) ?? {},
     });
     const leaving = findLeavingMember('cp3', inspection, []);
-    const may = checkRejoin('cp4', inspection, { replaces: leaving });
-    const plan = planJoin({ kind: 'replace', leaving }, { ...common, may, inspection });
+    const checked = checkRejoin('cp4', inspection, { replaces: leaving });
+    const plan = planJoin({ kind: 'replace', leaving }, { ...common, checked, inspection });
     expect(order(plan).slice(2, 6)).toEqual(['start-control-plane', 'api-server-cp1', 'api-server-cp2', 'remove']);
     expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 4)]));
   });

@@ -1,3 +1,4 @@
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { createPhase } from '../../../../plugin/operation/plan-parts.ts';
 import {
@@ -13,12 +14,12 @@ import { prod } from '../restore/facts.ts';
 
 /** cp1 was recovered alone, with 5000 entries known to be committed. */
 const survivor = leftOver('cp1', raftOf('cp1', '5000/7.5003', { source: 'live' }));
-const may = checkRecoverable(
+const checked = checkRecoverable(
   { from: undefined, dead: ['cp2', 'cp3'] },
-  { known, nodeStates: [survivor], unreached: new Map(), live: [], snapshots: [], now: new Date() },
+  clusterOf({ known, nodeStates: [survivor], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
 );
 const now = new Date('2026-11-21T08:00:00.000Z');
-const recovery = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });
+const recovery = planRecover({ ...checked, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });
 
 describe('when a member returns after a recovery', () => {
   test.each<[string, RaftState | undefined, number | undefined]>([

@@ -1,4 +1,5 @@
 /** Tests the moves that `readdress` refuses. */
+import { review } from '../../../../plugin/safety/review.ts';
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps } from '../../../../core/operation/plan.ts';
@@ -16,7 +17,8 @@ async function plan(words: string, agents: readonly Agent[]) {
   const given = parseAddresses(words.split(' ').filter(Boolean));
   const asked = { given, dead: [], ignoreSnapshots: true, backupsOf: () => Promise.resolve([]) };
   const found = await inspectAddressChanges(connectTo(agents), asked, new AbortController().signal);
-  return found && planReaddress({ ...found, id: 'a-7kq2m', now: new Date(0), by: 'anna@laptop', cluster: prod });
+  const facts = { id: 'a-7kq2m', now: new Date(0), by: 'anna@laptop', cluster: prod };
+  return found && review(planReaddress({ ...found, ...facts }), found.seen).plan;
 }
 
 const withState = (agent: Agent, more: Partial<NodeState>): Agent => ({ ...agent, state: { ...agent.state, ...more } });

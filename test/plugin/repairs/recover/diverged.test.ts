@@ -1,4 +1,5 @@
 /** Recovers from data whose histories have parted, after disks were reset or --force-new-cluster was used. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberDataCopy, WalSummary } from '../../../../core/protocol/node-data.ts';
@@ -38,7 +39,7 @@ function endingAt(
 function planned(...nodeStates: NodeState[]) {
   const inspection = { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() };
   const dead = known.slice(nodeStates.length).map(({ name }) => name);
-  const may = checkRecoverable({ from: undefined, dead }, inspection);
+  const may = checkRecoverable({ from: undefined, dead }, clusterOf(inspection));
   const plan = planRecover({ ...may, id: 'v-7kq2m', now: new Date(), by: 'root@laptop', cluster: prod });
   const warnings = review(plan, may.seen).warnings.map((warning) => `warning: ${warning}\n`);
   return { may, plan, shown: formatRecoveryPlan(plan, may) + warnings.join('') };

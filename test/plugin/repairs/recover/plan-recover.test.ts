@@ -1,3 +1,4 @@
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import * as v from 'valibot';
@@ -14,7 +15,7 @@ const live = (node: string) => leftOver(node, raftOf(node, '5000/7.5003', { sour
 function planned(dead: readonly string[], nodeStates: readonly NodeState[]) {
   const may = checkRecoverable(
     { from: undefined, dead },
-    { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() },
+    clusterOf({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
   );
   const now = new Date('2026-11-21T08:00:00.000Z');
   return { may, plan: planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod }) };

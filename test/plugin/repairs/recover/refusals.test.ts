@@ -1,4 +1,5 @@
 /** Tests when a recovery is allowed, which survivor it uses, and how it is refused. */
+import { clusterOf } from '../../../../plugin/cluster/cluster.ts';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
@@ -41,14 +42,17 @@ function inspection(
   seen: readonly MemberWithStatus[] = [],
 ): string {
   try {
-    const { survivor, others, leftOut, held } = checkRecoverable(asked, {
-      known,
-      nodeStates,
-      unreached: new Map(),
-      live: seen,
-      snapshots: safetySnapshots(nodeStates),
-      now: new Date('2026-11-21T10:00:00.000Z'),
-    });
+    const { survivor, others, leftOut, held } = checkRecoverable(
+      asked,
+      clusterOf({
+        known,
+        nodeStates,
+        unreached: new Map(),
+        live: seen,
+        snapshots: safetySnapshots(nodeStates),
+        now: new Date('2026-11-21T10:00:00.000Z'),
+      }),
+    );
     const words = (label: string, names: readonly string[]) =>
       names.length === 0 ? '' : ` ${label} ${names.join(' ')}`;
     return (
@@ -169,14 +173,10 @@ describe('choosing the survivor', () => {
 test('with --method restore, rejoins a node with a mounted WAL directory, but not one with other obstacles', () => {
   const obstacles = [{ reason: 'certificate-expired', what: 'it has expired', next: 'mend it', exit: 1 }];
   const nodeStates = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
-  const may = checkRecoverable(nobody, {
-    known,
-    nodeStates,
-    unreached: new Map(),
-    live: [],
-    snapshots: [],
-    now: new Date(),
-  });
+  const may = checkRecoverable(
+    nobody,
+    clusterOf({ known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+  );
   expect([...may.held.keys()]).toEqual(['cp2', 'cp3']);
   expect(may.held.get('cp2')?.[0]?.what).toMatch(/as that is a mount point; --method restore provides one$/);
   expect([...adjustForRestoreMethod(may).held.keys()]).toEqual(['cp3']);
@@ -311,14 +311,10 @@ describe('obstacles on the survivor', () => {
       obstacles: [{ reason: 'certificate-expired', what: 'an old certificate', next: 'mend it', exit: 1 }],
     });
     try {
-      checkRecoverable(nobody, {
-        known,
-        nodeStates: [bad],
-        unreached: new Map(),
-        live: [],
-        snapshots: [],
-        now: new Date(),
-      });
+      checkRecoverable(
+        nobody,
+        clusterOf({ known, nodeStates: [bad], unreached: new Map(), live: [], snapshots: [], now: new Date() }),
+      );
       throw new Error('it is not refused');
     } catch (thrown) {
       expect(thrown).toMatchObject({
@@ -333,14 +329,17 @@ describe('obstacles on the survivor', () => {
 
   test('names the healthy members when a quorum exists', () => {
     expect(() =>
-      checkRecoverable(nobody, {
-        known,
-        nodeStates: [wiped('cp1'), healthy('cp2'), healthy('cp3')],
-        unreached: new Map(),
-        live: [],
-        snapshots: [],
-        now: new Date(),
-      }),
+      checkRecoverable(
+        nobody,
+        clusterOf({
+          known,
+          nodeStates: [wiped('cp1'), healthy('cp2'), healthy('cp3')],
+          unreached: new Map(),
+          live: [],
+          snapshots: [],
+          now: new Date(),
+        }),
+      ),
     ).toThrow(/quorum is not lost: cp2, cp3 are healthy, 2 of 3 members/);
   });
 });

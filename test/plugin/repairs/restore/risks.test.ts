@@ -1,4 +1,5 @@
 /** Warnings about risks that don't block a restore. */
+import { clusterViewFromStates } from '../../../../core/cluster-view/view.ts';
 import { expect, test } from '@jest/globals';
 import { restoreWarnings, uncomparedDataWarnings } from '../../../../plugin/repairs/restore/risks.ts';
 import { copy, node, statesOf } from '../nodes-with-data.ts';
@@ -43,7 +44,8 @@ test.each([
   ['a member of the same quorum was read a moment later', 'serves', 120, 0],
 ] as const)('counts the data that was not compared if %s', (_, how, lastWrite, count) => {
   const nodes = [0, 1].map((at) => node(at, 'serves', copy(at, { 2: 100 })));
-  const warnings = uncomparedDataWarnings(statesOf([...nodes, node(2, how, copy(2, { 2: lastWrite }))]), 'cp1');
+  const states = statesOf([...nodes, node(2, how, copy(2, { 2: lastWrite }))]);
+  const warnings = uncomparedDataWarnings(clusterViewFromStates(states), ['cp1', 'cp2', 'cp3'], 'cp1');
   expect(warnings).toEqual(
     Array.from({ length: count }, () => expect.stringContaining('the writes that only cp3 has')),
   );
