@@ -78,8 +78,11 @@ export function apiServerFlagsOf(argv: readonly string[]): EtcdOptions {
   // The API server treats underscores in flag names as dashes.
   const flags = findFlags(words).map(({ name, value }) => [name.replaceAll('_', '-'), value] as const);
   // The API server joins repeated list flags, which extraArgs in kubeadm's v1beta4 can produce.
-  const servers = flags.flatMap(([name, value]) => (name === 'etcd-servers' ? [value] : []));
-  return new Map(servers.length === 0 ? flags : [...flags, ['etcd-servers', servers.join()]]);
+  const lists = ['etcd-servers', 'etcd-servers-overrides'].flatMap((list) => {
+    const values = flags.flatMap(([name, value]) => (name === list ? [value] : []));
+    return values.length === 0 ? [] : [[list, values.join()] as const];
+  });
+  return new Map([...flags, ...lists]);
 }
 
 const anyAddress: ReadonlySet<string> = new Set(['', '0.0.0.0', '::']);

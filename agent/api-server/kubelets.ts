@@ -1,20 +1,17 @@
 /** Asks this node's API server which kubelets report, and which were left behind by a former control plane. */
-import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure, catchFailure } from '../../core/failure.ts';
 import { nodeRecord } from '../../core/kubernetes/node.ts';
 import type { FormerControlPlane, PublicationReport } from '../../core/protocol/certificates.ts';
+import type { SilentKubelet } from '../../core/protocol/kubernetes-health.ts';
 import { hostOf } from '../../core/url.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findApiServer } from './api-server.ts';
 import { readClusterInfo } from './cluster-info.ts';
 import { createKubernetesClient, type KubernetesClient } from './kubernetes-client.ts';
+import { listLeases, secondsSinceRenewal } from './leases.ts';
 
-const lease = v.object({
-  metadata: v.object({ name: v.string() }),
-  spec: v.object({ renewTime: v.nullish(v.string()) }),
-});
 /** A kubelet renews its lease every ten seconds. */
 const silentAfterMs = 60_000;
 
@@ -27,6 +24,22 @@ export async function listKubelets(
     node,
     silentSeconds: Math.max(0, Math.round((Date.now() - atMs) / 1000)),
   }));
+}
+
+/** The kubelets whose leases have run out. A Node that is merely NotReady still renews its lease. */
+export async function findSilentKubelets(api: KubernetesClient): Promise<SilentKubelet[]> {
+  const expired = (await listLeases(api, 'kube-node-lease')).flatMap((lease) => {
+    const silentSeconds = secondsSinceRenewal(lease, Date.now());
+    return silentSeconds > lease.spec.leaseDurationSeconds ? { node: lease.metadata.name, silentSeconds } : [];
+  });
+  // Nodes are large, so list them all only if many are needed.
+  const selectors = expired.length > 10 ? [''] : expired.map(({ node }) => `?fieldSelector=metadata.name=${node}`);
+  const nodes = (await Promise.all(selectors.map((each) => api.list(`/api/v1/nodes${each}`, nodeRecord)))).flat();
+  const roles = new Map(nodes.map(({ name, isControlPlane }) => [name, isControlPlane]));
+  // A lease may outlive its Node.
+  return expired.flatMap((each) =>
+    roles.has(each.node) ? { ...each, isControlPlane: roles.get(each.node) === true } : [],
+  );
 }
 
 /** Undefined also if the API server is down, so that expired certificates can still be renewed. */
@@ -70,7 +83,7 @@ export async function reportPublication(host: HostNode, signal: AbortSignal): Pr
 }
 
 async function lastReportsMs(api: KubernetesClient): Promise<Map<string, number>> {
-  const leases = await api.list('/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases', lease);
+  const leases = await listLeases(api, 'kube-node-lease');
   return new Map(leases.map(({ metadata, spec }) => [metadata.name, new Date(spec.renewTime ?? 0).getTime()]));
 }
 

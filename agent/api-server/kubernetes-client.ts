@@ -9,7 +9,11 @@ export interface KubernetesClient {
   readonly has: (path: string) => Promise<boolean>;
   readonly get: (path: string) => Promise<unknown>;
   /** Reads a collection page by page. Only the fields in `item` stay in memory. */
-  readonly list: <Item extends v.GenericSchema>(path: string, item: Item) => Promise<v.InferOutput<Item>[]>;
+  readonly list: <Item extends v.GenericSchema>(
+    path: string,
+    item: Item,
+    perPage?: number,
+  ) => Promise<v.InferOutput<Item>[]>;
   readonly delete: (path: string) => Promise<unknown>;
   /** Sends a JSON merge patch. */
   readonly patch: (path: string, json: unknown) => Promise<unknown>;
@@ -35,19 +39,18 @@ export function createKubernetesClient(
     });
     if (status === 404) return undefined;
     if (status >= 200 && status < 300) return body;
-    const message = /"message":"((?:[^"\\]|\\.)*)/.exec(body)?.[1]?.replaceAll('\\"', '"') ?? body;
-    throw failure(`${method} ${path}: ${status} ${message.slice(0, 200)}`);
+    throw failure(`${method} ${path}: ${status} ${statusMessageOf(body).slice(0, 200)}`);
   };
   const get = async (path: string): Promise<unknown> => JSON.parse((await ask('GET', path)) ?? 'null');
   return {
     has: async (path) => (await ask('GET', path)) !== undefined,
     get,
-    list: async (path, item) => {
+    list: async (path, item, perPage = itemsPerPage) => {
       const page = v.object({ metadata: v.object({ continue: v.nullish(v.string(), '') }), items: v.array(item) });
       const items: v.InferOutput<typeof item>[] = [];
       let next = '';
       do {
-        const query = `limit=${itemsPerPage}&continue=${encodeURIComponent(next)}`;
+        const query = `limit=${perPage}&continue=${encodeURIComponent(next)}`;
         const read = v.safeParse(page, await get(`${path}${path.includes('?') ? '&' : '?'}${query}`));
         if (!read.success) throw failure(`GET ${path}: the response is not the expected list`);
         items.push(...read.output.items);
@@ -58,4 +61,9 @@ export function createKubernetesClient(
     delete: (path) => ask('DELETE', path),
     patch: (path, json) => ask('PATCH', path, json),
   };
+}
+
+/** The message in an error response. */
+export function statusMessageOf(body: string): string {
+  return /"message":"((?:[^"\\]|\\.)*)/.exec(body)?.[1]?.replaceAll('\\"', '"') ?? body;
 }

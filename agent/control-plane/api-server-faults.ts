@@ -36,8 +36,14 @@ export async function findApiServerFaults(
   const local = found instanceof Failure ? [] : [found.etcd.clientUrl, ...found.etcd.advertisedClientUrls];
   const usesLocalEtcd = servers.some((url) => local.map(hostAndPort).includes(hostAndPort(url)));
   // Whatever can't be read here is unknown, not broken.
-  if (state === 'working') return usesLocalEtcd ? await cacheAhead(host).catch(() => []) : [];
+  if (state === 'working')
+    return usesLocalEtcd && !hasLeasesElsewhere(component) ? await cacheAhead(host).catch(() => []) : [];
   return [...(await portFaults(component, host)), ...(usesLocalEtcd ? [] : await etcdElsewhere(servers, local[0]))];
+}
+
+/** The revisions of a second etcd can't be compared with this one's. */
+export function hasLeasesElsewhere({ flags }: Pick<ConfiguredComponent, 'flags'>): boolean {
+  return flags.get('etcd-servers-overrides')?.includes('coordination.k8s.io/leases#') === true;
 }
 
 async function portFaults({ flags }: ConfiguredComponent, { root }: HostNode): Promise<ComponentFault[]> {

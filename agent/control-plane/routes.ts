@@ -1,6 +1,7 @@
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { requireComponentByName, controlPlanePath } from '../../core/protocol/control-plane.ts';
+import { kubernetesHealthPath } from '../../core/protocol/kubernetes-health.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
 import { componentLogsPath, readLogsQuery } from '../../core/protocol/paths.ts';
 import { parseManifest } from '../config-files/static-manifest.ts';
@@ -11,6 +12,7 @@ import { streamJournaldLogs } from '../setups/journal.ts';
 import { readContainerLog } from '../setups/static-pod.ts';
 import { findComponents } from './components.ts';
 import { inspectControlPlane } from './inspect-control-plane.ts';
+import { inspectKubernetes } from './kubernetes-health.ts';
 import { probeLocalApiServer, observeComponents, type ControlPlaneContext } from './observe.ts';
 import { readPreviousFileVersion } from './working-versions.ts';
 
@@ -31,6 +33,8 @@ export function controlPlaneRoutes(
     [controlPlanePath.earlierData]: async () => ({ json: await dataWith(await earlierEtcdManifest(host)) }),
 
     [controlPlanePath.apiServer]: async () => ({ json: omitUndefined({ isReady: await isApiServerReady(host) }) }),
+
+    [kubernetesHealthPath]: async ({ signal }) => ({ json: await inspectKubernetes(host, signal) }),
 
     [componentLogsPath]: async ({ query, signal }) => {
       const wanted = query.get('component') ?? '';

@@ -30,6 +30,7 @@ import { whyFlagsNotEditable } from './etcd-flags.ts';
 import { etcdServersOf } from './etcd-servers.ts';
 import { etcdVersionOf, type VersionSources } from './etcd-version.ts';
 import { readRaftState } from './inspect-raft.ts';
+import { findRunningKubeadm } from './running-kubeadm.ts';
 import { listControlPlaneWorkloads, isSamePod, listEtcdAndControlPlane } from './workloads.ts';
 
 const answerWithinMs = 2_000;
@@ -54,13 +55,14 @@ export async function inspectNodeState(parts: NodeStateDependencies): Promise<No
   const stopped = await parts.stopped();
   const manifests = await readManifestsIncludingStopped(parts, stopped);
   const openOperation = await parts.openOperation();
-  const [apiServer, etcdServers] = await Promise.all([
+  const [apiServer, etcdServers, kubeadm] = await Promise.all([
     findApiServer(manifests, parts),
     etcdServersOf(manifests, stopped, parts),
+    findRunningKubeadm(parts.root),
   ]);
   const common = {
     node,
-    ...omitUndefined({ openOperation }),
+    ...omitUndefined({ openOperation, kubeadm }),
     ...(apiServer === undefined ? {} : { apiServer: apiServer.place, ...(await encryptionOf(parts)) }),
     ...omitUndefined({ etcdServers }),
   };

@@ -34,6 +34,7 @@ import { findStaleAdvertisedAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
 import { findSecurityExposure } from './exposure.ts';
 import { findConflictingLockHolder } from './other-lock-holder.ts';
+import { findRunningKubeadm } from './running-kubeadm.ts';
 import { extractMemberSettings } from './settings.ts';
 import { inspectSharedKeys } from './shared-keys.ts';
 
@@ -74,11 +75,12 @@ export async function inspectNode({
   const signal = AbortSignal.timeout(partWithinMs);
   const manifests = await readManifests(root);
   const server = await findApiServer(manifests, { root, node });
-  const [found, apiServer, open, snapshots] = await Promise.all([
+  const [found, apiServer, open, snapshots, kubeadm] = await Promise.all([
     etcdOf(etcd, { server, root, node, signal }),
     server && inspectApiServer(server, { root, signal }),
     store.open(),
     store.snapshots(),
+    findRunningKubeadm(root),
   ]);
   // A restore or a rejoin may have replaced the data since the last regular check.
   if (memory.setBack !== undefined) await memory.inspect();
@@ -91,6 +93,7 @@ export async function inspectNode({
     ...omitUndefined({
       manifests: manifests && manifestsOf(manifests, node),
       apiServer,
+      kubeadm,
       openOperation: open && operationOf(coordinator?.describe(open) ?? open, node),
       fencedBy: fenceKeeper.fence?.operation,
       keptStopped: keptStopped && failureToRecord(keptStopped, node),

@@ -2,6 +2,8 @@ import { X509Certificate } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
+import { HostFilesystem } from '../host/fs/root.ts';
+import { readKubeletFlag } from '../runtime/kubelet.ts';
 
 /** The kubelet's client certificate on kubeadm and OpenShift, RKE2, and k3s. */
 const certificates = [
@@ -10,14 +12,18 @@ const certificates = [
   '/var/lib/rancher/k3s/agent/client-kubelet.crt',
 ];
 
-/** The Kubernetes node name from the kubelet's certificate, or else the host name. */
-export async function detectNodeName(hostRoot: string): Promise<string> {
+/** The Kubernetes node name from the kubelet's certificate, or else the name that the kubelet would choose. */
+export async function detectNodeName(hostRoot: string, hostName: string = hostname()): Promise<string> {
   for (const path of certificates) {
     const text = await readFile(join(hostRoot, path), 'utf8').catch(() => '');
     const name = /^CN=system:node:(.+)$/m.exec(subjectOf(text))?.[1];
     if (name !== undefined) return name;
   }
-  return hostname();
+  const root = new HostFilesystem(hostRoot);
+  const override = await readKubeletFlag(root, 'hostname-override');
+  // A machine that runs only etcd keeps its name as it is.
+  const hasKubelet = override !== undefined || (await root.namesIn('/var/lib/kubelet')) !== undefined;
+  return hasKubelet ? (override ?? hostName).toLowerCase() : hostName;
 }
 
 function subjectOf(pem: string): string {

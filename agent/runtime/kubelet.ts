@@ -45,6 +45,11 @@ export async function readKubeletSetting(
   return toldBy(started, flag) ?? (await firstField(root, await configurationOf(root, started), field));
 }
 
+/** Reads a flag that has no field in the kubelet's configuration. */
+export async function readKubeletFlag(root: HostFilesystem, flag: string): Promise<string | undefined> {
+  return toldBy(await startedWith(root), flag);
+}
+
 /** The kubelet's configuration files, highest precedence first. */
 export async function kubeletConfigurationFiles(
   root: HostFilesystem,

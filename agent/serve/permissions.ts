@@ -5,6 +5,7 @@ import { clusterIdentifiersPath } from '../../core/protocol/cluster-marks.ts';
 import { controlPlanePath } from '../../core/protocol/control-plane.ts';
 import { nodeDetailsPath, keySpaceHashPath } from '../../core/protocol/inspection.ts';
 import { watchWritesPath } from '../../core/protocol/key-changes.ts';
+import { kubernetesHealthPath } from '../../core/protocol/kubernetes-health.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
 import { maintenancePath } from '../../core/protocol/maintenance.ts';
 import { nodeDataPath } from '../../core/protocol/node-data.ts';
@@ -22,6 +23,7 @@ const readOnly: ReadonlySet<string> = new Set(
     accessApiPaths.state,
     clusterIdentifiersPath,
     controlPlanePath.apiServer,
+    kubernetesHealthPath,
     nodeDetailsPath,
     keySpaceHashPath,
     nodeDataPath,

@@ -1,6 +1,7 @@
 /** Requests and responses for operations. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { encryptionConfiguration } from '../keyspace/decryptable.ts';
+import { kubeadmRun } from '../protocol/kubeadm.ts';
 import {
   failureRecord,
   etcdSetup,
@@ -77,6 +78,7 @@ export const nodeStateReply = v.object({
   /** Exactly one of `etcd` and `noEtcd` is set. */
   etcd: v.optional(etcdSetup),
   noEtcd: v.optional(failureRecord),
+  kubeadm: v.optional(kubeadmRun),
   /** etcd's status, if it responds. */
   status: v.optional(memberStatus),
   /** Why etcd does not answer. */

@@ -2,6 +2,7 @@
 import * as v from 'valibot';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { securityExposure } from './exposure.ts';
+import { kubeadmRun } from './kubeadm.ts';
 import { etcdProcess, failureRecord, etcdSetup, listedMember, memberStatus, memberDataRegression } from './messages.ts';
 import { nodeName } from './names.ts';
 import { memberSettings } from './settings.ts';
@@ -213,6 +214,7 @@ export const nodeDetails = v.object({
   ),
   /** Set if a `readdress` had no API server, so kubeadm's ConfigMaps still have the old addresses. */
   hasUnrecordedMoves: v.optional(v.boolean()),
+  kubeadm: v.optional(kubeadmRun),
   fencedBy: v.optional(v.string()),
   /** Why the agent keeps etcd from starting, if the reason isn't a fence. */
   keptStopped: v.optional(failureRecord),

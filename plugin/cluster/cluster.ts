@@ -23,8 +23,8 @@ export function clusterOf<Nodes extends Omit<Cluster, 'view'>>(nodes: Nodes): No
 /** The same value from the inspection of `doctor`, which lacks the nodes' states unless an administrator asks. */
 export function clusterOfInspection(inspection: Inspection): Cluster {
   const nodeStates = reachableNodes(inspection).map(({ name: node, details, state, data, noData, backups }) => {
-    const { etcd, process, fencedBy, member } = details;
-    const seen = { etcd, process, fencedBy, damage: backups?.damage, data, noData };
+    const { etcd, process, fencedBy, kubeadm, member } = details;
+    const seen = { etcd, process, fencedBy, kubeadm, damage: backups?.damage, data, noData };
     return { node, workloads: [], obstacles: [], ...state, ...omitUndefined(seen), status: member?.status };
   });
   const unreached = inspection.nodes.flatMap(({ name, details }) =>

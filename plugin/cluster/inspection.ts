@@ -8,6 +8,7 @@ import type { PublicationReport } from '../../core/protocol/certificates.ts';
 import type { ControlPlaneReport } from '../../core/protocol/control-plane.ts';
 import type { FoundBackupsReply } from '../../core/protocol/found-backups.ts';
 import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/protocol/inspection.ts';
+import type { KubernetesHealth } from '../../core/protocol/kubernetes-health.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { NodeData } from '../../core/protocol/node-data.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
@@ -80,6 +81,8 @@ export interface Inspection {
   readonly dead?: readonly string[];
   /** A second member list from a few seconds later, taken if a member was far behind. */
   readonly later?: MembersReply | undefined;
+  /** Set by `doctor`, for each node whose API server is ready. */
+  readonly kubernetes?: ReadonlyMap<string, KubernetesHealth>;
   /** Absent if the objects were not read. */
   readonly unreadable?: UnreadableObjects | undefined;
   /** The backups that people left on the nodes. Absent if the nodes were not searched. */

@@ -30,7 +30,10 @@ import { corruptValuesRule } from './rules/corrupt-values.ts';
 import { alarmsRule, defragLeftoversRule, diskNearlyFullRule, quotaNearlyFullRule } from './rules/data.ts';
 import { formerControlPlaneRule } from './rules/former-control-plane.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
+import { isCausedByKubeadm, kubeadmRunningRule } from './rules/kubeadm.ts';
 import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
+import { leasesRule } from './rules/kubernetes/leases.ts';
+import { kubernetesUncheckedRule, kubernetesWritesRule, webhookBlocksExecRule } from './rules/kubernetes/writes.ts';
 import {
   strayManifestCopyRule,
   forceNewClusterLeftSetRule,
@@ -107,6 +110,8 @@ export interface Diagnosis {
 
 /** Findings of equal severity are shown in this order, most important first. */
 const rules: readonly Rule[] = [
+  kubeadmRunningRule,
+  webhookBlocksExecRule,
   noAgentRunningRule,
   mountMissingRule,
   podDiskFullRule,
@@ -168,6 +173,9 @@ const rules: readonly Rule[] = [
   kubeconfigExpiredRule,
   formerControlPlaneRule,
   workersDisconnectedRule,
+  kubernetesWritesRule,
+  leasesRule,
+  kubernetesUncheckedRule,
   objectsUnreadableRule,
   insecureListenersRule,
   looseFilePermissionsRule,
@@ -191,12 +199,15 @@ const rules: readonly Rule[] = [
   pkiNotSavedRule,
 ];
 
+/** With these findings, every program may be running although the control plane doesn't do its work. */
+const notWorking = new Set(['kubeadm-running', 'webhook-down', 'kubernetes-writes-fail', 'lease-expired']);
+
 /** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = deriveClusterFacts(inspection);
   const found = rules
     .flatMap((rule) => rule(inspection))
-    .filter((each) => !isCausedByBrokenComponent(each, inspection));
+    .filter((each) => !isCausedByBrokenComponent(each, inspection) && !isCausedByKubeadm(each, inspection));
   const findings = adaptAdviceToCluster(sortBySeverity(withAddressAdvice(found)), inspection);
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
   const { name, uid } = inspection.cluster;
@@ -204,7 +215,9 @@ export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosi
     diagnosis: {
       cluster: { name, uid: uid ?? null, etcdClusterId: main?.clusterId ?? null },
       quorum: { state: quorum, voters, needed, voting },
-      ...(isControlPlaneHealthy(inspection) ? { controlPlaneWorks: true } : {}),
+      ...(isControlPlaneHealthy(inspection) && !found.some(({ rule }) => notWorking.has(rule))
+        ? { controlPlaneWorks: true }
+        : {}),
       critical: count('critical'),
       warnings: count('warning'),
       infos: count('info'),

@@ -5,6 +5,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { clusterReachable, leaderUndamaged, peersNotForced, writesApplied } from './copy-guards.ts';
 import { type Effect, type EffectKind, effectsOf } from './effects.ts';
 import type { Guard, Objection } from './guard.ts';
+import { kubeadmFinished } from './kubeadm-guard.ts';
 import { dataWasRead, sourceUndamaged, writesKeptByCluster, writesKeptBySource } from './loss-guards.ts';
 import { diskMounted, forceFlagRemovable, listensAtPeerUrl, settingsAccepted } from './new-data-guards.ts';
 import { dataFitsCluster, notForced, survivesRestart, survivesRewrite } from './own-data-guards.ts';
@@ -38,7 +39,7 @@ export function objectionsTo(effects: readonly Effect[], cluster: Cluster): Obje
     return state === undefined ? [] : guards[does].flatMap((guard) => guard(state, { ...cluster, nodesThat }));
   });
   const textOf = (each: Objection) => (each.level === 'refuse' ? each.failure.message : each.warning);
-  return [...new Map(objections.map((each) => [textOf(each), each])).values()];
+  return [...kubeadmFinished(cluster), ...new Map(objections.map((each) => [textOf(each), each])).values()];
 }
 
 /** The losses that the user accepts. By default, confirming a plan accepts those that it only warns of. */

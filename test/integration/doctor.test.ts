@@ -120,6 +120,25 @@ test('reports lost quorum promptly with two members paused, and suggests saving 
   }
 });
 
+testAll(
+  'looks again if the members return during the inspection',
+  async () => {
+    await cluster.untilHealthy('n1', 'n2', 'n3');
+    const paused = ['n2', 'n3'].map((name) => cluster.member(name).etcd.pid ?? 0);
+    for (const pid of paused) process.kill(pid, 'SIGSTOP');
+    await sleep(3_000);
+    const before = await doctor();
+    const resumeHalfway = async () => {
+      await sleep(before.tookMs / 2);
+      for (const pid of paused) process.kill(pid, 'SIGCONT');
+    };
+    const [{ said, stdout }] = await Promise.all([doctor(), resumeHalfway()]);
+    expect([before.said.quorum.state, said.quorum.state]).toEqual(['lost', 'kept']);
+    expect(stdout).not.toMatch(/quorum is (?:not )?lost/);
+  },
+  60_000,
+);
+
 test('reports a node on which neither etcd nor the agent responds', async () => {
   await cluster.killEtcd('n3');
   await cluster.killAgent('n3');

@@ -110,6 +110,9 @@ function checkableCommand(step: AdviceStep): AdviceStep[] {
  */
 const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
+/** Starts the line of evidence about a refused command. */
+export const refusalPrefix = 'not possible now: ';
+
 /**
  * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused command is
  * replaced by the reason for the refusal and the advice that came with it.
@@ -150,7 +153,7 @@ export async function filterRemediesByDryRun(
       ]),
       evidence: [
         ...evidence,
-        ...refused.map(([line, { message }]) => `not possible now: ${line}: ${message.replaceAll('\n', '; ')}`),
+        ...refused.map(([line, { message }]) => `${refusalPrefix}${line}: ${message.replaceAll('\n', '; ')}`),
       ],
       remedies: sortByDataLoss(remedies.filter((remedy) => !refusals.has(formatRemedyCommand(remedy)))),
     };

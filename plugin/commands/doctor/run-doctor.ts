@@ -22,9 +22,11 @@ import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
 import { findExpiredLogin } from './expired-login.ts';
 import { applyRemedies, type DiagnosisResult } from './fix.ts';
 import { addNodeBackupsToInspection } from './found-backups.ts';
+import { fetchKubernetesHealth, onceLeasesSettle } from './kubernetes-health.ts';
 import { findKubeconfigProblem } from './own-kubeconfig.ts';
 import { withPublication } from './publication.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
+import { findChangedNodes, steadyReport } from './steady-report.ts';
 import { fetchUnreadableObjects } from './unreadable-objects.ts';
 import { renderDiagnosis } from './view.ts';
 
@@ -54,9 +56,16 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     return result;
   };
   const fixed = flags.fix === true ? await applyRemedies({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
-  const last = fixed?.last ?? (await look());
-  const findings = fixed === undefined ? await filterRemediesByDryRun(last.findings, input) : last.findings;
-  const { diagnosis, exit } = diagnose(last.inspection);
+  const lookAndCheck = async () => {
+    const seen = await look();
+    const isForCaller = fixed !== undefined;
+    return { ...seen, findings: await filterRemediesByDryRun(seen.findings, input, { isForCaller }) };
+  };
+  const { inspection, findings } = await steadyReport(fixed?.last ?? (await lookAndCheck()), {
+    look: lookAndCheck,
+    changedNodes: async (since) => findChangedNodes(since, await input.open(), context.signal),
+  });
+  const { diagnosis, exit } = diagnose(inspection);
   const report = { ...diagnosis, findings, ...(fixed === undefined ? {} : { ran: fixed.ran }) };
   context.terminal.printAdvice(renderDiagnosis(report, { format, paint: context.terminal.paint }), format);
   if (fixed?.stopped !== undefined) throw fixed.stopped;
@@ -114,13 +123,15 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
   const mayBeBusy = ({ name, details }: InspectedNode) =>
     details instanceof Failure && details.reason === 'agent-unreachable' && flags.dead?.includes(name) !== true;
   const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(reach, signal) : first;
-  const [unreadable, ofMachines] = await Promise.all([
+  const [kubernetes, unreadable, ofMachines] = await Promise.all([
+    fetchKubernetesHealth(ofNodes, reach, signal),
     fetchUnreadableObjects(ofNodes, reach, signal),
     addControlPlaneReports(ofNodes, reach, signal).then((found) => withWorkers(found, reach, signal)),
   ]);
   const isOnNode = reach.fromNode !== undefined;
   const inspection = {
     ...ofMachines,
+    kubernetes,
     ...omitUndefined({ unreadable }),
     ownKubeconfig: await findKubeconfigProblem(ofMachines, { flags, context, isOnNode }),
   };
@@ -148,7 +159,12 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
     const [state, data] = [nodeStates.find((each) => each.node === node.name), onDisks.get(node.name)];
     return { ...node, data, noData: unread.get(node.name), state: state && { ...state, data } };
   });
-  const whole = await withPublication({ ...inspection, nodes, dead: flags.dead ?? [] }, reach, signal);
+  const published = await withPublication({ ...inspection, nodes, dead: flags.dead ?? [] }, reach, signal);
+  const whole = await onceLeasesSettle(published, {
+    reach,
+    signal,
+    waiting: () => progress.wait('waiting for the controllers and kubelets to report'),
+  });
   if (!needsBackupSearch(whole)) return whole;
   progress.wait('looking for backups on the nodes');
   return await addNodeBackupsToInspection(whole, { reach, scope: 'everywhere', signal });

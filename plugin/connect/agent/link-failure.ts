@@ -54,7 +54,8 @@ export async function execRefusedFailure(response: IncomingMessage, node: string
     reason: 'exec-refused',
     what: "the API server refused to exec into the agent's pod",
     node,
-    why,
+    // The URL of a webhook may hold a secret.
+    why: why.replace(/Post "https:\S+ /, ''),
     next: "check that the agent's pod is running: kubectl -n kubectl-etcd get pods -o wide; to bypass the API server, add --ssh root@NODE",
   });
 }

@@ -32,6 +32,7 @@ dead-peer-url           R       R       R       R      R       R          .     
 leader-drops-writes     .       .       .       R      R       R          .             .            .             .           .          .         .
 unread-data             W       W       W       W      W       W          W             .            .             .           .          .         .
 newer-writes            .       .       .       C      C       C          C             R            R             R           R          R         R
+kubeadm-running         R       R       R       R      R       R          R             R            R             R           R          R         R
 forced-data             .       W       .       W      W       W          W             R            R             R           R          R         R
 `;
 
@@ -95,6 +96,11 @@ const hazards: Readonly<Record<string, { on: readonly number[]; change: Change; 
     says: /could not be checked/,
   },
   'newer-writes': { on: [2], change: () => node(2, 'stopped', copy(2, { 2: 130 })), says: /writes that/ },
+  'kubeadm-running': {
+    on: [0],
+    change: withState(() => ({ kubeadm: { command: 'upgrade apply', pid: 7, ageSeconds: 20 } })),
+    says: /kubeadm upgrade apply is running/,
+  },
   'forced-data': {
     on: [2],
     change: () => node(2, 'stopped', { ...inStep(2), members: members.slice(2), removed: ['a001', 'a002'] }),

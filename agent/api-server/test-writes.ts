@@ -1,0 +1,125 @@
+/** Sends writes through the API server's admission with `dryRun=All`, so nothing is stored. */
+import { messageOf } from '../../core/failure.ts';
+import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
+import { parseWebhookFailure, type TestWrite, type Webhook } from '../../core/protocol/kubernetes-health.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { sendApiServerRequest, type ApiResponse } from './ask-api-server.ts';
+import { statusMessageOf } from './kubernetes-client.ts';
+import { webhooksFor, type ConfiguredWebhook } from './webhooks.ts';
+
+interface Probe extends Pick<TestWrite, 'verb' | 'resource'> {
+  readonly group: string;
+  readonly namespace?: string;
+  /** The object to update. */
+  readonly name?: string;
+  readonly spec?: object;
+}
+
+const labels = { app: 'kubectl-etcd-doctor' };
+/** Meets the `restricted` Pod Security Standard, which is checked before the validating webhooks. */
+const pod = {
+  securityContext: { runAsNonRoot: true, seccompProfile: { type: 'RuntimeDefault' } },
+  containers: [
+    {
+      name: 'pause',
+      image: 'registry.k8s.io/pause:3.10',
+      securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } },
+    },
+  ],
+};
+const deployment = { selector: { matchLabels: labels }, template: { metadata: { labels }, spec: pod } };
+const create = { verb: 'create', group: '', namespace: 'default' } as const;
+const leases = { group: 'coordination.k8s.io', resource: 'leases', namespace: 'kube-system' };
+const plainProbe: Probe = { ...create, resource: 'configmaps' };
+
+/** The writes that every cluster depends on. */
+function probesOn(node: string): Probe[] {
+  return [
+    plainProbe,
+    { ...create, resource: 'pods', spec: pod },
+    { ...create, resource: 'pods', spec: pod, namespace: 'kube-system' },
+    { ...create, resource: 'secrets' },
+    { ...create, resource: 'services', spec: { clusterIP: 'None' } },
+    { ...create, group: 'apps', resource: 'deployments', spec: deployment },
+    { verb: 'create', group: '', resource: 'namespaces' },
+    { verb: 'create', ...leases },
+    { verb: 'update', ...leases, name: 'kube-controller-manager' },
+    { verb: 'update', ...leases, namespace: 'kube-node-lease', name: node },
+    { verb: 'update', group: '', resource: 'nodes', name: node },
+  ];
+}
+
+/** The controller-manager and the scheduler give up on a renewal after this long. */
+const slowSeconds = 5;
+const defaultWebhookSeconds = 10;
+
+/**
+ * Sends one plain write, and those that a webhook's rules match.
+ * @param options.withLeases also writes leases, to find out why they aren't renewed.
+ */
+export async function sendTestWrites(
+  place: ApiServerEndpoint,
+  { webhooks, withLeases }: { readonly webhooks: readonly ConfiguredWebhook[]; readonly withLeases: boolean },
+  context: HostNode & { readonly signal: AbortSignal },
+): Promise<TestWrite[]> {
+  const probes = probesOn(context.node).filter(
+    (each) =>
+      each === plainProbe || (withLeases && each.resource === 'leases') || webhooksFor(each, webhooks).length > 0,
+  );
+  const all = webhooks.map(({ webhook }) => webhook);
+  return await Promise.all(
+    probes.map(async (probe) => {
+      const matching = webhooksFor(probe, webhooks);
+      // Only the API server can tell which of several webhooks hangs, and it does so after that webhook's timeout.
+      const timeouts = matching.length > 1 ? matching.map(({ timeoutSeconds }) => timeoutSeconds) : [];
+      const withinMs = (Math.max(defaultWebhookSeconds, ...timeouts) + 2) * 1000;
+      const begunMs = performance.now();
+      const answer = await sendApiServerRequest(place, { ...requestOf(probe), withinMs }, context).catch(
+        (thrown: unknown) => ({ status: 0, body: messageOf(thrown) }),
+      );
+      const seconds = Math.floor((performance.now() - begunMs) / 1000);
+      return { verb: probe.verb, resource: probe.resource, ...judgeWrite({ ...answer, seconds }, { matching, all }) };
+    }),
+  );
+}
+
+function requestOf({ group, namespace, resource, name, spec }: Probe) {
+  const parts = [group === '' ? 'api' : `apis/${group}`, 'v1', namespace && `namespaces/${namespace}`, resource, name];
+  const path = `/${parts.filter(Boolean).join('/')}?dryRun=All`;
+  return name === undefined
+    ? { path, method: 'POST', json: { metadata: { generateName: `${labels.app}-` }, spec } }
+    : { path, method: 'PATCH', json: {}, contentType: 'application/merge-patch+json' };
+}
+
+/** @param answer has the status 0 if the API server gave none. */
+export function judgeWrite(
+  { status, body, seconds }: ApiResponse & { readonly seconds: number },
+  { matching, all }: { readonly matching: readonly Webhook[]; readonly all: readonly Webhook[] },
+): Pick<TestWrite, 'result' | 'why' | 'webhooks'> {
+  const message = statusMessageOf(body);
+  const { name, cause = '' } = parseWebhookFailure(message) ?? {};
+  const why = name === undefined ? message.slice(0, 200) : `the webhook ${name} fails: ${cause}`;
+  const backends = matching.filter((each) => each.name === name).map(({ backend }) => backend);
+  if (backends.length > 0) {
+    // The API server names only the first webhook that fails. If their server is down, the others would fail next.
+    const isDown = /dial tcp|no endpoints|service ".*" not found|deadline exceeded|timeout/i.test(cause);
+    const blocking = all.filter(
+      (each) => each.failurePolicy === 'Fail' && backends.includes(each.backend) && (isDown || each.name === name),
+    );
+    return { result: 'failed', why: cause, webhooks: blocking };
+  }
+  const isUnanswered = status === 0 || status === 504;
+  // A webhook with `failurePolicy: Ignore` lets the write pass, but only after its timeout.
+  const suspects = matching.filter(
+    (each) =>
+      each.timeoutSeconds >= slowSeconds &&
+      (isUnanswered || (each.failurePolicy === 'Ignore' && each.timeoutSeconds <= seconds)),
+  );
+  if (seconds >= slowSeconds && (isUnanswered || suspects.length > 0))
+    return { result: 'slow', why: `${isUnanswered ? 'no answer within' : 'it took'} ${seconds} s`, webhooks: suspects };
+  // The object to update need not exist.
+  if ((status >= 200 && status < 300) || status === 404) return { result: 'passed', webhooks: [] };
+  // A webhook may deny a request with any status.
+  const isDenied = (status >= 400 && status < 500 && status !== 429) || message.includes('denied the request');
+  return { result: isDenied ? 'denied' : 'failed', why, webhooks: [] };
+}

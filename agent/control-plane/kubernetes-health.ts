@@ -1,0 +1,108 @@
+/** Checks through this node's API server that writes pass, the controllers have leaders, and the kubelets report. */
+import * as v from 'valibot';
+import { omitUndefined } from '../../core/defined.ts';
+import { Failure, catchFailure } from '../../core/failure.ts';
+import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
+import { leaderRoles, type KubernetesHealth, type Leader } from '../../core/protocol/kubernetes-health.ts';
+import { findApiServer } from '../api-server/api-server.ts';
+import { findSilentKubelets } from '../api-server/kubelets.ts';
+import { createKubernetesClient, type KubernetesClient } from '../api-server/kubernetes-client.ts';
+import { listLeases, secondsSinceRenewal, type Lease } from '../api-server/leases.ts';
+import { sendTestWrites } from '../api-server/test-writes.ts';
+import { listWebhooks } from '../api-server/webhooks.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import { findComponents, type ComponentDiscoveryContext, type ConfiguredComponent } from './components.ts';
+
+/** Changes nothing. */
+export async function inspectKubernetes(
+  host: ComponentDiscoveryContext,
+  signal: AbortSignal,
+): Promise<KubernetesHealth> {
+  const { root, node } = host;
+  const server = await findApiServer(await readManifests(root), host);
+  if (server === undefined) return { writes: [], leaders: [], unchecked: 'there is no API server here' };
+  const failure = (what: string) => new Failure({ reason: 'api-server-not-ready', what, node });
+  const api = createKubernetesClient(server.place, { root, signal }, failure);
+  let unchecked: string | undefined;
+  const ifReadable = async <Result>(reading: Promise<Result>) => {
+    const result = await catchFailure(reading);
+    if (!(result instanceof Failure)) return result;
+    unchecked ??= result.what;
+    return undefined;
+  };
+  const [webhooks = [], leaders = [], silentKubelets] = await Promise.all([
+    ifReadable(listWebhooks(api)),
+    ifReadable(findLeaders(api, host)),
+    ifReadable(findSilentKubelets(api)),
+  ]);
+  const withLeases = leaders.some(({ state }) => state === 'expired') || (silentKubelets ?? []).length > 0;
+  const writes = await sendTestWrites(server.place, { webhooks, withLeases }, { root, node, signal });
+  return { writes, leaders, ...omitUndefined({ silentKubelets, unchecked }) };
+}
+
+async function findLeaders(api: KubernetesClient, host: ComponentDiscoveryContext): Promise<Leader[]> {
+  const usual = await listLeases(api, 'kube-system');
+  const named = (name: string, leases: readonly Lease[]) => leases.find(({ metadata }) => metadata.name === name);
+  const leaders = leaderRoles.map((role) => leaderOf(role, named(role, usual)));
+  if (leaders.every(({ state }) => state === 'renewed')) return leaders;
+  const components = await findComponents(host);
+  const asConfigured = leaders.map(async (leader): Promise<Leader[]> => {
+    const { role, state } = leader;
+    if (state === 'renewed') return [leader];
+    const component = components.find((each) => each.role === role);
+    const election = component && (await readElection(component, host.root));
+    if (election === undefined) return [];
+    if (election === 'off') return [{ role, state: 'no-election' }];
+    return [leaderOf(role, named(election.name, await listLeases(api, election.namespace)))];
+  });
+  return (await Promise.all(asConfigured)).flat();
+}
+
+/** Also the lower limit, because a leader that steps down shortens its lease to one second. */
+const defaultLeaseSeconds = 15;
+
+function leaderOf(role: Leader['role'], lease: Lease | undefined): Leader {
+  if (lease === undefined) return { role, state: 'expired' };
+  const { holderIdentity, leaseDurationSeconds, acquireTime, renewTime } = lease.spec;
+  const silentSeconds = secondsSinceRenewal(lease, Date.now());
+  const heldMs = Date.parse(renewTime ?? '') - Date.parse(acquireTime ?? '');
+  return {
+    role,
+    state: silentSeconds > Math.max(leaseDurationSeconds, defaultLeaseSeconds) ? 'expired' : 'renewed',
+    silentSeconds,
+    heldSeconds: heldMs > 0 ? Math.round(heldMs / 1000) : 0,
+    ...omitUndefined({ holder: /^[^_]+/.exec(holderIdentity ?? '')?.[0] }),
+  };
+}
+
+const schedulerConfiguration = v.object({
+  leaderElection: v.nullish(
+    v.partial(v.object({ leaderElect: v.boolean(), resourceName: v.string(), resourceNamespace: v.string() })),
+    {},
+  ),
+});
+
+/** The lease that a component competes for. Undefined if its settings can't be read, or it uses no Lease. */
+export async function readElection(
+  { role, flags, manifest }: Pick<ConfiguredComponent, 'role' | 'flags' | 'manifest'>,
+  root: HostFilesystem,
+): Promise<{ readonly namespace: string; readonly name: string } | 'off' | undefined> {
+  // Without any of these, a wrapper script has the real flags.
+  if (!['kubeconfig', 'config', 'master'].some((flag) => flags.has(flag))) return undefined;
+  if (flags.get('leader-elect-resource-lock')?.endsWith('leases') === false) return undefined;
+  const file = flags.get('config');
+  const configured =
+    file === undefined
+      ? {}
+      : await root
+          .readText(manifest?.container.hostPath(file) ?? file)
+          .then((text) => v.parse(schedulerConfiguration, parseBoundedYaml(text)).leaderElection)
+          .catch(() => undefined);
+  if (configured === undefined) return undefined;
+  if (/^(?:false|f|0)$/i.test(flags.get('leader-elect') ?? String(configured.leaderElect))) return 'off';
+  return {
+    namespace: flags.get('leader-elect-resource-namespace') ?? configured.resourceNamespace ?? 'kube-system',
+    name: flags.get('leader-elect-resource-name') ?? configured.resourceName ?? role,
+  };
+}

@@ -1,0 +1,39 @@
+/** Finds a kubeadm that is changing this node. Only a live process counts, never the files that one has left behind. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { KubeadmRun } from '../../core/protocol/kubeadm.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import { listAllPids, readProcessStartTime, readProcStrings } from '../host/proc.ts';
+
+const changingCommands = ['upgrade apply', 'upgrade node', 'certs renew', 'init', 'join', 'reset'];
+
+export async function findRunningKubeadm(root: HostFilesystem): Promise<KubeadmRun | undefined> {
+  const proc = await root.here('/proc');
+  // These files never block, and reading thousands of them through the thread pool would slow down every inspection.
+  const read = (pid: number, file: 'comm' | 'status') => {
+    try {
+      return readFileSync(join(proc, String(pid), file), 'utf8');
+    } catch {
+      // The process has exited.
+      return '';
+    }
+  };
+  for (const pid of await listAllPids(root)) {
+    if (!read(pid, 'comm').startsWith('kubeadm') || !canChangeNode(read(pid, 'status'))) continue;
+    const command = changingCommandIn(await readProcStrings(pid, 'cmdline', root));
+    const started = await readProcessStartTime(root, pid);
+    if (command === undefined || started === undefined) continue;
+    return { command, pid, ageSeconds: Math.max(0, Math.round((Date.now() - Date.parse(started.startedAt)) / 1000)) };
+  }
+  return undefined;
+}
+
+/** Any user can give a process that name, and a kubeadm in a container, as with kind, works on another cluster. */
+function canChangeNode(status: string): boolean {
+  return /^Uid:\s+0\s/m.test(status) && !/^NSpid:\t\d+\t\d/m.test(status);
+}
+
+function changingCommandIn(argv: readonly string[]): string | undefined {
+  if (argv.some((word) => /^(?:--dry-run(?:=true)?|--help|-h|help)$/.test(word))) return undefined;
+  return changingCommands.find((command) => command.split(' ').every((word) => argv.includes(word)));
+}

@@ -1,0 +1,78 @@
+/** An inspection and its dry runs take seconds. If the cluster changes meanwhile, they contradict each other. */
+import { Failure, catchFailure } from '../../../core/failure.ts';
+import { nodeDetails, nodeDetailsPath, type NodeDetails } from '../../../core/protocol/inspection.ts';
+import { reachableNodes } from '../../cluster/facts.ts';
+import { busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import { withAdvice, type ReportedFinding } from '../../diagnosis/finding.ts';
+import { quorumNotLost } from '../../repairs/recover/refusals.ts';
+import { refusalPrefix } from './check-remedies.ts';
+import type { DiagnosisResult } from './fix.ts';
+
+const mostLooks = 3;
+/** A node that has recovered answers at once. One without a quorum would make us wait for its timeouts again. */
+const recoveredWithinMs = 700;
+
+interface Observer {
+  /** Inspects, diagnoses, and checks the advice with dry runs. */
+  readonly look: () => Promise<DiagnosisResult>;
+  readonly changedNodes: (since: DiagnosisResult) => Promise<readonly string[]>;
+}
+
+/** Looks again until a result has no problems, or still holds at its end. Otherwise, marks what is in doubt. */
+export async function steadyReport(first: DiagnosisResult, { look, changedNodes }: Observer): Promise<DiagnosisResult> {
+  for (let looks = 1, result = first; ; looks += 1, result = await look()) {
+    const { inspection, findings } = result;
+    if (findings.every(({ severity }) => severity === 'info')) return result;
+    const changed = await changedNodes(result);
+    if (changed.length === 0 && !findings.some(isContradicted)) return result;
+    if (looks === mostLooks) return { inspection, findings: findings.map((each) => markIfOutdated(each, changed)) };
+  }
+}
+
+/** The nodes on which etcd, the API server or kubeadm has started or stopped working. */
+export async function findChangedNodes(
+  { inspection, findings }: DiagnosisResult,
+  reach: ClusterConnection,
+  signal: AbortSignal,
+): Promise<string[]> {
+  const withinMs = findings.some(({ evidence }) => evidence.some(isRefusal)) ? busyAgentTimeoutMs : recoveredWithinMs;
+  const request = { target: nodeDetailsPath, schema: nodeDetails, withinMs };
+  const changed = reach.nodes.map(async (node) => {
+    const before = reachableNodes(inspection).find(({ name }) => name === node.name);
+    if (before === undefined) return [];
+    const now = await catchFailure(askAgent(reach, node, request, signal));
+    return now instanceof Failure || summaryOf(now) === summaryOf(before.details) ? [] : [node.name];
+  });
+  return (await Promise.all(changed)).flat();
+}
+
+function summaryOf({ member, apiServer, kubeadm }: NodeDetails): string {
+  return [(member?.status.leader ?? '0') !== '0', apiServer?.state === 'ready', kubeadm !== undefined].join();
+}
+
+function isRefusal(line: string): boolean {
+  return line.startsWith(refusalPrefix);
+}
+
+/** The quorum may have come back only for the moment of the dry run. */
+function isContradicted({ rule, evidence }: ReportedFinding): boolean {
+  return rule.startsWith('quorum-') && evidence.some((line) => isRefusal(line) && line.includes(quorumNotLost));
+}
+
+/** Keeps the advice about causes, which is what a crash loop needs, but not the advice to rebuild the cluster. */
+function markIfOutdated(finding: ReportedFinding, changed: readonly string[]): ReportedFinding {
+  const isOfQuorum = finding.rule.startsWith('quorum-');
+  if (finding.severity === 'info' || (!isOfQuorum && !finding.where.some((node) => changed.includes(node))))
+    return finding;
+  const evidence = [
+    ...finding.evidence.filter((line) => !isRefusal(line)),
+    `this may no longer be true: the cluster changed during each of ${mostLooks} inspections`,
+  ];
+  if (!isOfQuorum) return { ...finding, evidence };
+  return withAdvice({ ...finding, evidence, remedies: [] }, [
+    ...finding.where.map((node) => ({ args: ['logs', node, '--tail', '30'] })),
+    { note: 'check again in half a minute', args: ['doctor'] },
+  ]);
+}

@@ -1,0 +1,177 @@
+/**
+ * Rules for controllers and kubelets that don't renew their leases. A lease counts as expired only if every node says
+ * so, because their clocks may differ.
+ */
+import type { Advice } from '../../../../core/advice.ts';
+import { isComponentHealthy, type ComponentRole } from '../../../../core/protocol/control-plane.ts';
+import { leaderRoles, type Leader, type SilentKubelet } from '../../../../core/protocol/kubernetes-health.ts';
+import { quotedCommand } from '../../../../core/shell.ts';
+import { componentDisplayName, hasReadyApiServer } from '../../../cluster/control-plane.ts';
+import { reachableNodes, type ReachableNode } from '../../../cluster/facts.ts';
+import type { Inspection } from '../../../cluster/inspection.ts';
+import { formatAge } from '../../../report/units.ts';
+import type { Finding, Rule } from '../../finding.ts';
+import { formerControlPlaneRule } from '../former-control-plane.ts';
+import { workersDisconnectedRule } from '../workers.ts';
+import { healthReports } from './reports.ts';
+
+/** After a start, a controller waits for the old lease to run out, and a kubelet for its next retry. */
+const startsWithinSeconds = 60;
+/** A standby takes over within this time after the last renewal. */
+export const takeoverSeconds = 25;
+const mostNamed = 5;
+
+type ExpiredLeader = Leader & { readonly nodes: readonly string[]; readonly isStarting: boolean };
+
+export const leasesRule: Rule = (inspection) => {
+  const { leaders, kubelets, starting } = findExpiredLeases(inspection);
+  const denial = leaseWrites(inspection).find(({ verb, result }) => verb === 'update' && result === 'denied')?.why;
+  const findings = [...leaders.map(ofLeader), ...(kubelets.length === 0 ? [] : [ofKubelets(kubelets)])].map((each) =>
+    denial === undefined
+      ? each
+      : {
+          ...each,
+          evidence: [...each.evidence, `a dry-run renewal is denied: ${denial}`],
+          commands: ['exempt leases from the policy that denies them', ...each.commands.slice(0, 1)],
+        },
+  );
+  if (starting.length === 0) return findings;
+  const note: Finding = {
+    severity: 'info',
+    rule: 'kubernetes-starting',
+    what: 'the control plane has just started, and not every lease has been renewed yet',
+    where: [],
+    evidence: [`waiting for ${someOf(starting)}`],
+    commands: [{ note: 'check again in a minute', args: ['doctor'] }],
+  };
+  return [...findings, note];
+};
+
+/** Whether an expired lease may be renewed in a moment: a standby is about to take over, or an outage has just ended. */
+export function mayLeasesRecover(inspection: Inspection): boolean {
+  const { leaders, kubelets } = findExpiredLeases(inspection);
+  if (leaders.some(({ silentSeconds = Infinity }) => silentSeconds < takeoverSeconds)) return true;
+  // A leader gives up after ten seconds without a renewal, so a long term proves that writes have been passing.
+  const isSteady = healthReports(inspection).some((report) =>
+    report.leaders.some(({ state, heldSeconds = 0 }) => state === 'renewed' && heldSeconds > takeoverSeconds),
+  );
+  return leaders.length + kubelets.length > 0 && !isSteady;
+}
+
+function leaseWrites(inspection: Inspection) {
+  return healthReports(inspection).flatMap(({ writes }) => writes.filter(({ resource }) => resource === 'leases'));
+}
+
+/** Leaves out those for which another rule has the cause. */
+function findExpiredLeases(inspection: Inspection) {
+  const isExplained =
+    leaseWrites(inspection).some(({ result }) => result === 'failed' || result === 'slow') ||
+    reachableNodes(inspection).some(({ chain }) => chain?.endpoint?.why !== undefined);
+  const leaders = isExplained ? [] : leaderRoles.flatMap((role) => expiredLeader(role, inspection));
+  const kubelets = isExplained ? [] : silentKubelets(inspection);
+  return {
+    leaders: leaders.filter(({ isStarting }) => !isStarting),
+    kubelets: kubelets.filter(({ isStarting }) => !isStarting),
+    starting: [
+      ...leaders.flatMap(({ role, isStarting }) => (isStarting ? componentDisplayName({ name: role, role }) : [])),
+      ...kubelets.flatMap(({ node, isStarting }) => (isStarting ? `the kubelet on ${node}` : [])),
+    ],
+  };
+}
+
+function expiredLeader(role: Leader['role'], inspection: Inspection): ExpiredLeader[] {
+  const seen = healthReports(inspection).flatMap(({ node, leaders }) =>
+    leaders.filter((each) => each.role === role).map((each) => ({ ...each, node })),
+  );
+  const [leader] = seen;
+  const nodes = reachableNodes(inspection).filter(
+    (each) => seen.some(({ node }) => node === each.name) && !isKnownBroken(each, role),
+  );
+  if (leader === undefined || nodes.length === 0 || seen.some(({ state }) => state !== 'expired')) return [];
+  const isStarting = nodes.some(
+    (node) =>
+      hasJustStarted(node, role, leader.silentSeconds) || hasJustStarted(node, 'kube-apiserver', leader.silentSeconds),
+  );
+  return [{ ...leader, nodes: nodes.map(({ name }) => name), isStarting }];
+}
+
+function silentKubelets(inspection: Inspection): (SilentKubelet & { readonly isStarting: boolean })[] {
+  const lists = healthReports(inspection).flatMap(({ silentKubelets: list }) => (list === undefined ? [] : [list]));
+  const names = lists.map((list) => new Set(list.map(({ node }) => node)));
+  const causes = [formerControlPlaneRule(inspection), workersDisconnectedRule(inspection)].flat();
+  const reached = reachableNodes(inspection);
+  return (lists[0] ?? []).flatMap((kubelet) => {
+    const { node, isControlPlane, silentSeconds } = kubelet;
+    const own = reached.find(({ name }) => name === node);
+    const isExplained =
+      causes.some(({ where }) => where.length === 0 || where.includes(node)) ||
+      (own === undefined
+        ? isControlPlane
+        : !hasReadyApiServer(own) || isKnownBroken(own, 'kubelet') || own.chain?.renamedTo !== undefined);
+    if (isExplained || !names.every((each) => each.has(node))) return [];
+    const isStarting =
+      reached.some((each) => hasJustStarted(each, 'kube-apiserver', silentSeconds)) ||
+      (own !== undefined && hasJustStarted(own, 'kubelet', silentSeconds));
+    return { ...kubelet, isStarting };
+  });
+}
+
+function isKnownBroken({ chain }: ReachableNode, role: ComponentRole): boolean {
+  return (chain?.components ?? []).some(
+    (each) => each.role === role && !isComponentHealthy(each) && each.state !== 'unknown' && each.state !== 'starting',
+  );
+}
+
+/** A start is no excuse for a lease that has been renewed since. */
+function hasJustStarted({ chain, details }: ReachableNode, role: ComponentRole, silentSeconds = Infinity): boolean {
+  const { state, startedAt = '' } = chain?.components.find((each) => each.role === role) ?? {};
+  const ageSeconds = (Date.parse(details.answeredAt) - Date.parse(startedAt)) / 1000;
+  return state === 'starting' || ageSeconds < Math.min(startsWithinSeconds, silentSeconds);
+}
+
+function ofLeader({ role, holder, silentSeconds, nodes }: ExpiredLeader): Finding {
+  const effect = role === 'kube-scheduler' ? 'new pods stay Pending' : 'no pods are created or replaced';
+  const on = nodes.find((node) => node === holder) ?? nodes[0] ?? '';
+  return {
+    severity: 'warning',
+    rule: 'lease-expired',
+    what: `${componentDisplayName({ name: role, role })} does not renew its lease, so ${effect}`,
+    where: nodes,
+    evidence: [
+      silentSeconds === undefined
+        ? 'it has never taken the lease'
+        : `${holder ?? 'it'} last renewed the lease ${formatAge(silentSeconds * 1000)} ago`,
+    ],
+    commands: [
+      { args: ['logs', on, role, '--tail', '30'] },
+      { when: 'if the log shows no cause', on, note: 'restart it', run: quotedCommand`kill -KILL $(pidof ${role})` },
+    ],
+  };
+}
+
+function ofKubelets(kubelets: readonly SilentKubelet[]): Finding {
+  const where = kubelets.map(({ node }) => node);
+  const [on = ''] = where;
+  const remove: Advice[] = kubelets.every(({ isControlPlane }) => isControlPlane)
+    ? []
+    : [{ when: 'if a machine is gone for good', run: 'kubectl delete node NAME' }];
+  return {
+    severity: 'warning',
+    rule: 'kubelet-silent',
+    what: `the kubelet on ${someOf(where)} does not report to the API server`,
+    where,
+    evidence: kubelets
+      .slice(0, mostNamed)
+      .map(({ node, silentSeconds }) => `${node} last reported ${formatAge(silentSeconds * 1000)} ago`),
+    commands: [
+      { on, run: 'journalctl -u kubelet -n 30' },
+      { when: 'if the log shows no cause', on, run: 'systemctl restart kubelet' },
+      ...remove,
+    ],
+  };
+}
+
+function someOf(names: readonly string[]): string {
+  const more = names.length - mostNamed;
+  return `${names.slice(0, mostNamed).join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+}

@@ -1,0 +1,123 @@
+/** Rules for the dry-run writes. A webhook may enforce security, so only a person decides to get past one. */
+import type { Advice } from '../../../../core/advice.ts';
+import { Failure } from '../../../../core/failure.ts';
+import { parseWebhookFailure, type TestWrite, type Webhook } from '../../../../core/protocol/kubernetes-health.ts';
+import { quotedCommand } from '../../../../core/shell.ts';
+import type { Finding, Rule } from '../../finding.ts';
+import { healthReports } from './reports.ts';
+
+type Write = TestWrite & { readonly node: string };
+
+/** With its old timeout, a webhook that hangs would still make the controllers lose their leases. */
+const bypass = { failurePolicy: 'Ignore', timeoutSeconds: 1 };
+
+export const kubernetesWritesRule: Rule = (inspection) => {
+  const troubled = healthReports(inspection).flatMap(({ node, writes }) =>
+    writes.filter(({ result }) => result === 'failed' || result === 'slow').map((write) => ({ ...write, node })),
+  );
+  const byBackend = Map.groupBy(troubled, ({ webhooks }) => distinct(webhooks.map(({ backend }) => backend)).join());
+  return [...byBackend].map(([backend, writes]) => (backend === '' ? ofApiServer(writes) : ofWebhooks(writes)));
+};
+
+/** A webhook for all subresources also blocks our exec into the agents' pods, so only its name is known. */
+export const webhookBlocksExecRule: Rule = (inspection) => {
+  const [failure] = inspection.nodes.flatMap(({ details }) =>
+    details instanceof Failure ? (parseWebhookFailure(details.message) ?? []) : [],
+  );
+  if (failure === undefined || healthReports(inspection).length > 0) return [];
+  const { name, cause } = failure;
+  const template = `go-template={{range $c := .items}}{{range .webhooks}}{{if eq .name "${name}"}}{{$c.kind}}/{{$c.metadata.name}} {{end}}{{end}}{{end}}`;
+  const patch = JSON.stringify({ webhooks: [{ name, ...bypass }] });
+  return {
+    severity: 'critical',
+    rule: 'webhook-down',
+    what: `the admission webhook ${name} does not work, which also blocks the way to the agents`,
+    where: [],
+    evidence: [cause],
+    commands: [
+      "repair the webhook's server",
+      {
+        when: 'if that has to wait',
+        note: 'let requests pass without its checks',
+        run: quotedCommand`kubectl patch $(kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations -o ${template}) -p ${patch}`,
+      },
+      { when: 'once it works again', note: 'put its failurePolicy and timeoutSeconds back' },
+    ],
+  };
+};
+
+export const kubernetesUncheckedRule: Rule = (inspection) => {
+  const reports = healthReports(inspection);
+  if (reports.length === 0 || reports.some(({ unchecked }) => unchecked === undefined)) return [];
+  return {
+    severity: 'info',
+    rule: 'kubernetes-unchecked',
+    what: 'not all of the webhooks, controllers and kubelets could be checked',
+    where: reports.map(({ node }) => node),
+    evidence: reports.map(({ node, unchecked = '' }) => `${node}: ${unchecked}`),
+    commands: [{ run: 'kubectl get nodes' }],
+  };
+};
+
+function ofApiServer(writes: readonly Write[]): Finding {
+  const where = distinct(writes.map(({ node }) => node));
+  return {
+    severity: writes.some(({ result }) => result === 'failed') ? 'critical' : 'warning',
+    rule: 'kubernetes-writes-fail',
+    what: `the API server on ${where.join(', ')} reports itself ready, but cannot write ${resourcesOf(writes)}`,
+    where,
+    evidence: evidenceOf(writes),
+    commands: where.map((node) => ({ args: ['logs', node, 'kube-apiserver', '--tail', '30'] })),
+  };
+}
+
+function ofWebhooks(writes: readonly Write[]): Finding {
+  const webhooks = [
+    ...new Map(writes.flatMap((each) => each.webhooks).map((each) => [JSON.stringify(each), each])).values(),
+  ];
+  const [first = '', ...others] = distinct(webhooks.map(({ name }) => name));
+  const backends = distinct(webhooks.map(({ backend }) => backend));
+  const blocks = webhooks.some(({ failurePolicy }) => failurePolicy === 'Fail');
+  const subject = backends.length > 1 ? 'an admission webhook' : `the admission webhook ${first}`;
+  const related = backends.length > 1 ? `it is one of ${first},` : 'the same server has the webhooks';
+  return {
+    severity: blocks ? 'critical' : 'warning',
+    rule: blocks ? 'webhook-down' : 'webhook-slow',
+    what: `${subject} does not work, which ${blocks ? 'blocks' : 'delays'} writes of ${resourcesOf(writes)}`,
+    where: [],
+    evidence: [...evidenceOf(writes), ...(others.length === 0 ? [] : [`${related} ${others.join(', ')}`])],
+    commands: [
+      `repair the webhook's server: ${backends.join(' or ')}`,
+      ...patches(webhooks, () => bypass).map((run): Advice => ({
+        when: 'if that has to wait',
+        note: 'let writes pass without its checks',
+        run,
+      })),
+      ...patches(webhooks, ({ failurePolicy, timeoutSeconds }) => ({ failurePolicy, timeoutSeconds })).map(
+        (run): Advice => ({ when: 'once it works again', note: 'put its settings back', run }),
+      ),
+    ],
+  };
+}
+
+/** One command for each configuration. The API server never sends these objects to a webhook. */
+function patches(webhooks: readonly Webhook[], settings: (webhook: Webhook) => object): string[] {
+  const byObject = Map.groupBy(webhooks, ({ type, configuration }) => `${type}webhookconfiguration/${configuration}`);
+  return [...byObject].map(([object, own]) => {
+    const patch = JSON.stringify({ webhooks: own.map((each) => ({ name: each.name, ...settings(each) })) });
+    return quotedCommand`kubectl patch ${object} -p ${patch}`;
+  });
+}
+
+function evidenceOf(writes: readonly Write[]): string[] {
+  return [`a dry-run write on ${distinct(writes.map(({ node }) => node)).join(', ')}: ${writes[0]?.why ?? ''}`];
+}
+
+function resourcesOf(writes: readonly Write[]): string {
+  const resources = distinct(writes.map(({ resource }) => resource));
+  return resources.length > 3 ? `${resources.slice(0, 3).join(', ')} and more` : resources.join(', ');
+}
+
+function distinct(texts: readonly string[]): string[] {
+  return [...new Set(texts)];
+}

@@ -1,0 +1,136 @@
+import { describe, expect, test } from '@jest/globals';
+import type { KubernetesHealth, Leader, TestWrite, Webhook } from '../../../core/protocol/kubernetes-health.ts';
+import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { mayLeasesRecover } from '../../../plugin/diagnosis/rules/kubernetes/leases.ts';
+import { chainOf, type Troubles } from '../repairs/config-repair/chains.ts';
+import { exits, found, inspected, member, now, rulesIn, type Change } from './inspections.ts';
+
+type Seen = Partial<KubernetesHealth>;
+
+const webhook: Webhook = {
+  type: 'mutating',
+  configuration: 'policy',
+  name: 'a.example.com',
+  backend: 'the Service policy/server',
+  failurePolicy: 'Fail',
+  timeoutSeconds: 10,
+};
+const write = (result: TestWrite['result'], ...webhooks: Webhook[]): Seen => ({
+  writes: [{ verb: 'update', resource: 'leases', result, why: 'no', webhooks }],
+});
+const expired: Leader = { role: 'kube-scheduler', state: 'expired', holder: 'cp2', silentSeconds: 40 };
+const steady: Leader = { role: 'kube-controller-manager', state: 'renewed', heldSeconds: 900 };
+const frozen: Seen = { leaders: [expired] };
+const silent = (node: string): Seen => ({
+  silentKubelets: [{ node, silentSeconds: 90, isControlPlane: node.startsWith('cp') }],
+});
+const startedAgo = (seconds: number): Troubles => ({
+  'kube-apiserver': { startedAt: new Date(now - seconds * 1000).toISOString() },
+});
+
+/** @param seen what cp1, cp2 and so on report. */
+function cluster(seen: readonly Seen[], troubles: Troubles = {}) {
+  const kubernetes = new Map(
+    seen.map((each, at) => [`cp${at + 1}`, { writes: [], leaders: [], silentKubelets: [], ...each }]),
+  );
+  return inspected([], { kubernetes, ofNodes: [{ chain: chainOf(troubles) }] });
+}
+
+test.each<[string, Seen[], Troubles, string[]]>([
+  ['a denied write', [write('denied')], {}, []],
+  ['a webhook that one API server cannot reach', [{}, write('failed', webhook)], {}, ['critical webhook-down']],
+  [
+    'an optional webhook that hangs',
+    [write('slow', { ...webhook, failurePolicy: 'Ignore' })],
+    {},
+    ['warning webhook-slow'],
+  ],
+  [
+    'a webhook that blocks leases',
+    [{ ...write('failed', webhook), ...frozen, ...silent('w1') }],
+    {},
+    ['critical webhook-down'],
+  ],
+  ['a write that fails without a webhook', [write('failed')], {}, ['critical kubernetes-writes-fail cp1']],
+  ['an expired lease', [frozen, frozen], {}, ['warning lease-expired cp1,cp2']],
+  [
+    'a node whose clock is wrong',
+    [{ ...frozen, ...silent('w1') }, { leaders: [{ ...expired, state: 'renewed' }] }],
+    {},
+    [],
+  ],
+  ['a scheduler without an election', [frozen, { leaders: [{ ...expired, state: 'no-election' }] }], {}, []],
+  [
+    'an API server that has just started',
+    [{ ...frozen, ...silent('w1') }],
+    startedAgo(10),
+    ['info kubernetes-starting'],
+  ],
+  ['a lease that was renewed after the start', [frozen], startedAgo(50), ['warning lease-expired cp1']],
+  [
+    'a scheduler that keeps exiting',
+    [frozen],
+    { 'kube-scheduler': { state: 'exiting' } },
+    ['warning component-down cp1'],
+  ],
+  ['a silent worker', [silent('w1')], {}, ['warning kubelet-silent w1']],
+  ['a kubelet that runs but is silent', [silent('cp1')], {}, ['warning kubelet-silent cp1']],
+  ['a stopped kubelet', [silent('cp1')], { kubelet: { state: 'stopped' } }, ['warning component-down cp1']],
+  ['leases that RBAC hides', [{ unchecked: '403' }], {}, ['info kubernetes-unchecked cp1']],
+])('%s', (_, seen, troubles, rules) => {
+  expect(rulesIn(cluster(seen, troubles))).toEqual(rules);
+});
+
+test('prints how to get past a webhook and back, but has no remedy', () => {
+  const inspection = cluster([write('failed', webhook)]);
+  const { advice, remedies } = withRemedies(found(inspection, 'webhook-down'), inspection);
+  const patch = `kubectl patch mutatingwebhookconfiguration/policy -p '{"webhooks":[{"name":"a.example.com",`;
+  expect(advice.flatMap(({ run }) => run ?? [])).toEqual([
+    `${patch}"failurePolicy":"Ignore","timeoutSeconds":1}]}'`,
+    `${patch}"failurePolicy":"Fail","timeoutSeconds":10}]}'`,
+  ]);
+  expect(remedies).toEqual([]);
+});
+
+test('blames a policy that denies the renewals, instead of advising a restart', () => {
+  const { evidence, commands } = found(cluster([{ ...frozen, ...write('denied') }]), 'lease-expired');
+  expect(evidence).toContain('a dry-run renewal is denied: no');
+  expect(commands.join()).not.toContain('kill');
+});
+
+test.each<[string, Seen, boolean]>([
+  ['a healthy cluster', {}, false],
+  ['a dead worker in a steady cluster', { ...silent('w1'), leaders: [steady] }, false],
+  ['a standby that is about to take over', { leaders: [steady, { ...expired, silentSeconds: 17 }] }, true],
+  ['an outage that may just have ended', frozen, true],
+])('whether to wait for leases: %s', (_, seen, waits) => {
+  expect(mayLeasesRecover(cluster([seen]))).toBe(waits);
+});
+
+describe('while kubeadm runs on cp3', () => {
+  const kubeadm = { command: 'upgrade node', pid: 7, ageSeconds: 30 };
+  const running = 'warning kubeadm-running cp3';
+  const leaderless = { member: member(0, undefined, { leader: '0', readMs: undefined }) };
+
+  test.each<[string, Change[], string[]]>([
+    ['its own member may be down', [{}, {}, exits('', { kubeadm })], [running]],
+    ['another member may not', [{}, exits(''), { kubeadm }], ['critical member-down cp2', running]],
+    [
+      'a quorum that a second fault has cost is reported',
+      [leaderless, exits(''), exits('', { kubeadm })],
+      ['critical quorum-lost cp2,cp3', running],
+    ],
+    [
+      'it hides nothing after an hour',
+      [{}, {}, exits('', { kubeadm: { ...kubeadm, ageSeconds: 3_600 } })],
+      ['critical member-down cp3', running],
+    ],
+  ])('%s, and there is no remedy', (_, changes, rules) => {
+    const inspection = inspected(changes);
+    expect(rulesIn(inspection)).toEqual(rules);
+    expect(diagnose(inspection).diagnosis.findings.flatMap((each) => withRemedies(each, inspection).remedies)).toEqual(
+      [],
+    );
+  });
+});
