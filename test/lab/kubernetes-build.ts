@@ -12,9 +12,9 @@ import { downloadSource, installPackages } from './packages.ts';
 import { cacheDirectory, nodeSuite } from './where.ts';
 
 const debianVersion = 'v1.20.2';
-const condaVersions = { '1.20': 'v1.20.3', '1.34': 'v1.34.3' } as const;
+const condaVersions = { '1.20': 'v1.20.3', '1.33': 'v1.33.4', '1.34': 'v1.34.3' } as const;
 
-export const kubernetesReleases = ['1.20', '1.34'] as const;
+export const kubernetesReleases = ['1.20', '1.33', '1.34'] as const;
 export type KubernetesRelease = (typeof kubernetesReleases)[number];
 
 const buildPackages = [

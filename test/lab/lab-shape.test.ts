@@ -22,7 +22,7 @@ test.each([
   { line: 'three', says: 'up does not know three: it takes a number of nodes from 1 to 9' },
   { line: '3 5', says: 'up takes one number of nodes, not 3 and 5 too' },
   { line: '--etcd 3.6', says: '--etcd takes 3.4 or 3.5 or testing' },
-  { line: '--kubernetes 1.21', says: '--kubernetes takes 1.20 or 1.34' },
+  { line: '--kubernetes 1.21', says: '--kubernetes takes 1.20 or 1.33 or 1.34' },
   { line: '--kubernetes 1.20 --binaries /bin', says: 'use either --kubernetes or --binaries' },
   { line: '--probes readyz', says: '--probes takes health or livez' },
   { line: '--etcd 3.4 --probes livez', says: 'the etcd 3.4 of Debian 12 has no /livez: it came with 3.4.29' },
