@@ -31,6 +31,8 @@ export interface FailureDetails {
   readonly next?: readonly Advice[] | string | undefined;
   /** The flags that `next` offers to overrule a refusal, so that `doctor` can print the whole command. */
   readonly overrule?: { readonly when: string; readonly flags: readonly string[] } | undefined;
+  /** Set if the peer didn't answer in time, as opposed to refusing or rejecting the request. */
+  readonly timedOut?: boolean | undefined;
   /** Defaults to 1. */
   readonly exit?: ExitCode | undefined;
   readonly cause?: unknown;
@@ -44,6 +46,7 @@ export class Failure extends Error {
   readonly why: string | undefined;
   readonly next: string | undefined;
   readonly overrule: FailureDetails['overrule'];
+  readonly timedOut: boolean | undefined;
   readonly exit: ExitCode;
 
   constructor(details: FailureDetails) {
@@ -56,6 +59,7 @@ export class Failure extends Error {
     this.why = details.why;
     this.next = typeof details.next === 'object' ? formatAdviceSteps(details.next) : details.next;
     this.overrule = details.overrule;
+    this.timedOut = details.timedOut;
     this.exit = details.exit ?? exitCode.failed;
   }
 }

@@ -203,6 +203,7 @@ function lineOf(entry: CatalogEntry): CatalogLine {
     line: entry.kind,
     name,
     why: entry.why,
+    lacksManifest: entry.lacksManifest === true,
     ...(sizeBytes === undefined ? {} : { sizeBytes }),
     ...(modifiedAt === undefined ? {} : { modifiedAt: modifiedAt.toISOString() }),
   };

@@ -3,9 +3,10 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
-import { messageOf, systemErrorCode } from '../../core/failure.ts';
+import { messageOf } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import type { PeerProbe } from '../../core/protocol/node-data.ts';
+import { connectionCauseOf } from '../../core/system-errors.ts';
 import { hostOf } from '../../core/url.ts';
 import type { TlsFiles } from '../config-files/options.ts';
 import { fetchEtcdHttpPage } from '../data-dir/read-page.ts';
@@ -52,7 +53,7 @@ export async function connectionFault(url: string): Promise<PeerProbe | undefine
     socket.destroy();
     return undefined;
   } catch (thrown) {
-    if (systemErrorCode(thrown) === 'ECONNREFUSED') return { url, result: 'closed', why: 'the connection is refused' };
+    if (connectionCauseOf(thrown) === 'refused') return { url, result: 'closed', why: 'the connection is refused' };
     return { url, result: 'unreachable', why: signal.aborted ? 'the connection times out' : messageOf(thrown) };
   }
 }

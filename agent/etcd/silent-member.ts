@@ -1,5 +1,6 @@
 import { Failure } from '../../core/failure.ts';
 import { isAuthErrorText, authRequiredDetails } from '../../core/protocol/wants-user.ts';
+import { connectionCauseOf } from '../../core/system-errors.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 
 /**
@@ -14,6 +15,7 @@ export function memberNotRespondingFailure(thrown: unknown, node: string): unkno
     what: 'etcd does not answer',
     node,
     why: thrown.message,
+    ...(connectionCauseOf(thrown.cause) === 'timeout' && { timedOut: true }),
     next: `kubectl etcd logs ${node}`,
     cause: thrown,
   });

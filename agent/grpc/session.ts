@@ -42,8 +42,8 @@ export class GrpcError extends Error {
   override readonly name = 'GrpcError';
   readonly code: number;
 
-  constructor(code: number, words: string) {
-    super(words);
+  constructor(code: number, words: string, cause?: unknown) {
+    super(words, { cause });
     this.code = code;
   }
 }
@@ -100,7 +100,7 @@ export function waitForCallStatus(stream: ClientHttp2Stream): Promise<GrpcError 
       read(headers);
     });
     stream.once('trailers', read);
-    stream.once('error', (error: Error) => resolve(new GrpcError(grpcStatus.unavailable, messageOf(error))));
+    stream.once('error', (error: Error) => resolve(new GrpcError(grpcStatus.unavailable, messageOf(error), error)));
     stream.once('close', () => {
       const said = httpStatus === undefined || httpStatus === constants.HTTP_STATUS_OK ? '' : ` (HTTP ${httpStatus})`;
       resolve(new GrpcError(grpcStatus.unavailable, `the connection was closed before the call was complete${said}`));

@@ -1,7 +1,7 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import type { PackageDefinition } from '@grpc/proto-loader';
 import { messageOf } from '../../core/failure.ts';
-import { noAnswerText } from '../../core/protocol/no-answer.ts';
+import { noAnswerError } from '../../core/protocol/no-answer.ts';
 import { beginCall, GrpcError, grpcStatus, openSession, waitForCallStatus, type GrpcTarget } from './session.ts';
 
 const windowBytes = 256 * 1024;
@@ -24,7 +24,7 @@ export class UnaryGrpcClient implements Disposable {
   async call(service: string, method: string, request: object, timeoutMs: number): Promise<unknown> {
     const definition = this.#method(service, method);
     const stream = beginCall(this.#openSession(), definition.path, definition.requestSerialize(request));
-    const late = setTimeout(() => stream.destroy(new Error(noAnswerText(timeoutMs))), timeoutMs);
+    const late = setTimeout(() => stream.destroy(noAnswerError(timeoutMs)), timeoutMs);
     try {
       // Cannot reject unobserved: this promise never rejects.
       const outcome = waitForCallStatus(stream);
@@ -33,7 +33,7 @@ export class UnaryGrpcClient implements Disposable {
       return definition.responseDeserialize(reply);
     } catch (thrown) {
       if (thrown instanceof GrpcError || !(thrown instanceof Error)) throw thrown;
-      throw new GrpcError(grpcStatus.unavailable, messageOf(thrown));
+      throw new GrpcError(grpcStatus.unavailable, messageOf(thrown), thrown);
     } finally {
       clearTimeout(late);
       stream.close();

@@ -32,6 +32,7 @@ import type { LocalEtcdAccessor } from '../serve/routes.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import { findStaleAdvertisedAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
+import { findDiskFault } from './disk-fault.ts';
 import { findSecurityExposure } from './exposure.ts';
 import { findConflictingLockHolder } from './other-lock-holder.ts';
 import { findRunningKubeadm } from './running-kubeadm.ts';
@@ -159,6 +160,7 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
       'silent' in member && process.state === 'running'
         ? await findConflictingLockHolder(found.etcd, process, root)
         : undefined;
+    const diskFault = 'silent' in member ? await findDiskFault(found.etcd, root) : undefined;
     // Don't fall back on the log: `readdress` would be recommended for a member that it can't start.
     const members =
       'member' in member ? member.member.members : membersFromSummary(await readDatabaseSummary(found.etcd, parts));
@@ -176,7 +178,7 @@ async function etcdOf(etcd: LocalEtcdAccessor, parts: NodeParts) {
       ...member,
       certificates,
       sharedKeys: await inspectSharedKeys(found, server, root),
-      ...omitUndefined({ settings: extractMemberSettings(found), lockedBy, disk, storedPeerUrls }),
+      ...omitUndefined({ settings: extractMemberSettings(found), lockedBy, disk, diskFault, storedPeerUrls }),
       ...omitUndefined({ lostAddresses: await findStaleAdvertisedAddresses(found.etcd, root) }),
       ...measured,
     };

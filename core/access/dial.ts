@@ -6,7 +6,9 @@ import { once } from 'node:events';
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type TLSSocket } from 'node:tls';
-import { Failure, messageOf, systemErrorCode } from '../failure.ts';
+import { Failure, messageOf } from '../failure.ts';
+import { connectionAdvice } from '../system-advice.ts';
+import { connectionCauseOf } from '../system-errors.ts';
 import type { CertificateAndKey } from './certificates.ts';
 import { agentServerName } from './names.ts';
 
@@ -135,8 +137,8 @@ function refused(target: DialTarget, address: string, cause: unknown): Failure {
 
 function notReached(target: DialTarget, address: string, cause: unknown): Failure {
   const at = shown(address, target.port);
-  const code = systemErrorCode(cause) ?? '';
-  if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID')
+  const kind = connectionCauseOf(cause);
+  if (kind === 'tls-expired' || kind === 'tls-not-yet-valid')
     return new Failure({
       reason: 'clocks-differ',
       what: `the certificate of the agent at ${at} is not valid at this time`,
@@ -145,15 +147,17 @@ function notReached(target: DialTarget, address: string, cause: unknown): Failur
       next: 'compare the clocks of this machine and the node: date -u',
       cause,
     });
-  if (untrustedCodes.has(code))
+  if (kind === 'tls-untrusted' || kind === 'tls-wrong-name' || kind === 'tls-not-spoken')
     return new Failure({
       reason: 'agent-untrusted',
       what: `the server at ${at} is not this node's agent`,
       node: target.node,
       why:
-        code === 'ERR_TLS_CERT_ALTNAME_INVALID'
+        kind === 'tls-wrong-name'
           ? 'its certificate belongs to another node'
-          : 'its certificate is from another installation',
+          : kind === 'tls-untrusted'
+            ? 'its certificate is from another installation'
+            : messageOf(cause),
       next: 'if the access file is from an earlier installation, replace it through the API server or on a control-plane node: kubectl etcd access save',
       cause,
     });
@@ -166,22 +170,10 @@ function unreachable(target: DialTarget, why: string, cause?: unknown): Failure 
     what: 'the agent does not answer',
     node: target.node,
     why,
-    next: 'check that the node is up, its agent is running, and no firewall blocks the port; see which nodes answer: kubectl etcd status',
+    next: `${connectionAdvice(connectionCauseOf(cause), 'the agent') ?? 'check that the node is up, its agent is running, and no firewall blocks the port'}; see which nodes answer: kubectl etcd status`,
     cause,
   });
 }
-
-const untrustedCodes = new Set([
-  'ERR_TLS_CERT_ALTNAME_INVALID',
-  'SELF_SIGNED_CERT_IN_CHAIN',
-  'DEPTH_ZERO_SELF_SIGNED_CERT',
-  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
-  'UNABLE_TO_GET_ISSUER_CERT',
-  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
-  'CERT_SIGNATURE_FAILURE',
-  'INVALID_PURPOSE',
-  'ERR_SSL_WRONG_VERSION_NUMBER',
-]);
 
 /** Picks one failure for all addresses, preferring an actual response over "unreachable". */
 function mostTelling(thrown: unknown, target: DialTarget): Failure {

@@ -78,6 +78,8 @@ export const catalogLine = v.variant('line', [
     sizeBytes: v.optional(nonNegativeInt),
     modifiedAt: v.optional(isoTimeString),
     why: v.string(),
+    /** Older agents say so only in `why`, and older plugins look for the words "no manifest" there. */
+    lacksManifest: v.optional(v.boolean()),
     /** Set if the file is really an increment. Older versions ignore this field and list the file as foreign. */
     increment: v.optional(snapshotManifest),
   }),

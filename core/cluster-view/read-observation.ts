@@ -8,7 +8,7 @@ import { isNoAnswer } from '../protocol/no-answer.ts';
 import type { NodeData, PeerProbe } from '../protocol/node-data.ts';
 import type { EtcdObservation, NodeObservation } from './observation.ts';
 
-type Reason = Pick<FailureRecord, 'reason' | 'what' | 'why'>;
+type Reason = Pick<FailureRecord, 'reason' | 'what' | 'why' | 'timedOut'>;
 
 /** Builds the observation from the response to GET /v1/members, or from that request's failure. */
 export function observationFromMembers(node: string, reply: MembersReply | Failure): NodeObservation {

@@ -64,6 +64,8 @@ export const plan = v.object({
   kind: v.picklist(Object.keys(operationKinds) as (keyof typeof operationKinds)[]),
   /** Shown by `operation list`: `restore demo-20261121T081500Z.db`. */
   title: shortText,
+  /** Set if a restore runs as part of a rebuild. */
+  isRebuild: v.optional(v.boolean()),
   cluster: v.object({ name: shortText, uid: v.optional(shortText) }),
   /** The address, unit or manifest of the etcd that the steps act on, if it isn't the etcd that the API server uses. */
   etcd: v.optional(shortText),

@@ -6,8 +6,8 @@ import type { FailureRecord } from './messages.ts';
 export function failureToRecord(thrown: unknown, node: string): FailureRecord {
   if (!(thrown instanceof Failure))
     return { reason: 'agent-defect', what: 'the agent failed', node, why: messageOf(thrown) };
-  const { reason, what, why, next, exit } = thrown;
-  return { reason, what, node: thrown.node ?? node, exit, ...omitUndefined({ why, next }) };
+  const { reason, what, why, next, exit, timedOut } = thrown;
+  return { reason, what, node: thrown.node ?? node, exit, ...omitUndefined({ why, next, timedOut }) };
 }
 
 /** Deserializes the other side's failure. An unknown exit code becomes 1. */

@@ -1,5 +1,6 @@
 /** An agent's read-only report on its node, for diagnosing problems. */
 import * as v from 'valibot';
+import { diskCauses } from '../system-errors.ts';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { securityExposure } from './exposure.ts';
 import { kubeadmRun } from './kubeadm.ts';
@@ -166,6 +167,8 @@ export const nodeDetails = v.object({
       leftovers: v.optional(v.array(defragLeftover)),
     }),
   ),
+  /** Why etcd can't use its disk. Checked only if it doesn't answer. A cause that this version doesn't know is left out. */
+  diskFault: v.fallback(v.optional(v.object({ path: v.string(), cause: v.picklist(diskCauses) })), undefined),
   /** Latency histograms since etcd started. Absent if its metrics are unavailable. */
   durations: v.optional(v.object({ walFsync: v.optional(histogram), backendCommit: v.optional(histogram) })),
   /**

@@ -5,10 +5,18 @@
 import * as v from 'valibot';
 import { redactMessage } from '../redact.ts';
 import { nodeName, operationId } from './names.ts';
+import { withDecodedTimeout } from './no-answer.ts';
 import { nonNegativeInt, hexId, sha256, quotedText } from './values.ts';
 
 /** The failures whose `why` quotes a log or a file. */
-const quotingReasons = new Set(['not-started', 'settings-rejected', 'member-not-in-sync', 'kubelet-config-unreadable']);
+const quotingReasons = new Set([
+  'not-started',
+  'settings-rejected',
+  'member-not-in-sync',
+  'kubelet-config-unreadable',
+  'etcd-config-unreadable',
+  'manifest-unreadable',
+]);
 
 /** A serialized Failure. */
 export const failureRecord = v.pipe(
@@ -19,7 +27,9 @@ export const failureRecord = v.pipe(
     why: v.optional(v.string()),
     next: v.optional(v.string()),
     exit: v.optional(v.number()),
+    timedOut: v.optional(v.boolean()),
   }),
+  v.transform((record) => withDecodedTimeout(record)),
   v.transform((record) =>
     record.why !== undefined && quotingReasons.has(record.reason)
       ? { ...record, why: redactMessage(record.why) }

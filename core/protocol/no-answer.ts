@@ -1,15 +1,26 @@
-/**
- * How an agent reports that a call has timed out. Released agents send only this marker, so it is part of the protocol
- * and must never be reworded.
- */
-import type { FailureRecord } from './messages.ts';
+/** How an agent reports that a call to etcd has timed out. */
+
+/** Older agents and plugins know a timeout only by these words, so they must never change. */
 const marker = 'no answer within';
 
-export function noAnswerText(timeoutMs: number): string {
-  return `${marker} ${timeoutMs / 1000} s`;
+interface Reported {
+  readonly reason: string;
+  readonly why?: string | undefined;
+  readonly timedOut?: boolean | undefined;
+}
+
+export function noAnswerError(timeoutMs: number): Error {
+  return Object.assign(new Error(`${marker} ${timeoutMs / 1000} s`), { code: 'ETIMEDOUT' });
+}
+
+/** Sets `timedOut` in a failure from an older agent. */
+export function withDecodedTimeout<Sent extends Reported>(record: Sent): Sent {
+  return record.reason === 'etcd-silent' && record.why?.startsWith(marker) === true
+    ? { timedOut: true, ...record }
+    : record;
 }
 
 /** Only a timeout counts. An etcd that rejects the agent, or was queried at the wrong address, may be healthy. */
-export function isNoAnswer({ reason, why = '' }: Pick<FailureRecord, 'reason' | 'why'>): boolean {
-  return reason === 'etcd-silent' && why.startsWith(marker);
+export function isNoAnswer({ reason, timedOut }: Reported): boolean {
+  return reason === 'etcd-silent' && timedOut === true;
 }

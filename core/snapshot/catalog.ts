@@ -50,6 +50,7 @@ interface Incomplete {
   readonly sizeBytes?: number;
   readonly modifiedAt?: Date;
   readonly why: string;
+  readonly lacksManifest?: boolean;
 }
 
 /** Even the manifest of a cluster with a thousand members is smaller than this. */
@@ -142,13 +143,14 @@ export async function readCatalogEntry({
   const incomplete = (there: 'file' | 'manifest' | 'both', why: string): CatalogEntry => ({
     kind: 'incomplete',
     there,
+    ...(there === 'file' && { lacksManifest: true }),
     why,
     ...facts,
   });
   const listed = files.get(manifestPath(name));
   if (listed === undefined)
     return parseBackupFileName(name) === undefined
-      ? { kind: 'foreign', ...facts, why: 'it has no manifest: another program wrote it' }
+      ? { kind: 'foreign', ...facts, lacksManifest: true, why: 'it has no manifest: another program wrote it' }
       : incomplete('file', 'it has no manifest: it is being written, or was interrupted');
   let manifest: SnapshotManifest;
   try {

@@ -1,12 +1,8 @@
 /** Failures without an HTTP response: connection errors and untrusted certificates. */
 import type { TLSSocket } from 'node:tls';
 import { Failure, messageOf, systemErrorCode } from '../failure.ts';
-import {
-  isConnectionError,
-  unclassifiedStoreFailure,
-  storeInterruptedFailure,
-  storeUnreachableFailure,
-} from './store-failure.ts';
+import { connectionCauseOf } from '../system-errors.ts';
+import { unclassifiedStoreFailure, storeInterruptedFailure, storeUnreachableFailure } from './store-failure.ts';
 
 /** A store's location, for messages. */
 export interface StoreAddress {
@@ -21,7 +17,8 @@ export function noResponseFailure(place: StoreAddress, doing: string, thrown: un
   const { url, address, hasTls } = place;
   const code = systemErrorCode(thrown) ?? '';
   const why = messageOf(thrown) || code || 'no answer';
-  if (code === 'EPROTO')
+  const cause = connectionCauseOf(thrown);
+  if (cause === 'tls-not-spoken')
     return new Failure({
       reason: 'store-failed',
       what: `the server for ${url} at ${address} does not use TLS`,
@@ -29,15 +26,14 @@ export function noResponseFailure(place: StoreAddress, doing: string, thrown: un
       cause: thrown,
     });
   if (isAlertOfTls(thrown)) return tlsRequiredFailure(place, thrown);
-  if (/CERT|^ERR_TLS|^ERR_SSL|UNABLE_TO/.test(code)) return notBelieved(place, code, thrown);
-  if (code === 'ECONNRESET' || code === 'EPIPE') {
+  if (cause?.startsWith('tls-') === true) return notBelieved(place, code, thrown);
+  if (cause === 'closed') {
     const { reason, what, next } = storeInterruptedFailure(url, doing, why);
     // A TLS-only port closes the connection on plain HTTP.
     const also = hasTls ? '' : `; or does ${address} require TLS? Then start the endpoint with https://`;
     return new Failure({ reason, what, why, next: `${next ?? ''}${also}`, cause: thrown });
   }
-  const timedOut = thrown instanceof Error && thrown.name === 'TimeoutError';
-  if (timedOut || isConnectionError(thrown)) return storeUnreachableFailure(url, address, why, thrown);
+  if (cause !== undefined) return storeUnreachableFailure(url, address, why, thrown);
   return unclassifiedStoreFailure(url, doing, thrown);
 }
 
@@ -60,9 +56,10 @@ function isAlertOfTls(thrown: unknown): boolean {
 function notBelieved({ url, bucket, address }: StoreAddress, code: string, thrown: unknown): Failure {
   const told = (what: string, why: string, next: string) =>
     new Failure({ reason: 'store-certificate', what, why, next: `${next}; nothing was sent`, cause: thrown });
-  if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID')
+  const cause = connectionCauseOf(thrown);
+  if (cause === 'tls-expired' || cause === 'tls-not-yet-valid')
     return told(
-      `the certificate of ${address} is ${code === 'CERT_HAS_EXPIRED' ? 'expired' : 'not valid yet'}: ${url}`,
+      `the certificate of ${address} is ${cause === 'tls-expired' ? 'expired' : 'not valid yet'}: ${url}`,
       `${code}; the time here is ${new Date().toISOString()}`,
       'renew the certificate there; if this clock is wrong, set it',
     );

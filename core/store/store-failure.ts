@@ -1,5 +1,5 @@
 /** Failures shared by all drivers. */
-import { Failure, messageOf, refusalFailure, systemErrorCode } from '../failure.ts';
+import { Failure, messageOf, refusalFailure } from '../failure.ts';
 import { quotedCommand } from '../shell.ts';
 
 export function fileMissingFailure(url: string, name: string): Failure {
@@ -41,26 +41,6 @@ export function storeInterruptedFailure(url: string, what: string, why: string, 
     next: 'run it again; incomplete files are never listed',
     cause,
   });
-}
-
-const unreachableCodes = [
-  'ECONNREFUSED',
-  'ECONNRESET',
-  'EHOSTUNREACH',
-  'ENETUNREACH',
-  'ENOTFOUND',
-  'EAI_AGAIN',
-  'ETIMEDOUT',
-  'EPIPE',
-  'EHOSTDOWN',
-  'ENETDOWN',
-  'EADDRNOTAVAIL',
-  'ECONNABORTED',
-];
-
-/** Whether a system error means that the peer is unreachable or has disconnected. */
-export function isConnectionError(thrown: unknown): boolean {
-  return unreachableCodes.includes(systemErrorCode(thrown) ?? '');
 }
 
 export function storeUnreachableFailure(url: string, address: string, why: string, cause?: unknown): Failure {

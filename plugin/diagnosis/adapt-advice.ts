@@ -8,6 +8,7 @@ import { adaptAdviceToInstaller } from '../distributions/advice.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
 import { broaderRenewalAdvice } from '../repairs/certs/renew-advice.ts';
 import { objectionsTo } from '../safety/review.ts';
+import { brokenDisksInTheWay } from './disk-trouble.ts';
 import { type ReportedFinding, withAdvice, type Finding } from './finding.ts';
 import { toFlags } from './repair.ts';
 import { effectsOfRepair, joinFlags, needsChoiceOfData } from './weigh-remedy.ts';
@@ -23,6 +24,7 @@ export function adaptAdviceToCluster(findings: readonly Finding[], inspection: I
       const steps = finding.commands
         .map(toAdviceStep)
         .flatMap((step) => joinStep(step, inspection))
+        .map((step) => afterDiskRepair(step, inspection))
         .flatMap((step) =>
           step.when === undefined && stepRunsAnyCommand(step, 'certs renew') ? (renewal ?? step) : step,
         )
@@ -56,6 +58,11 @@ function joinStep(step: AdviceStep, inspection: Inspection): AdviceStep[] {
   if (!isAccepted && (objections.some(({ level }) => level === 'consent') || needsChoiceOfData(repair, inspection)))
     return [];
   return [{ ...step, args, ...(loses && { note: `give up the writes that only ${node} has` }) }];
+}
+
+function afterDiskRepair(step: AdviceStep, inspection: Inspection): AdviceStep {
+  const nodes = brokenDisksInTheWay(step, inspection);
+  return nodes.length === 0 ? step : { when: `once the disk on ${nodes.join(', ')} works again`, args: ['doctor'] };
 }
 
 function needsQuorum(step: AdviceStep): boolean {

@@ -2,14 +2,10 @@ import type { ExitCode } from '../../core/failure.ts';
 import { deriveClusterFacts } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { adaptAdviceToCluster } from './adapt-advice.ts';
+import { traceCauses } from './causes.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
 import { findDataOfNewCluster } from './older-cluster.ts';
-import {
-  addressesUnrecordedRule,
-  addressLostRule,
-  memberListOutdatedRule,
-  withAddressAdvice,
-} from './rules/addresses.ts';
+import { addressesUnrecordedRule, addressLostRule, memberListOutdatedRule } from './rules/addresses.ts';
 import { backupProblemsRule, noRecentSnapshotRule } from './rules/backups.ts';
 import {
   apiServerEtcdCaRule,
@@ -20,7 +16,6 @@ import {
 import { apiEndpointDownRule, kubeconfigMisdirectedRule } from './rules/chain/address.ts';
 import {
   apiServerNotReadyRule,
-  isCausedByBrokenComponent,
   isControlPlaneHealthy,
   componentBrokenRule,
   podDiskFullRule,
@@ -28,6 +23,7 @@ import {
 import { nodeRenamedRule, nodeResetRule } from './rules/chain/node.ts';
 import { corruptValuesRule } from './rules/corrupt-values.ts';
 import { alarmsRule, defragLeftoversRule, diskNearlyFullRule, quotaNearlyFullRule } from './rules/data.ts';
+import { diskUnwritableRule } from './rules/disk-unwritable.ts';
 import { formerControlPlaneRule } from './rules/former-control-plane.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { isCausedByKubeadm, kubeadmRunningRule } from './rules/kubeadm.ts';
@@ -129,6 +125,7 @@ const rules: readonly Rule[] = [
   addressesUnrecordedRule,
   peersUnreachableRule,
   quorumLostRule,
+  diskUnwritableRule,
   salvageableRule,
   backupsFoundRule,
   noLeaderRule,
@@ -205,10 +202,8 @@ const notWorking = new Set(['kubeadm-running', 'webhook-down', 'kubernetes-write
 /** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = deriveClusterFacts(inspection);
-  const found = rules
-    .flatMap((rule) => rule(inspection))
-    .filter((each) => !isCausedByBrokenComponent(each, inspection) && !isCausedByKubeadm(each, inspection));
-  const findings = adaptAdviceToCluster(sortBySeverity(withAddressAdvice(found)), inspection);
+  const found = rules.flatMap((rule) => rule(inspection)).filter((each) => !isCausedByKubeadm(each, inspection));
+  const findings = adaptAdviceToCluster(sortBySeverity(traceCauses(found, inspection)), inspection);
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
   const { name, uid } = inspection.cluster;
   return {

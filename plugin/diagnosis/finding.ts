@@ -17,6 +17,10 @@ export interface Finding {
   readonly what: string;
   /** The affected nodes; empty for the cluster as a whole. */
   readonly where: readonly string[];
+  /** The name of the control-plane component that it is about, if any. */
+  readonly component?: string;
+  /** The finding with the root cause, if this one only follows from it. */
+  readonly causedBy?: { readonly rule: string; readonly what: string };
   /** The evidence for the finding, as sentences. */
   readonly evidence: readonly string[];
   /** The fix, in order: commands or manual steps. */

@@ -5,6 +5,7 @@
 import type { Advice } from '../../core/advice.ts';
 import { correctSettingAdvice, rejectedSettingError, settingRejected } from '../../core/protocol/rejected-settings.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { diskCauseInMessage } from '../../core/system-errors.ts';
 import type { ReachableNode } from '../cluster/facts.ts';
 
 type Hint = (node: ReachableNode) => Advice;
@@ -19,10 +20,8 @@ export function isConfigRejectedByEtcd({ details: { process } }: ReachableNode):
   return rejectedSettingError(process) !== undefined;
 }
 
-/** Error messages of etcd 3.4 to 3.7 and Go. The first match wins: an etcd with a full disk also blames its log. */
+/** Error messages of etcd 3.4 to 3.7 and Go. The first match wins. */
 const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
-  // File modes alone prove nothing, because etcd may run as root.
-  [/permission denied|operation not permitted/i, giveFilesBack],
   // etcd#20340
   [/failed to nodeToMember/, otherVersion('run etcd 3.6.4 or later')],
   // etcd#19557
@@ -38,10 +37,6 @@ const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
   [
     /custom content in v2store/,
     otherVersion('go back to etcd 3.5: its "etcdutl check v2store" finds the data of the old v2 API that 3.6 refuses'),
-  ],
-  [
-    /no space left on device|disk quota exceeded|read-only file system/i,
-    ({ name, details }) => freeSpaceAdvice(name, details.disk?.dataDir),
   ],
   [
     /certificate has expired|not yet valid|x509:|tls: (?:bad|failed)|failed to find any PEM data|private key does not match|open \S+\.(?:crt|key|pem): no such file/i,
@@ -73,15 +68,12 @@ const hints: readonly (readonly [said: RegExp, hint: Hint])[] = [
 /** Returns undefined unless etcd has exited with an error that we know. */
 export function hintFromLog(node: ReachableNode): Advice | undefined {
   const { state, lastError = '' } = node.details.process ?? {};
-  return state === 'exited' ? hints.find(([said]) => said.test(lastError))?.[1](node) : undefined;
-}
-
-export function freeSpaceAdvice(node: string, dataDir: string | undefined): Advice {
-  return {
-    on: node,
-    note: `free up space on the file system of ${dataDir ?? "etcd's data"}`,
-    run: quotedCommand`df -h ${dataDir ?? '/var/lib/etcd'}`,
-  };
+  if (state !== 'exited') return undefined;
+  const cause = diskCauseInMessage(lastError);
+  // File modes alone prove nothing, because etcd may run as root.
+  if (cause === 'denied' || cause === 'not-permitted') return giveFilesBack(node);
+  // An etcd that can't use its disk also blames its data. disk-trouble.ts has the steps for that.
+  return cause === undefined ? hints.find(([said]) => said.test(lastError))?.[1](node) : undefined;
 }
 
 function giveFilesBack({ name, details, state }: ReachableNode): Advice {

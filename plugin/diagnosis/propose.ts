@@ -12,10 +12,12 @@ import {
 } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { detectEtcdInstaller } from '../distributions/servers.ts';
+import { brokenDisksInTheWay } from './disk-trouble.ts';
 import type { Finding, ReportedFinding } from './finding.ts';
 import { clusterRecreationRemedies } from './new-cluster.ts';
 import { canRegainQuorum } from './quorum-evidence.ts';
 import type { Remedy } from './remedy.ts';
+import { repairStep } from './repair.ts';
 import { remediesFromBackups } from './rules/found-backups.ts';
 import { dataHashMismatchRule } from './rules/same-data.ts';
 import { assessRemedyDataLoss } from './weigh-remedy.ts';
@@ -112,7 +114,8 @@ export function withRemedies(finding: ReportedFinding, inspection: Inspection): 
   const installer = detectEtcdInstaller(reachableNodes(inspection).map(({ details }) => details.etcd));
   if (installer !== undefined || inspection.etcd !== undefined) return { ...finding, remedies: [] };
   const remedies = finding.remedies ?? proposers[finding.rule]?.(finding, inspection, inspection.dead ?? []) ?? [];
-  return { ...finding, remedies: remedies.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection)) };
+  const possible = remedies.filter((remedy) => brokenDisksInTheWay(repairStep(remedy), inspection).length === 0);
+  return { ...finding, remedies: possible.flatMap((remedy) => assessRemedyDataLoss(remedy, inspection)) };
 }
 
 function nodesAt(where: readonly string[], inspection: Inspection): ReachableNode[] {

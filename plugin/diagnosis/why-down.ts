@@ -20,7 +20,7 @@ export interface DownMember extends StoppedMember {
 }
 
 /** These faults may not be why etcd is down, so another start is worth a try. */
-const inconclusive = new Set<StopCause>(['stopped', 'silent', 'disk-full']);
+const inconclusive = new Set<StopCause>(['stopped', 'silent', 'disk-full', 'disk-faulty']);
 
 /** Returns undefined if the member responds, and isn't known to be outside the cluster. */
 export function diagnoseDownMember(node: ReachableNode, inspection: Inspection): DownMember | undefined {
@@ -69,7 +69,7 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Inspection):
     ailment,
     text: [text, ...wrongOwner(state)].join('; '),
     repairs: hint === undefined ? stoppedMemberRepairAdvice(name, ailment, details) : [hint],
-    mayStart: isInconclusive && state?.raft !== undefined,
+    mayStart: isInconclusive && state?.raft !== undefined && details.diskFault === undefined,
   };
 }
 

@@ -1,14 +1,15 @@
 /** Works out from a node's report why its etcd stopped, and what to do. etcd's last error is only quoted. Pure. */
 import type { Advice } from '../../core/advice.ts';
 import { formatFailureSummary } from '../../core/failure.ts';
-import { leftoverRemovalCommand } from '../../core/protocol/defrag-leftovers.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { etcdAuthHint } from '../../core/protocol/wants-user.ts';
+import { diskCauseTexts } from '../../core/system-advice.ts';
+import { isOutOfSpace } from '../../core/system-errors.ts';
 import { formatCount } from '../report/counted.ts';
-import { freeSpaceAdvice } from './log-hints.ts';
+import { diskTroubleAdvice, findDiskTrouble } from './disk-trouble.ts';
 
 /**
- * `certificates`, `disk-full`, `operation`, `no-manifest`, `unread`, `locked`, `unmounted`, `waiting`: the data is fine, and the member
+ * `certificates`, `disk-full`, `disk-faulty`, `operation`, `no-manifest`, `unread`, `locked`, `unmounted`, `waiting`: the data is fine, and the member
  * returns once the cause is fixed.
  * `data-damaged`, `data-missing`, `not-a-member`, `fenced`: the member's data is no longer usable.
  * `wants-user`: etcd runs but rejects the agent. `silent`: it runs but doesn't respond. `stopped`: the cause is
@@ -17,6 +18,7 @@ import { freeSpaceAdvice } from './log-hints.ts';
 export type StopCause =
   | 'certificates'
   | 'disk-full'
+  | 'disk-faulty'
   | 'operation'
   | 'fenced'
   | 'no-manifest'
@@ -77,8 +79,14 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
       ailment: 'certificates',
       text: `${peer.file} does not cover ${uncovered}, so the other members reject it`,
     };
-  if (disk !== undefined && !runs && disk.freeBytes < fullBytes)
-    return { ailment: 'disk-full', text: `${said ?? 'etcd is not running'}; the disk of ${disk.dataDir} is full` };
+  const trouble = findDiskTrouble(details);
+  if (trouble !== undefined) {
+    const checked = trouble.isConfirmed ? `; ${trouble.path}: ${diskCauseTexts[trouble.cause]}` : '';
+    return {
+      ailment: isOutOfSpace(trouble.cause) ? 'disk-full' : 'disk-faulty',
+      text: `${said ?? (runs ? 'etcd does not answer' : 'etcd is not running')}${checked}`,
+    };
+  }
   if (silent?.reason.startsWith('certificate-') === true)
     return { ailment: 'certificates', text: formatFailureSummary(silent) };
   if (silent?.reason === 'etcd-wants-user') return { ailment: 'wants-user', text: silent.what };
@@ -97,8 +105,6 @@ export function diagnoseStoppedMember(details: NodeDetails): StoppedMember | und
   return { ailment: 'stopped', text: 'etcd is not running' };
 }
 
-const fullBytes = 16 * 1024 * 1024;
-
 function inBrackets(why: string | undefined): string {
   return why === undefined ? '' : ` (${why})`;
 }
@@ -109,20 +115,15 @@ export function canRestartWithData(ailment: StopCause): boolean {
 }
 
 /** The fix for this node, assuming that the cluster has quorum. */
-export function stoppedMemberRepairAdvice(
-  node: string,
-  ailment: StopCause,
-  { disk, openOperation, etcd, noEtcd, lockedBy }: NodeDetails,
-): Advice[] {
+export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, details: NodeDetails): Advice[] {
+  const { openOperation, etcd, noEtcd, lockedBy } = details;
   const rejoin = { args: ['member', 'rejoin', node] };
   switch (ailment) {
     case 'certificates':
       return [{ args: ['certs', 'renew', node] }];
     case 'disk-full':
-      return [
-        ...(disk?.leftovers ?? []).map((each) => leftoverRemovalCommand(each, node)),
-        freeSpaceAdvice(node, disk?.dataDir),
-      ];
+    case 'disk-faulty':
+      return diskTroubleAdvice(node, details);
     case 'operation':
       return openOperation === undefined ? [] : resumeOrRollbackAdvice(openOperation);
     case 'no-manifest':

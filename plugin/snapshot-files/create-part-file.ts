@@ -4,6 +4,7 @@ import { isNameTaken } from '../../core/files/name-once.ts';
 import { AtomicFileWriter } from '../../core/files/part-file.ts';
 import { requireFreeSpace, getFreeDiskSpace, type FreeSpace } from '../../core/files/room.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { diskCauseOf, isOutOfSpace } from '../../core/system-errors.ts';
 
 const overwrite = 'name another file, or overwrite it with --overwrite';
 
@@ -65,7 +66,7 @@ function diskFull(directory: string, why: string): Failure {
 }
 
 function unwritable(path: string, cause: unknown, exit: 1 | 5, writtenBytes = 0): Failure {
-  const full = systemErrorCode(cause) === 'ENOSPC' || systemErrorCode(cause) === 'EDQUOT';
+  const full = isOutOfSpace(diskCauseOf(cause));
   return new Failure({
     reason: full ? 'disk-full' : 'file-unwritable',
     what: full ? `the disk is full after ${mebibytes(writtenBytes)} of ${path}` : `cannot write ${path}`,

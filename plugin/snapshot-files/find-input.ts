@@ -2,8 +2,9 @@
 import { fstatSync } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { addAbortSignal } from 'node:stream';
-import { Failure, messageOf, systemErrorCode, wrongUsageFailure } from '../../core/failure.ts';
+import { Failure, messageOf, wrongUsageFailure } from '../../core/failure.ts';
 import { streamFileChunks } from '../../core/files/file-bytes.ts';
+import { diskCauseOf } from '../../core/system-errors.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
 import type { CommandContext } from '../connect/context.ts';
 
@@ -49,7 +50,7 @@ export function inputUnreadableFailure(path: string, cause: unknown): Failure {
     reason: 'snapshot-unreadable',
     what: `cannot read ${path}`,
     why: messageOf(cause),
-    next: systemErrorCode(cause) === 'EACCES' ? 'run the command as its owner, or as root' : undefined,
+    next: diskCauseOf(cause) === 'denied' ? 'run the command as its owner, or as root' : undefined,
     cause,
   });
 }

@@ -18,6 +18,7 @@ export type CatalogEntry =
       readonly sizeBytes?: number | undefined;
       readonly modifiedAt?: string | undefined;
       readonly why: string;
+      readonly lacksManifest?: boolean | undefined;
     };
 
 /** The file operations of core's `Store`, plus one that is faster through an agent. */

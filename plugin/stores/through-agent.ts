@@ -48,7 +48,7 @@ export class AgentProxiedStore implements StoreConnection {
       else if (line.increment !== undefined) {
         const { name, sizeBytes = 0, increment: manifest, modifiedAt = manifest.time } = line;
         yield { kind: 'snapshot', name, sizeBytes, modifiedAt, manifest };
-      } else yield { ...line, kind: line.line };
+      } else yield { ...line, kind: line.line, lacksManifest: line.lacksManifest ?? line.why.includes('no manifest') };
     }
     throw truncatedResponseFailure('the list of the store', this.via);
   }

@@ -29,7 +29,7 @@ const containerd = '/etc/containerd/config.toml';
 /** Unlike `sed -i`, leaves no temporary file that the kubelet could take for a manifest. */
 export const edit = (file: string, script: string) =>
   `sed '${script}' ${file} > /etc/.edit && chmod 600 /etc/.edit && mv /etc/.edit ${file}`;
-const addFlag = (name: string, flag: string) =>
+export const addFlag = (name: string, flag: string) =>
   edit(`${manifests}/${name}.yaml`, `s|^    - ${name}$|&\\n    - ${flag}|`);
 /** Ends programs at once, as a reboot does. */
 export const kill = (programs: string) => `{ kill -9 $(pidof ${programs}) || true; }`;

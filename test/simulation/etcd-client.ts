@@ -1,6 +1,7 @@
 /** Replaces agent/etcd/member-client.ts: the same methods, answered by the simulated etcd instead of over gRPC. */
 import type { MemberClient, LinearizableReadResult } from '../../agent/etcd/member-client.ts';
 import type { MemberListReply, RaisedAlarm, StatusReply } from '../../agent/etcd/messages.ts';
+import { noAnswerError } from '../../core/protocol/no-answer.ts';
 import { quorumSize } from '../../core/quorum.ts';
 import { keysIn, touchedBy, voters, type Entry, type Member } from './log.ts';
 import { GrpcError, grpcStatus } from './network.ts';
@@ -182,7 +183,8 @@ export class SimulatedClient implements Client {
     if (found === 'refused') throw new GrpcError(grpcStatus.unavailable, `connect ECONNREFUSED ${this.#url}`);
     if (found !== undefined && found.hasServed) return found;
     await clock.sleep(timeoutMs);
-    throw new GrpcError(grpcStatus.deadlineExceeded, `no answer within ${timeoutMs / 1000} s`);
+    const cause = noAnswerError(timeoutMs);
+    throw new GrpcError(grpcStatus.deadlineExceeded, cause.message, cause);
   }
 
   async #leaderOf(etcd: Etcd, timeoutMs: number): Promise<Etcd> {

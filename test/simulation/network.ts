@@ -10,8 +10,8 @@ export class GrpcError extends Error {
   override readonly name = 'GrpcError';
   readonly code: number;
 
-  constructor(code: number, words: string) {
-    super(words);
+  constructor(code: number, words: string, cause?: unknown) {
+    super(words, { cause });
     this.code = code;
   }
 }

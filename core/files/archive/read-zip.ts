@@ -3,7 +3,8 @@ import type { FileHandle } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { crc32 } from 'node:zlib';
 import { fromFdPromise } from 'yauzl';
-import { Failure, messageOf, systemErrorCode } from '../../failure.ts';
+import { Failure, messageOf } from '../../failure.ts';
+import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
 import { openUnlinkedFile } from '../unlinked-file.ts';
 import { archiveDamagedFailure, maxArchiveEntries, type TarEntry } from './read-tar.ts';
 
@@ -74,7 +75,7 @@ async function onDisk(archive: AsyncIterable<Buffer>, mostBytes: number): Promis
     return file;
   } catch (thrown) {
     await file?.close();
-    if (systemErrorCode(thrown) !== 'ENOSPC') throw thrown;
+    if (!isOutOfSpace(diskCauseOf(thrown))) throw thrown;
     throw new Failure({
       reason: 'disk-full',
       what: `not enough space for the archive in ${tmpdir()}`,

@@ -1,5 +1,6 @@
 import { RestError, type ContainerClient, type ContainerListBlobHierarchySegmentResponse } from '@azure/storage-blob';
 import { messageOf, type Failure } from '../../failure.ts';
+import { isConnectionError } from '../../system-errors.ts';
 import { md5Of } from '../md5.ts';
 import { noResponseFailure } from '../not-answered.ts';
 import type { BeginUploadOptions, ObjectMetadata, ObjectService, ObjectUpload } from '../objects/object-store.ts';
@@ -8,7 +9,7 @@ import type { RangeReadResponse, RangeReadRequest } from '../read-with-resume.ts
 import { RetryPolicy } from '../retry-policy.ts';
 import type { UploadPart, MultipartResult } from '../send-in-parts.ts';
 import type { StoredFile } from '../store.ts';
-import { credentialsMissingFailure, isConnectionError, unclassifiedStoreFailure } from '../store-failure.ts';
+import { credentialsMissingFailure, unclassifiedStoreFailure } from '../store-failure.ts';
 import type { AzureSession } from './azure-client.ts';
 
 /** Azure's limit per blob. Allows 390 GB when the size is not known in advance. */

@@ -1,24 +1,26 @@
 import { Failure, messageOf, systemErrorCode } from '../../failure.ts';
+import { diskAdvice } from '../../system-advice.ts';
+import { diskCauseOf, isOutOfSpace } from '../../system-errors.ts';
 import { unclassifiedStoreFailure, storeFullFailure } from '../store-failure.ts';
 
 /** Converts a system error to a Failure that names the store. */
 export function directoryFailure(url: string, doing: string, thrown: unknown): Failure {
   if (thrown instanceof Failure) return thrown;
   const why = messageOf(thrown);
+  const cause = diskCauseOf(thrown);
+  if (isOutOfSpace(cause)) return storeFullFailure(url, why, thrown);
+  if (cause !== undefined && cause !== 'failing')
+    return new Failure({
+      reason: 'store-forbidden',
+      what: `no permission to ${doing} ${url}`,
+      why,
+      next:
+        cause === 'read-only'
+          ? diskAdvice(cause, 'DIR')
+          : 'check its owner and mode: ls -ld DIR; check how it is mounted: findmnt -T DIR',
+      cause: thrown,
+    });
   switch (systemErrorCode(thrown)) {
-    case 'ENOSPC':
-    case 'EDQUOT':
-      return storeFullFailure(url, why, thrown);
-    case 'EACCES':
-    case 'EPERM':
-    case 'EROFS':
-      return new Failure({
-        reason: 'store-forbidden',
-        what: `no permission to ${doing} ${url}`,
-        why,
-        next: 'check its owner and mode: ls -ld DIR; check how it is mounted: findmnt -T DIR',
-        cause: thrown,
-      });
     case 'ENOENT':
       return directoryMissingFailure(url, undefined, thrown);
     case 'ENOTDIR':

@@ -1,6 +1,6 @@
 import { S3ServiceException, type S3Client } from '@aws-sdk/client-s3';
 import { keepPolling, pollUntil } from '../../poll.ts';
-import { isConnectionError } from '../store-failure.ts';
+import { isConnectionError } from '../../system-errors.ts';
 import { NonS3ResponseError } from './foreign-answer.ts';
 
 /** Long enough for a server restart or a brief network outage. The SDK's own retries end after about 6 s. */

@@ -3,8 +3,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import ssh2 from 'ssh2';
 import type { AnyAuthMethod, ServerHostKeyAlgorithm } from 'ssh2';
 import { Failure, messageOf } from '../../failure.ts';
+import { isConnectionError } from '../../system-errors.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
-import { isConnectionError, storeUnreachableFailure } from '../store-failure.ts';
+import { storeUnreachableFailure } from '../store-failure.ts';
 import {
   hostKeyAlgorithms,
   keyTypeForAlgorithm,

@@ -1,5 +1,6 @@
-import { type AdviceStep, adviceLines } from '../../../core/advice.ts';
+import { type AdviceStep, adviceLines, distinctSteps, stepRunsAnyCommand } from '../../../core/advice.ts';
 import { omitUndefined } from '../../../core/defined.ts';
+import { type CauseGroup, groupByCause } from '../../diagnosis/causes.ts';
 import type { Diagnosis } from '../../diagnosis/diagnose.ts';
 import type { Severity, ReportedFinding } from '../../diagnosis/finding.ts';
 import { formatRemedyCommand, reportRemedy } from '../../diagnosis/remedy.ts';
@@ -14,7 +15,7 @@ const styles: Readonly<Record<Severity, Style>> = { critical: 'red', warning: 'y
 const outOfScope = 'The control plane is running. Pod networks, DNS and workloads were not checked.';
 const indent = ' '.repeat(10);
 
-/** Renders a headline, then each finding with its evidence and commands. */
+/** Renders a headline, then each root cause with its evidence, its effects and its commands. */
 export function renderDiagnosis(
   diagnosis: Diagnosis & { readonly ran?: readonly AttemptedRemedy[] },
   { format, paint = noColors }: { readonly format: OutputFormat; readonly paint?: Colorizer },
@@ -29,18 +30,51 @@ export function renderDiagnosis(
   }
   // During an outage and right after it, notes would only distract.
   const isFolded = format !== 'wide' && (diagnosis.critical > 0 || (diagnosis.ran ?? []).length > 0);
-  const folded = diagnosis.findings.filter(
-    ({ severity, rule }) => isFolded && severity === 'info' && rule !== 'backups-found',
+  const groups = groupByCause(diagnosis.findings);
+  const folded = groups.filter(
+    ({ severity, cause }) => isFolded && severity === 'info' && cause.rule !== 'backups-found',
   );
+  const shown = groups.filter((group) => !folded.includes(group)).flatMap(format === 'wide' ? inFull : asOneFinding);
   const lines = [
-    headline(diagnosis),
-    ...diagnosis.findings.flatMap((finding) => (folded.includes(finding) ? [] : ['', ...linesOf(finding, paint)])),
+    headline(diagnosis, groups),
+    ...shown.flatMap((finding) => ['', ...linesOf(finding, paint)]),
     ...(folded.length === 0
       ? []
       : ['', `${formatCount(folded.length, 'note')} can wait. Add -o wide to see everything.`]),
     ...(diagnosis.controlPlaneWorks === true && diagnosis.critical === 0 ? ['', outOfScope] : []),
   ];
   return adaptGlyphsToLocale(joinWithNewlines([...lines, ...(diagnosis.ran ?? []).flatMap(ranLines)]));
+}
+
+type Group = CauseGroup<ReportedFinding>;
+
+function inFull({ cause, effects }: Group): ReportedFinding[] {
+  return [cause, ...effects.map((each) => ({ ...each, evidence: [`caused by: ${cause.what}`, ...each.evidence] }))];
+}
+
+/** Each effect becomes one line. Its steps would distract from the cause's, except for saving a snapshot first. */
+function asOneFinding({ cause, effects, severity }: Group): ReportedFinding[] {
+  const saving = effects.flatMap(({ advice }) => advice.filter((step) => stepRunsAnyCommand(step, 'snapshot save')));
+  const remedies = new Map(runnableRemedies([cause, ...effects]).map((each) => [formatRemedyCommand(each), each]));
+  return [
+    {
+      ...cause,
+      severity,
+      evidence: [...briefEvidence(cause), ...effects.map(({ what }) => `as a result, ${what}`)],
+      advice: distinctSteps([...saving, ...cause.advice]),
+      remedies: [...remedies.values()],
+    },
+  ];
+}
+
+const mostLinesOnNodes = 9;
+
+/** A year after `kubeadm init`, a dozen certificates expire on every node. */
+function briefEvidence({ evidence, where }: ReportedFinding): string[] {
+  const each = Math.max(3, Math.floor(mostLinesOnNodes / where.length));
+  const left = where.flatMap((node) => evidence.filter((line) => line.startsWith(`${node}: /`)).slice(each));
+  if (left.length < 2) return [...evidence];
+  return [...evidence.filter((line) => !left.includes(line)), `-o wide shows ${left.length} more files`];
 }
 
 function ranLines(remedy: AttemptedRemedy, at: number): string[] {
@@ -55,7 +89,9 @@ function ranLines(remedy: AttemptedRemedy, at: number): string[] {
   ];
 }
 
-function headline({ cluster, critical, warnings, infos, quorum }: Diagnosis): string {
+function headline({ cluster, quorum }: Diagnosis, groups: readonly Group[]): string {
+  const count = (wanted: Severity) => groups.filter(({ severity }) => severity === wanted).length;
+  const [critical, warnings, infos] = [count('critical'), count('warning'), count('info')];
   const name = toSingleLine(cluster.name);
   const notes = infos === 0 ? [] : [formatCount(infos, 'note')];
   if (critical + warnings > 0) {

@@ -191,7 +191,7 @@ function rowWithoutManifest(
     sizeBytes: entry.sizeBytes ?? null,
     // A file without a manifest may still be uploading. The manifest is written last, so any other mismatch is
     // damage.
-    state: entry.kind === 'foreign' ? 'foreign' : /no manifest/.test(entry.why) ? 'unfinished' : 'broken',
+    state: entry.kind === 'foreign' ? 'foreign' : entry.lacksManifest === true ? 'unfinished' : 'broken',
     plainBytes: null,
     revision: null,
     keys: null,

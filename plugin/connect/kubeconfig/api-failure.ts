@@ -1,5 +1,7 @@
 import * as v from 'valibot';
-import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import { connectionAdvice } from '../../../core/system-advice.ts';
+import { connectionCauseOf, isConnectionError } from '../../../core/system-errors.ts';
 import { rbacAdvice } from '../agent/permission.ts';
 import { etcdUnresponsiveFailure, isEtcdError } from '../etcd-behind.ts';
 import { ApiStatusError, requestTimeoutMs } from './request-json.ts';
@@ -14,8 +16,8 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
   if (thrown instanceof Failure) return thrown;
   if (!(thrown instanceof ApiStatusError)) {
     const cause = innermost(thrown);
-    const code = systemErrorCode(cause) ?? '';
-    if (timeCodes.has(code))
+    const kind = connectionCauseOf(cause);
+    if (kind === 'tls-expired' || kind === 'tls-not-yet-valid')
       return new Failure({
         reason: 'api-certificate',
         what: `the certificate of API server ${server} is not valid at this time`,
@@ -28,10 +30,13 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
         cause: thrown,
       });
     return new Failure({
-      reason: certificateCodes.has(code) ? 'api-certificate' : 'api-unreachable',
+      reason: kind === 'tls-untrusted' || kind === 'tls-wrong-name' ? 'api-certificate' : 'api-unreachable',
       what: `API server ${server} does not answer`,
-      why: isTimeout(cause) ? `no answer within ${requestTimeoutMs / 1000} s` : messageOf(cause),
-      next: 'check whether the API server answers:\nkubectl get --raw /readyz\nor choose another cluster with --context, --server or --kubeconfig',
+      why:
+        kind === 'timeout' && !isConnectionError(cause)
+          ? `no answer within ${requestTimeoutMs / 1000} s`
+          : messageOf(cause),
+      next: `${connectionAdvice(kind, 'the API server') ?? 'check whether the API server answers'}:\nkubectl get --raw /readyz\nor choose another cluster with --context, --server or --kubeconfig`,
       cause: thrown,
     });
   }
@@ -109,39 +114,14 @@ export function isNoResponseFailure(thrown: unknown): thrown is Failure {
 
 /** Whether the API server's certificate or its CA has expired. Repairing that requires direct access to the agents. */
 export function isCertificateExpiredFailure(thrown: unknown): thrown is Failure {
-  return thrown instanceof Failure && systemErrorCode(innermost(thrown)) === 'CERT_HAS_EXPIRED';
+  return thrown instanceof Failure && connectionCauseOf(innermost(thrown)) === 'tls-expired';
 }
-
-const timeCodes = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID']);
-
-/**
- * OpenSSL and Node error codes for a wrong certificate. kubeadm names every CA "kubernetes", so another cluster's CA
- * may show up only as a bad signature.
- */
-const certificateCodes = new Set([
-  'CERT_SIGNATURE_FAILURE',
-  'DEPTH_ZERO_SELF_SIGNED_CERT',
-  'SELF_SIGNED_CERT_IN_CHAIN',
-  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
-  'UNABLE_TO_GET_ISSUER_CERT',
-  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
-  'INVALID_CA',
-  'INVALID_PURPOSE',
-  'CERT_REVOKED',
-  'CERT_UNTRUSTED',
-  'CERT_REJECTED',
-  'ERR_TLS_CERT_ALTNAME_INVALID',
-]);
 
 /** Unwraps nested causes. The innermost error has the code (ECONNREFUSED) and the address. */
 function innermost(thrown: unknown): unknown {
   let inner = thrown;
   for (let depth = 0; depth < 8 && inner instanceof Error && inner.cause !== undefined; depth += 1) inner = inner.cause;
   return inner;
-}
-
-function isTimeout(cause: unknown): boolean {
-  return typeof cause === 'object' && cause !== null && 'name' in cause && cause.name === 'TimeoutError';
 }
 
 function messageIn(body: string): string | undefined {

@@ -4,7 +4,7 @@ import { staleAdvertisedUrls, whyUnsafeToStart } from '../../../core/cluster-vie
 import { isClusterAmbiguous } from '../../../core/cluster-view/view.ts';
 import { deriveClusterFacts, reachableNodes, type ReachableNode } from '../../cluster/facts.ts';
 import { hasAddressChanged, isSameUrls, proposeAddressChange, wantedPeerUrls } from '../../repairs/readdress/moves.ts';
-import type { Finding, Rule } from '../finding.ts';
+import type { Rule } from '../finding.ts';
 import { repairStep } from '../repair.ts';
 
 /** etcd is configured for an address that is on none of its machine's interfaces. */
@@ -78,30 +78,3 @@ export const addressesUnrecordedRule: Rule = (inspection) => {
     remedies: [{ kind: 'readdress' }],
   };
 };
-
-const consequences = [
-  'quorum-lost',
-  'quorum-unseen',
-  'quorum-unknown',
-  'no-leader',
-  'peers-unreachable',
-  'member-down',
-];
-
-/**
- * Replaces the usual advice for stopped members and lost quorum when changed addresses are the cause. That advice, such
- * as `recover`, would not help.
- */
-export function withAddressAdvice(findings: readonly Finding[]): Finding[] {
-  const causes = findings.filter(
-    ({ rule, severity }) => severity === 'critical' && ['address-lost', 'member-list-outdated'].includes(rule),
-  );
-  const moved = causes.flatMap(({ where }) => where);
-  return findings.map((finding) => {
-    const isExplained = finding.rule !== 'member-down' || finding.where.every((node) => moved.includes(node));
-    const [cause] = causes;
-    if (cause === undefined || !consequences.includes(finding.rule) || !isExplained) return finding;
-    const { severity, rule, what, where, evidence } = finding;
-    return { severity, rule, what, where, evidence, commands: cause.commands };
-  });
-}

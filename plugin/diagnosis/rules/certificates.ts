@@ -1,4 +1,5 @@
 /** Rules for the certificates of etcd and the control plane. The checks are in plugin/cluster/judge-certificates.ts. */
+import { posix } from 'node:path';
 import type { Advice } from '../../../core/advice.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -26,7 +27,7 @@ interface Judged extends CertificateProblem {
 const called: readonly (readonly [CertificateProblemKind, Severity, (count: string) => string])[] = [
   ['expired', 'critical', (count) => `${count} expired, so connections are refused`],
   ['not-yet-valid', 'critical', (count) => `${count} not valid yet: is a clock wrong?`],
-  ['missing', 'critical', (count) => `${count} missing: what needs it will not start again`],
+  ['missing', 'critical', (count) => `${count} missing`],
   ['unreadable', 'critical', (count) => `${count} unreadable`],
   ['key', 'critical', (count) => `${count} without a matching key`],
   ['authority', 'critical', (count) => `${count} signed by a CA that is not trusted here`],
@@ -80,28 +81,56 @@ export const sharedKeysLostRule: Rule = (inspection) =>
     const scopes = typeof copy === 'string' ? [] : chooseRenewalScopes(inspection, [name]);
     const remedies = scopes.map((scope) => ({ kind: 'renew', ...scope }) as const);
     const isNeededToStart = lost.some(
-      ({ role, certFile, missing }) =>
-        missing.includes(certFile) || ['service-account', 'kubernetes-ca'].includes(role),
+      (each) => each.missing.includes(each.certFile) || ['service-account', 'kubernetes-ca'].includes(each.role),
     );
+    const missing = lost.flatMap((each) => each.missing);
+    const folder = commonFolder(missing);
+    const inFolder = allCertificates(details).filter(({ file }) => file.startsWith(`${folder}/`));
+    const isAllGone = inFolder.length > 1 && inFolder.every(({ facts }) => facts === undefined);
     return {
       severity: isNeededToStart ? 'critical' : 'warning',
       rule: 'shared-keys-lost',
-      what: `${name} has lost keys that the whole control plane shares`,
+      what: isAllGone
+        ? `${name} has lost all certificates and keys in ${folder}`
+        : `${name} has lost keys that the whole control plane shares`,
       where: [name],
       evidence: [
-        `missing: ${lost.flatMap(({ missing }) => missing).join(', ')}`,
+        `${isAllGone ? 'the cluster depends on these' : `missing in ${folder}`}: ${missing.map((file) => posix.relative(folder, file)).join(', ')}`,
         typeof copy === 'string' ? `they cannot be copied, because ${copy}` : `${copy.from} still has them`,
       ],
       commands:
         remedies.length > 0
           ? remedies.map(repairStep)
           : [
-              { on: name, note: 'put these files back, from a backup or another node of this cluster' },
-              { args: ['doctor', '--fix'] },
+              isAllGone
+                ? // The kubelet creates the folder again, so `mv` would put the copy inside it.
+                  {
+                    on: name,
+                    note: "put the files back, from this node's backup or from where they were moved",
+                    run: quotedCommand`cp -an COPY/. ${folder}/`,
+                  }
+                : { on: name, note: 'put these files back, from a backup or another node of this cluster' },
+              { note: 'then start whatever is still down', args: ['doctor', '--fix'] },
+              ...(isAllGone
+                ? [
+                    {
+                      when: 'if no copy exists anywhere',
+                      note: 'see how to set up a control plane with new keys',
+                      args: ['rebuild', '--help'],
+                    },
+                  ]
+                : []),
             ],
       remedies,
     };
   });
+
+function commonFolder(files: readonly string[]): string {
+  const contains = (folder: string) => files.every((file) => file.startsWith(`${folder}/`));
+  let folder = posix.dirname(files[0] ?? '/');
+  while (folder.length > 1 && !contains(folder)) folder = posix.dirname(folder);
+  return folder;
+}
 
 function serves(node: string, inspection: Inspection): boolean {
   return reachableNodes(inspection).some(

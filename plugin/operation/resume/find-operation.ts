@@ -104,6 +104,7 @@ export function operationToJsonOutput(operation: MergedOperation) {
   return {
     id: plan.id,
     title: plan.title,
+    ...(plan.isRebuild === true && { isRebuild: true }),
     state: describeOperationState(operation),
     open,
     startedAt: plan.createdAt,

@@ -1,11 +1,13 @@
 /** Finds every reason why machines can't become the control plane. Pure. */
 import { isIP } from 'node:net';
+import { formatAdviceSteps } from '../../../core/advice.ts';
 import { usesKms, type BundleFiles } from '../../../core/bundle/lacks.ts';
 import { isNewerMinor } from '../../../core/etcd-versions.ts';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import { whyNoSpace } from '../../../core/files/room.ts';
 import { dataOverheadBytes } from '../../../core/operation/needs-of.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { diskAdvice } from '../../../core/system-advice.ts';
 import { hostOf } from '../../../core/url.ts';
 import { unmountedDiskWarning } from '../../safety/new-data-guards.ts';
 import { requiredPods, type NeededFile } from './derive-files.ts';
@@ -210,7 +212,7 @@ function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Mach
     ...(ofAll.length > 0 ? ofAll : ofData),
     ...readOnly.map((folder) => ({
       what: `${folder} is read-only`,
-      next: `check the mount: ${quotedCommand`findmnt -T ${folder}`}`,
+      next: formatAdviceSteps(diskAdvice('read-only', folder)),
     })),
   ];
 }

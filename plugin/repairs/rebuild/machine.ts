@@ -154,10 +154,15 @@ export function roleOfMachine(
   return wasNode && known?.isControlPlane !== true ? 'worker' : 'control-plane';
 }
 
-const listed = v.object({ operations: v.array(v.object({ id: v.string(), title: v.string(), open: v.boolean() })) });
+const listedOperation = v.pipe(
+  v.object({ id: v.string(), title: v.string(), open: v.boolean(), isRebuild: v.optional(v.boolean()) }),
+  // Older versions mark a rebuild only by its title.
+  v.transform(({ id, title, open, isRebuild = title.startsWith('rebuild ') }) => ({ id, open, isRebuild })),
+);
+const listed = v.object({ operations: v.array(listedOperation) });
 
 /** @param text the output of `operation list -o json` on the machine; undefined if its agent didn't respond. */
 function rebuildsIn(text: string | undefined): v.InferOutput<typeof listed>['operations'] {
   const read = v.safeParse(listed, text === undefined ? undefined : JSON.parse(text));
-  return read.success ? read.output.operations.filter(({ title }) => /^rebuild /.test(title)) : [];
+  return read.success ? read.output.operations.filter(({ isRebuild }) => isRebuild) : [];
 }

@@ -41,6 +41,7 @@ export function planRebuild(facts: RebuildPlanInput): Plan {
   return {
     ...restored,
     title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
+    isRebuild: true,
     aftermath: [
       ...(restored.aftermath ?? []),
       ...(facts.newKeys?.includes('ca') === true ? [newCaFollowUp(machines[0]?.destination)] : []),

@@ -20,7 +20,7 @@ const listedAtOnce = 8;
 
 /** Whether we have stored a backup there. A name in our format proves nothing, since cron jobs use that format too. */
 export function isOwnEntry({ entry }: Pick<Entry, 'entry'>): boolean {
-  return entry.kind === 'snapshot' || !entry.why.includes('no manifest');
+  return entry.kind === 'snapshot' || entry.lacksManifest !== true;
 }
 
 /** The other tools' files in a store. Unless the store has backups of ours, its subfolders are searched too. */

@@ -162,7 +162,7 @@ describe('advice', () => {
         {
           member: gone,
           lockedBy: { pid: 4242, command: 'etcdctl', file: '/var/lib/etcd/member/snap/db' },
-          silent: { reason: 'etcd-silent', what: 'etcd does not answer', why: 'no answer within 1.5 s' },
+          silent: { reason: 'etcd-silent', what: 'etcd does not answer', timedOut: true },
         },
       ],
       'critical member-down cp3',
@@ -346,10 +346,10 @@ describe('unreadable nodes count as unknown, not broken', () => {
     process: gone,
     noEtcd: { reason, what: 'it cannot be read', ...(next === undefined ? {} : { next }) },
   });
-  const runsAnd = (reason: string, why: string): Change => ({
+  const runsAnd = (reason: string, why: string, timedOut = false): Change => ({
     member: gone,
     process: { state: 'running' },
-    silent: { reason, what: 'etcd does not answer', why },
+    silent: { reason, what: 'etcd does not answer', why, timedOut },
   });
   const unreadable = fc.constantFrom<Change>(
     agentSilent,
@@ -360,7 +360,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
     unread('etcd-external'),
     runsAnd('etcd-wants-user', 'etcdserver: user name is empty'),
     runsAnd('etcd-silent', 'ssl/tls alert bad certificate'),
-    runsAnd('etcd-silent', 'no answer within 1.5 s'),
+    runsAnd('etcd-silent', 'no answer within 1.5 s', true),
   );
   const well = fc.constant<Change | undefined>(undefined);
 
@@ -402,8 +402,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
     fc.assert(
       fc.property(fc.array(unreadable, { minLength: 2, maxLength: 2 }), (others) => {
         const { diagnosis } = diagnose(inspected([leaderless(0), ...others]));
-        const isSilent = (change: Change) =>
-          !(change instanceof Failure) && change.silent?.why?.startsWith('no answer');
+        const isSilent = (change: Change) => !(change instanceof Failure) && change.silent?.timedOut;
         // A member that doesn't respond to its own agent does count as down.
         if (others.some(isSilent)) return;
         expect(diagnosis.findings[0]?.what).not.toMatch(/quorum is lost/);

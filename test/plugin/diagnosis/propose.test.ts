@@ -159,7 +159,11 @@ test("proposes the same remedies whatever else etcd's log says", () => {
   const kinds: ((at: number) => Node)[] = [() => well, () => off, sound, damaged, wiped, setBack, replaced];
   const anyNode = fc.tuple(
     fc.constantFrom(...kinds),
-    fc.constantFrom(...lastWords.map(([said]) => said).filter((said) => !isAboutSettings(said))),
+    fc.constantFrom(
+      ...lastWords
+        .map(([said]) => said)
+        .filter((said) => !isAboutSettings(said) && !/read-only|input\/output/.test(said)),
+    ),
   );
   const saying = ([change, state]: Node, lastError: string): Node =>
     change === undefined || change instanceof Failure ? [change] : [{ ...change, ...exits(lastError) }, state];

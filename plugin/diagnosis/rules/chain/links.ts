@@ -68,37 +68,6 @@ export function lacksDataMount({ faults }: Component): boolean {
   return faults.some(({ kind }) => kind === 'data-not-mounted');
 }
 
-/** An etcd without its mount looks like one that has lost its data, but no restore or rejoin is needed. */
-const ofLostData = new Set([
-  'cluster-newer-than-nodes',
-  'cluster-started-empty',
-  'cluster-of-its-own',
-  'member-set-back',
-  'data-set-aside',
-  'initial-cluster-alone',
-  'restore-refused',
-  'agent-warning',
-]);
-
-/** Whether a finding only describes the effect of a broken link, and would lead away from the cause. */
-export function isCausedByBrokenComponent({ rule, where }: Finding, inspection: Inspection): boolean {
-  const wasReset = (name: string) =>
-    inspection.nodes.some((node) => node.name === name && node.chain?.wasReset === true);
-  if (
-    where.length > 0 &&
-    (rule === 'node-without-member' || rule === 'restore-refused') &&
-    deriveClusterFacts(inspection).quorum === 'kept' &&
-    where.every(wasReset)
-  )
-    return true;
-  if (where.length === 0 || (rule !== 'quorum-unknown' && !ofLostData.has(rule))) return false;
-  return where.every((name) => {
-    const node = reachableNodes(inspection).find((each) => each.name === name);
-    const link = node && findBrokenEtcdDependency(node, inspection);
-    return link !== undefined && (rule === 'quorum-unknown' ? hasNoReadyApiServer(inspection) : lacksDataMount(link));
-  });
-}
-
 export function describeComponentState({ state, faults: [fault] }: Component): string {
   if (fault?.kind === 'manifest-missing') return 'has no manifest';
   if (fault?.kind === 'data-not-mounted') return 'does not see its data';
@@ -135,6 +104,7 @@ function findingFor(component: Component, { name: node, chain }: ReachableNode, 
         ? `no API server works, although etcd does: the one on ${node} ${describeComponentState(component)}`
         : own,
     where: [node],
+    component: component.name,
     evidence: [
       ...(role === 'load-balancer' ? [`${chain?.endpoint?.url ?? ''} does not answer`] : []),
       ...describeFailureCauses(component),

@@ -134,7 +134,7 @@ describe('resolving "latest"', () => {
 
   test('warns about each newer snapshot that it skips, with the reason', () => {
     const unfinished = (name: string) => {
-      const entry: CatalogEntry = { kind: 'incomplete', name, why: 'it has no manifest' };
+      const entry: CatalogEntry = { kind: 'incomplete', name, lacksManifest: true, why: 'it has no manifest' };
       return { store, entry };
     };
     const catalog = {
@@ -355,7 +355,14 @@ describe('deletion protects the newest verified snapshot', () => {
 
 test('lists the newest first, including unfinished, broken, forged and foreign files', () => {
   const incomplete = (name: string, kind: 'incomplete' | 'foreign', why: string, sizeBytes?: number) => {
-    const entry: CatalogEntry = { kind, name, why, sizeBytes, modifiedAt: '2026-11-20T07:00:00.000Z' };
+    const entry: CatalogEntry = {
+      kind,
+      name,
+      why,
+      lacksManifest: sizeBytes !== undefined,
+      sizeBytes,
+      modifiedAt: '2026-11-20T07:00:00.000Z',
+    };
     return { store, entry };
   };
   const entries = [

@@ -1,0 +1,53 @@
+/** What each cause in system-errors.ts means, and what a person can do about it. Pure. */
+import type { AdviceStep } from './advice.ts';
+import { quotedCommand } from './shell.ts';
+import type { ConnectionCause, DiskCause } from './system-errors.ts';
+
+/** Each follows "cannot write to PATH:". */
+export const diskCauseTexts: Readonly<Record<DiskCause, string>> = {
+  failing: 'its disk reports errors',
+  'read-only': 'its file system is mounted read-only',
+  full: 'its file system is full',
+  'no-inodes': 'its file system is out of inodes',
+  quota: 'a disk quota is used up',
+  denied: 'permission is denied',
+  'not-permitted': 'it is marked immutable',
+};
+
+/** @param on the node, unless the path is on the user's machine. */
+export function diskAdvice(cause: DiskCause, path: string, on?: string): AdviceStep[] {
+  const mount = quotedCommand`"$(findmnt -fno TARGET -T ${path})"`;
+  const readKernelLog = { note: 'look for disk errors', run: 'dmesg -T --level=err,crit,alert | tail -n 30' };
+  const repair = `copy what is readable of ${path} to another disk, and then repair the file system with fsck or replace the disk`;
+  const steps: Readonly<Record<DiskCause, readonly AdviceStep[]>> = {
+    failing: [readKernelLog, { note: repair }],
+    'read-only': [
+      readKernelLog,
+      { when: 'if there are any', note: repair },
+      { when: 'otherwise', note: 'make it writable again', run: `mount -o remount,rw ${mount}` },
+    ],
+    full: [{ note: `free up space on the file system of ${path}`, run: quotedCommand`df -h ${path}` }],
+    'no-inodes': [
+      {
+        note: 'find the folders with the most files, and delete files that you do not need',
+        run: `du --inodes -x ${mount} | sort -n | tail`,
+      },
+    ],
+    quota: [{ note: `raise the quota that applies to ${path}`, run: `repquota -ugP ${mount}` }],
+    denied: [{ note: 'check its owner, mode and label', run: quotedCommand`ls -ldZ ${path}` }],
+    'not-permitted': [{ run: quotedCommand`chattr -i ${path}` }],
+  };
+  return steps[cause].map((step) => (on === undefined ? step : { ...step, on }));
+}
+
+/** Undefined for the causes whose cure depends on the kind of server. @param server such as `the agent`. */
+export function connectionAdvice(cause: ConnectionCause | undefined, server: string): string | undefined {
+  const advice: Partial<Record<ConnectionCause, string>> = {
+    refused: `check that ${server} is running, and that no firewall rejects its port`,
+    timeout: 'check that the machine is up, and that no firewall blocks the port',
+    'no-route': 'check that the machine is up and still has this address, and that your network or VPN reaches it',
+    dns: 'check the host name, and your DNS or VPN',
+    'tls-not-spoken': `check that this is the port of ${server}`,
+  };
+  return cause && advice[cause];
+}

@@ -1,0 +1,67 @@
+/** Classifies the errors of disks and connections by their codes. Decisions and advice depend on these causes. Pure. */
+import { systemErrorCode } from './failure.ts';
+
+/** `no-inodes` has no code of its own: only the file system's figures tell it from `full`. */
+export const diskCauses = ['failing', 'read-only', 'full', 'no-inodes', 'quota', 'denied', 'not-permitted'] as const;
+export type DiskCause = (typeof diskCauses)[number];
+
+/** Other programs log the system's text for a code. The gravest cause comes first. */
+const diskErrors: readonly (readonly [cause: DiskCause, code: string, text: RegExp])[] = [
+  ['failing', 'EIO', /input\/output error|\bi\/o error/i],
+  // Node has no names for EUCLEAN, ESTALE and EDQUOT.
+  ['failing', 'Unknown system error -117', /structure needs cleaning/i],
+  ['failing', 'Unknown system error -116', /stale (?:NFS )?file handle/i],
+  ['read-only', 'EROFS', /read-only file system/i],
+  ['full', 'ENOSPC', /^(?!.*inotify).*no space left on device/i],
+  ['quota', 'EDQUOT', /disk quota exceeded/i],
+  ['denied', 'EACCES', /permission denied/i],
+  ['not-permitted', 'EPERM', /operation not permitted/i],
+];
+
+export function diskCauseOf(thrown: unknown): DiskCause | undefined {
+  const code = systemErrorCode(thrown)?.replace('Unknown system error -122', 'EDQUOT');
+  return diskErrors.find(([, each]) => each === code)?.[0];
+}
+
+/** The same for an error that another program has logged. */
+export function diskCauseInMessage(message: string): DiskCause | undefined {
+  return diskErrors.find(([, code, text]) => text.test(message) || message.includes(`${code}:`))?.[0];
+}
+
+export function isOutOfSpace(cause: DiskCause | undefined): boolean {
+  return cause === 'full' || cause === 'no-inodes' || cause === 'quota';
+}
+
+const networkErrors = [
+  ['refused', /^ECONNREFUSED$/],
+  ['timeout', /^ETIMEDOUT$/],
+  ['no-route', /^E(?:(?:HOST|NET)(?:UNREACH|DOWN)|ADDRNOTAVAIL)$/],
+  ['dns', /^(?:ENOTFOUND|EAI_AGAIN|EAI_FAIL)$/],
+  ['closed', /^E(?:CONNRESET|CONNABORTED|PIPE)$/],
+] as const;
+export type NetworkCause = (typeof networkErrors)[number][0];
+
+/** The first match wins. */
+const tlsErrors = [
+  ['tls-expired', /^CERT_HAS_EXPIRED$/],
+  ['tls-not-yet-valid', /^CERT_NOT_YET_VALID$/],
+  ['tls-wrong-name', /^ERR_TLS_CERT_ALTNAME_INVALID$/],
+  // kubeadm names every CA "kubernetes", so another cluster's CA may show up only as a bad signature.
+  ['tls-untrusted', /^(?:CERT_|UNABLE_TO_|INVALID_(?:CA|PURPOSE)$)|SELF_SIGNED_CERT/],
+  ['tls-not-spoken', /^(?:EPROTO|ERR_SSL_(?:WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG))$/],
+  ['tls-failed', /^ERR_(?:SSL|TLS)_/],
+] as const;
+export type ConnectionCause = NetworkCause | (typeof tlsErrors)[number][0];
+
+export function connectionCauseOf(thrown: unknown): ConnectionCause | undefined {
+  // The error of AbortSignal.timeout has no system code.
+  if (typeof thrown === 'object' && thrown !== null && 'name' in thrown && thrown.name === 'TimeoutError')
+    return 'timeout';
+  const code = systemErrorCode(thrown) ?? '';
+  return [...networkErrors, ...tlsErrors].find(([, codes]) => codes.test(code))?.[0];
+}
+
+/** Whether the system says that the peer is unreachable or has disconnected. A deadline of our own doesn't count. */
+export function isConnectionError(thrown: unknown): boolean {
+  return networkErrors.some(([, codes]) => codes.test(systemErrorCode(thrown) ?? ''));
+}

@@ -1,0 +1,78 @@
+/** Works out whether a disk keeps a node's etcd from running. Pure. */
+import { type Advice, type AdviceStep, stepRunsAnyCommand } from '../../core/advice.ts';
+import { leftoverRemovalCommand } from '../../core/protocol/defrag-leftovers.ts';
+import type { NodeDetails } from '../../core/protocol/inspection.ts';
+import { diskAdvice } from '../../core/system-advice.ts';
+import { type DiskCause, diskCauseInMessage, isOutOfSpace } from '../../core/system-errors.ts';
+import { reachableNodes } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+
+export interface DiskTrouble {
+  readonly cause: DiskCause;
+  readonly path: string;
+  /** False if only a log shows it. It may be over, or hit only writes, which the agent doesn't try. */
+  readonly isConfirmed: boolean;
+}
+
+const fullBytes = 16 * 1024 * 1024;
+
+export function findDiskTrouble(details: NodeDetails): DiskTrouble | undefined {
+  const { member, process, disk, diskFault } = details;
+  if (member !== undefined) return undefined;
+  const isFull = disk !== undefined && process?.state !== 'running' && disk.freeBytes < fullBytes;
+  const found = [
+    ...(diskFault === undefined ? [] : [{ ...diskFault, isConfirmed: true }]),
+    ...(isFull ? [{ cause: 'full', path: disk.dataDir, isConfirmed: true } as const] : []),
+    ...loggedTrouble(details),
+  ];
+  // Free space doesn't help a disk that takes no writes at all.
+  return found.find(({ cause }) => !isOutOfSpace(cause)) ?? found[0];
+}
+
+function loggedTrouble({ process, etcd, disk }: NodeDetails): DiskTrouble[] {
+  const logged = diskTroubleInMessage(process?.lastError ?? '');
+  // Without data, the disk may have been replaced since.
+  if (logged === undefined || process?.state !== 'exited' || etcd === undefined || disk?.hasMember === false) return [];
+  // The log has the path inside the container.
+  const path = logged.path === undefined || logged.path.includes('/member') ? etcd.dataDir : logged.path;
+  return [{ cause: logged.cause, path, isConfirmed: false }];
+}
+
+/** The disk error in a program's message, and the folder that it names. Permissions are no matter of the disk. */
+export function diskTroubleInMessage(
+  message: string,
+): { readonly cause: DiskCause; readonly path: string | undefined } | undefined {
+  const cause = diskCauseInMessage(message);
+  if (cause === undefined || cause === 'denied' || cause === 'not-permitted') return undefined;
+  return { cause, path: /.* (\/[\w./-]+)\/[\w.-]+:/.exec(message)?.[1] };
+}
+
+export function diskTroubleAdvice(node: string, details: NodeDetails): Advice[] {
+  const trouble = findDiskTrouble(details);
+  if (trouble === undefined) return [];
+  const { cause, path, isConfirmed } = trouble;
+  const leftovers = isOutOfSpace(cause) ? (details.disk?.leftovers ?? []) : [];
+  const inContainer = {
+    when: 'if it is read-only for etcd alone',
+    on: node,
+    note: `allow writes to it in ${details.etcd?.source ?? "etcd's configuration"}`,
+  };
+  return [
+    ...leftovers.map((each) => leftoverRemovalCommand(each, node)),
+    ...diskAdvice(cause, path, node),
+    ...(cause === 'read-only' && !isConfirmed ? [inContainer] : []),
+  ];
+}
+
+/** The nodes on which this step would write new data to a read-only or failing disk. */
+export function brokenDisksInTheWay(step: AdviceStep, inspection: Inspection): string[] {
+  const isOnAll = stepRunsAnyCommand(step, 'recover', 'restore') || step.args?.includes('--restore') === true;
+  return reachableNodes(inspection)
+    .filter(({ name }) =>
+      isOnAll
+        ? inspection.dead?.includes(name) !== true
+        : stepRunsAnyCommand(step, `member rejoin ${name}`, `member add ${name}`),
+    )
+    .filter(({ details }) => ['read-only', 'failing'].includes(findDiskTrouble(details)?.cause ?? ''))
+    .map(({ name }) => name);
+}

@@ -1,0 +1,175 @@
+/** Which findings follow from which. causes.ts applies this table. Pure. */
+import { type Component, isMisconfigured } from '../../core/protocol/control-plane.ts';
+import { type ReachableNode } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
+import { allCertificates, certificateProblems } from '../cluster/judge-certificates.ts';
+import { diskTroubleInMessage, findDiskTrouble } from './disk-trouble.ts';
+import type { Finding } from './finding.ts';
+import { canRegainQuorum } from './quorum-evidence.ts';
+import { findBrokenEtcdDependency, hasNoReadyApiServer, lacksDataMount } from './rules/chain/links.ts';
+import { diagnoseDownMember } from './why-down.ts';
+import type { StopCause } from './why-stopped.ts';
+
+/** Two findings on one node. */
+interface Pair {
+  readonly cause: Finding;
+  readonly effect: Finding;
+  readonly node: ReachableNode;
+  readonly inspection: Inspection;
+}
+
+export interface Explanation {
+  /** Names of rules. No chain of rows may lead from a rule back to itself. */
+  readonly causes: readonly string[];
+  readonly effects: readonly string[];
+  /** Must be false if the effect would remain once the cause is fixed. */
+  readonly holds: (pair: Pair) => boolean;
+  /** Set if a cause on one node explains the effect on all. */
+  readonly spreads?: true;
+  /** What would lead away from the cause: the effect's advice, which the cause's replaces, or the whole finding. */
+  readonly misleading?: 'advice' | 'finding';
+}
+
+const noQuorum = ['quorum-lost', 'quorum-unseen', 'quorum-unknown', 'no-leader'];
+const etcdDown = [...noQuorum, 'member-down'];
+const componentDown = ['component-down', 'component-starting', 'component-unstable', 'api-server-not-ready'];
+const newAddress = ['address-lost', 'member-list-outdated'];
+const badCertificate = ['authority', 'certificate'].flatMap((kind) =>
+  ['expired', 'not-yet-valid', 'missing', 'unreadable', 'key', 'authority', 'names'].map(
+    (problem) => `${kind}-${problem}`,
+  ),
+);
+
+/** The first row that fits wins. */
+export const explanations: readonly Explanation[] = [
+  {
+    causes: ['node-reset'],
+    effects: ['node-without-member', 'restore-refused'],
+    holds: () => true,
+    misleading: 'finding',
+  },
+  // An etcd without its mount looks like one that has lost its data, but no restore or rejoin is needed.
+  {
+    causes: componentDown,
+    effects: [
+      'cluster-newer-than-nodes',
+      'cluster-started-empty',
+      'cluster-of-its-own',
+      'member-set-back',
+      'data-set-aside',
+      'initial-cluster-alone',
+      'restore-refused',
+      'agent-warning',
+    ],
+    holds: (pair) => blockersOfEtcd(pair).some(lacksDataMount),
+    misleading: 'finding',
+  },
+  {
+    causes: componentDown,
+    effects: ['quorum-unknown'],
+    holds: (pair) => blockersOfEtcd(pair).length > 0 && hasNoReadyApiServer(pair.inspection),
+    misleading: 'finding',
+  },
+  {
+    causes: newAddress,
+    effects: [...noQuorum, 'peers-unreachable'],
+    holds: isCertain,
+    spreads: true,
+    misleading: 'advice',
+  },
+  { causes: newAddress, effects: ['member-down'], holds: isCertain, misleading: 'advice' },
+  {
+    causes: componentDown,
+    effects: etcdDown,
+    holds: (pair) => blockersOfEtcd(pair).length > 0 && isDownFor(pair, 'stopped', 'no-manifest', 'unread'),
+  },
+  { causes: ['disk-unwritable'], effects: etcdDown, holds: (pair) => isDownFor(pair, 'disk-full', 'disk-faulty') },
+  { causes: ['disk-unwritable'], effects: componentDown, holds: failsOnEtcdDisk },
+  {
+    causes: ['disk-unwritable'],
+    effects: ['disk-nearly-full'],
+    holds: ({ node }) => findDiskTrouble(node.details)?.cause === 'full',
+  },
+  {
+    causes: ['pod-disk-full'],
+    effects: componentDown,
+    holds: (pair) => diskTroubleInMessage(componentOf(pair)?.error ?? '')?.cause === 'full',
+  },
+  { causes: ['mount-missing'], effects: etcdDown, holds: (pair) => isDownFor(pair, 'unmounted') },
+  // No certificate can be issued until the CAs are back.
+  {
+    causes: ['shared-keys-lost'],
+    effects: ['authority-missing', 'certificate-missing'],
+    holds: isCertain,
+    misleading: 'advice',
+  },
+  { causes: ['shared-keys-lost'], effects: componentDown, holds: (pair) => isCertain(pair) && lacksOnlyPki(pair) },
+  {
+    causes: ['shared-keys-lost', ...badCertificate],
+    effects: etcdDown,
+    holds: (pair) => isCertain(pair) && isDownFor(pair, 'certificates'),
+  },
+  {
+    causes: badCertificate,
+    effects: ['api-server-not-ready'],
+    holds: (pair) => componentOf(pair) === undefined && isAboutApiServer(pair),
+  },
+];
+
+function isCertain({ cause }: Pair): boolean {
+  return cause.severity === 'critical';
+}
+
+function componentOf({ effect, node }: Pair): Component | undefined {
+  return node.chain?.components.find(({ name }) => name === effect.component);
+}
+
+/** The cause's component, if etcd can't start without it. */
+function blockersOfEtcd({ cause, node, inspection }: Pair): Component[] {
+  const link = findBrokenEtcdDependency(node, inspection);
+  return link !== undefined && link.name === cause.component ? [link] : [];
+}
+
+function isDownFor({ effect, node, inspection }: Pair, ...ailments: StopCause[]): boolean {
+  const down = diagnoseDownMember(node, inspection);
+  return (
+    down !== undefined &&
+    ailments.includes(down.ailment) &&
+    (effect.rule !== 'quorum-lost' || canRegainQuorum(inspection))
+  );
+}
+
+function failsOnEtcdDisk(pair: Pair): boolean {
+  const component = componentOf(pair);
+  // After an edit, the manifest may be what makes the folder read-only, and the change must stay in sight.
+  if (
+    component === undefined ||
+    component.faults.length > 0 ||
+    component.earlier !== undefined ||
+    isMisconfigured(component)
+  )
+    return false;
+  return (
+    component.role === 'etcd' ||
+    diskTroubleInMessage(component.error ?? '')?.cause === findDiskTrouble(pair.node.details)?.cause
+  );
+}
+
+function lacksOnlyPki(pair: Pair): boolean {
+  const component = componentOf(pair);
+  if (component === undefined || isMisconfigured(component)) return false;
+  const { faults, error = '' } = component;
+  const lost = pair.node.details.sharedKeys?.flatMap(({ missing }) => missing) ?? [];
+  const files = faults.map((fault) => (fault.kind === 'file-missing' ? fault.file : ''));
+  return (
+    lost.some((file) => files.includes(file) || error.includes(file)) &&
+    files.every((file) => /\.(?:crt|key|pub|pem)$/.test(file))
+  );
+}
+
+function isAboutApiServer({ cause, node, inspection }: Pair): boolean {
+  return allCertificates(node.details)
+    .filter(({ role }) => role === 'apiserver' || role === 'apiserver-etcd-client')
+    .flatMap((report) => certificateProblems(report, inspection.nowMs))
+    .some(({ trouble }) => cause.rule === `certificate-${trouble}`);
+}

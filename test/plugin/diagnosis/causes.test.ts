@@ -1,0 +1,99 @@
+import { expect, test } from '@jest/globals';
+import type { ControlPlaneReport } from '../../../core/protocol/control-plane.ts';
+import type { Inspection } from '../../../plugin/cluster/inspection.ts';
+import { renderDiagnosis } from '../../../plugin/commands/doctor/view.ts';
+import { groupByCause } from '../../../plugin/diagnosis/causes.ts';
+import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { explanations } from '../../../plugin/diagnosis/explanations.ts';
+import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
+import { chainOf } from '../repairs/config-repair/chains.ts';
+import { certificate, certificates, type Change, exits, inDays, inspected, withDamagedLog } from './inspections.ts';
+
+const dataDir = '/var/lib/etcd';
+const readOnly = { diskFault: { path: dataDir, cause: 'read-only' } } as const;
+const full = { disk: { dataDir, totalBytes: 9e9, freeBytes: 0, hasMember: true } };
+const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
+const noRuntime = chainOf({ runtime: { state: 'stopped' } });
+const ca = '/pki/etcd/ca.crt';
+const noCa = exits('x', {
+  sharedKeys: [{ role: 'etcd-ca', certFile: ca, keyFile: '/pki/etcd/ca.key', missing: [ca], publicKeys: [] }],
+});
+const lacking = (...files: string[]) =>
+  chainOf({ etcd: { state: 'exiting', faults: files.map((file) => ({ kind: 'file-missing', file, flag: 'x' })) } });
+
+const onFirst = (change: Change, chain?: ControlPlaneReport) =>
+  inspected([change], { ofNodes: chain ? [{ chain }] : [] });
+const onAll = (change: Change) => inspected([change, change, change]);
+
+function report(inspection: Inspection, format: 'table' | 'wide' | 'json'): string {
+  const { diagnosis } = diagnose(inspection);
+  return renderDiagnosis(
+    { ...diagnosis, findings: diagnosis.findings.map((each) => withRemedies(each, inspection)) },
+    { format },
+  );
+}
+
+test.each<[string, Inspection, string[]]>([
+  ['a stopped runtime', onFirst(exits('x'), noRuntime), ['component-down member-down']],
+  ['a full disk', onFirst(exits('x', full)), ['disk-unwritable member-down disk-nearly-full']],
+  ['expired certificates', onAll(exits('x', expired)), ['certificate-expired quorum-lost']],
+  [
+    'a changed address',
+    onFirst(exits('x', { lostAddresses: { missing: ['10.0.0.11'], unused: [], isListenedOn: true } })),
+    ['address-lost member-down'],
+  ],
+  ['a lost CA', onFirst(noCa, lacking(ca)), ['shared-keys-lost member-down component-down']],
+  [
+    'a lost CA and another lost file',
+    onFirst(noCa, lacking(ca, '/etcd.yaml')),
+    ['shared-keys-lost', 'component-down member-down'],
+  ],
+  ['a stopped runtime and damaged data', onFirst(withDamagedLog(), noRuntime), ['member-down', 'component-down']],
+  [
+    'a cause on only one of the lost nodes',
+    inspected([exits('x', readOnly), exits('x'), exits('x')]),
+    ['quorum-lost', 'disk-unwritable'],
+  ],
+])('groups the findings for %s', (_, inspection, expected) => {
+  const groups = groupByCause(diagnose(inspection).diagnosis.findings);
+  expect(groups.map(({ cause, effects }) => [cause, ...effects].map(({ rule }) => rule).join(' '))).toEqual(expected);
+});
+
+test('shows one finding with the severity and the snapshot of its effect, and keeps both for scripts', () => {
+  const inspection = onFirst(exits('x'), noRuntime);
+  expect(report(inspection, 'table')).toMatch(
+    /^prod-eu1: 1 critical\n\nCRITICAL .* is stopped\n +as a result, the member on cp1 is down[^]*snapshot save[^]*config repair/,
+  );
+  expect(report(inspection, 'wide')).toMatch(/is stopped[^]*CRITICAL +the member on cp1 is down.*\n +caused by/);
+  expect(JSON.parse(report(inspection, 'json'))).toMatchObject({
+    critical: 1,
+    warnings: 1,
+    findings: [{ rule: 'member-down', causedBy: { rule: 'component-down' } }, { rule: 'component-down' }],
+  });
+});
+
+test('no rule can be its own cause', () => {
+  const effectsOf = (rules: readonly string[]) =>
+    explanations.filter(({ causes }) => causes.some((rule) => rules.includes(rule))).flatMap(({ effects }) => effects);
+  expect(
+    explanations.reduce(
+      effectsOf,
+      explanations.flatMap(({ causes }) => causes),
+    ),
+  ).toEqual([]);
+});
+
+test.each<[string, Change]>([
+  ['read-only', exits('x', readOnly)],
+  ['read-only and full', exits('no space left on device', { ...readOnly, ...full })],
+  ['read-only, with damaged data', withDamagedLog(readOnly)],
+  ['failing and full, according to an older agent', exits('failed to open WAL: input/output error', full)],
+  ['failing, with damaged data', withDamagedLog(exits('wal: input/output error'))],
+])('advises neither space nor new data for a disk that is %s', (_, change) => {
+  for (const inspection of [onFirst(change), onAll(change), inspected([change, withDamagedLog(), withDamagedLog()])]) {
+    expect(report(inspection, 'table')).toContain('look for disk errors');
+    expect(report(inspection, 'wide')).not.toMatch(
+      /free up|kubectl etcd (?:recover|restore|salvage|member rejoin cp1)/,
+    );
+  }
+});
