@@ -20,6 +20,7 @@ import { backupRoutes } from './backup/routes.ts';
 import { ScheduleRunner } from './backup/schedule/schedule-runner.ts';
 import { backupStateOf } from './backup/state.ts';
 import type { AgentConfiguration } from './configuration.ts';
+import { doesEtcdKeepRestarting } from './control-plane/observe.ts';
 import { runKnownGoodConfigLoop } from './control-plane/remember.ts';
 import { controlPlaneRoutes } from './control-plane/routes.ts';
 import { RaftLogPositionTracker } from './data-guard/member-memory.ts';
@@ -46,7 +47,7 @@ import { memberRoutes } from './operation/member-routes.ts';
 import { NodeOperationService } from './operation/operations.ts';
 import { createOperationCoordinator, operationRoutes } from './operation/routes.ts';
 import { createLocalEtcdAccessor } from './serve/node-etcd.ts';
-import { agentRoutes } from './serve/routes.ts';
+import { agentRoutes, withCachedEtcd } from './serve/routes.ts';
 import { createAgentServer, listenOnSocket } from './serve/server.ts';
 import { temporaryAgentRoutes } from './serve/temporary.ts';
 
@@ -134,7 +135,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
         openOperation: async () => (await operations.store.open())?.plan.id,
       }),
       ...operationRoutes(operations, coordinator),
-      ...inspectionRoutes(inspection),
+      ...inspectionRoutes(inspection, () => doesEtcdKeepRestarting(withCachedEtcd({ ...controlPlane, etcd }))),
       ...controlPlaneRoutes(controlPlane, operations.nodeStateWith, (manifest) =>
         inspectDataWithManifest(inspection, manifest),
       ),

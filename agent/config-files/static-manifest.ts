@@ -36,6 +36,12 @@ const container = v.object({
     }),
   ),
   volumeMounts: list(v.object({ name: v.string(), mountPath: v.string(), subPath: text, subPathExpr: text })),
+  // Only the diagnosis reads these, and it decodes them itself.
+  ports: v.optional(v.unknown()),
+  resources: v.optional(v.unknown()),
+  startupProbe: v.optional(v.unknown()),
+  livenessProbe: v.optional(v.unknown()),
+  readinessProbe: v.optional(v.unknown()),
   securityContext,
 });
 const pod = v.object({

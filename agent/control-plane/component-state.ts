@@ -11,9 +11,15 @@ import { lastErrorInLog } from '../runtime/logs/last-error.ts';
 import { readLastLogLines } from '../runtime/logs/log-file.ts';
 import { containerLogDecoder } from '../runtime/logs/log-lines.ts';
 import type { ConfiguredComponent } from './components.ts';
+import { isEditPending, lastEditMs } from './edits.ts';
+import { readJournal } from './journal.ts';
 import { kubeletErrorForPod, exitReasonFromLog } from './last-words.ts';
 
-export type ProcessState = Pick<Component, 'state' | 'startedAt' | 'error' | 'isDisabled' | 'hasPendingEdit'>;
+export type ProcessState = Pick<Component, 'state' | 'startedAt' | 'error' | 'isDisabled' | 'hasPendingEdit'> & {
+  /** As the kubelet or systemd counts them. */
+  readonly restarts?: number | undefined;
+  readonly exitCode?: number;
+};
 type StaticPod = Extract<ComponentSupervisor, { by: 'static-pod' }>;
 
 export interface HostWithCommandRunner extends HostNode {
@@ -27,11 +33,11 @@ const replacedWithinMs = 45_000;
 
 /** `working` means only that the process stays up. */
 export async function processStateOf(
-  { runsAs, role, definition }: Pick<ConfiguredComponent, 'runsAs' | 'role' | 'definition'>,
+  { runsAs, role, definition, manifest }: Pick<ConfiguredComponent, 'runsAs' | 'role' | 'definition' | 'manifest'>,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
   const errorIn = role === 'etcd' ? lastErrorInLog : exitReasonFromLog;
-  if (runsAs.by === 'static-pod') return await podState(runsAs, errorIn, host);
+  if (runsAs.by === 'static-pod') return await podState({ ...runsAs, manifest }, errorIn, host);
   const found = await unitState({ unit: runsAs.unit, definition }, errorIn, host);
   // The unit may be a leftover, while something else runs the kubelet.
   const runsElsewhere =
@@ -53,12 +59,12 @@ async function unitState(
   const valueOf = (property: string) => new RegExp(`^${property}=(.*)$`, 'm').exec(shown)?.[1];
   if (valueOf('ActiveState') === undefined) return { state: 'unknown' };
   const startedAt = (await readProcessStartTime(host.root, Number(valueOf('MainPID'))))?.startedAt;
-  const common = { isDisabled: valueOf('UnitFileState') === 'disabled', ...omitUndefined({ startedAt }) };
+  const restarts = Number(valueOf('NRestarts') ?? 0);
+  const common = { isDisabled: valueOf('UnitFileState') === 'disabled', restarts, ...omitUndefined({ startedAt }) };
   if (valueOf('ActiveState') === 'inactive') return { ...common, state: 'stopped' };
   const isUp = startedAt !== undefined || valueOf('ActiveState') === 'active';
   if (isUp && ageMs(startedAt) > steadyAfterMs) return { ...common, state: 'working' };
-  if (valueOf('Result') === 'success' && Number(valueOf('NRestarts') ?? 0) === 0)
-    return { ...common, state: 'starting' };
+  if (valueOf('Result') === 'success' && restarts === 0) return { ...common, state: 'starting' };
   const sinceMs = isUp ? Date.now() - 20_000 : 0;
   const error = errorIn(await journalOf(unit, host, sinceMs));
   // An error from before the last edit may have been corrected by it.
@@ -68,39 +74,37 @@ async function unitState(
   return { ...common, state: isUp && error === undefined ? 'starting' : 'exiting', ...omitUndefined({ error }) };
 }
 
-async function changedMs(file: string, { root }: HostNode): Promise<number | undefined> {
+/** Includes a chmod, which may be what lets a program read the file. */
+export async function changedMs(file: string, { root }: HostNode): Promise<number | undefined> {
   return (await stat(await root.here(file)).catch(() => undefined))?.ctimeMs;
 }
 
-async function journalOf(unit: string, { run }: HostWithCommandRunner, sinceMs: number): Promise<string[]> {
-  const words = ['journalctl', '--boot', '--unit', unit, '--output=short-unix', '--no-pager', '--lines=600'];
-  return (await run(words).catch(() => '')).split('\n').flatMap((line) => {
-    const [, seconds, text = ''] = /^([\d.]+) \S+ \S+ (.*)$/.exec(line) ?? [];
-    return Number(seconds) * 1000 >= sinceMs ? text : [];
-  });
+async function journalOf(unit: string, host: HostWithCommandRunner, sinceMs: number): Promise<string[]> {
+  return (await readJournal(['--unit', unit], host)).flatMap(({ atMs, text }) => (atMs >= sinceMs ? text : []));
 }
 
 async function podState(
-  pod: StaticPod,
+  pod: StaticPod & { readonly manifest: ConfiguredComponent['manifest'] },
   errorIn: typeof exitReasonFromLog,
   host: HostWithCommandRunner,
 ): Promise<ProcessState> {
-  const { state, startedAt, lastError, exitCode } = await readContainerState(host.root, pod, errorIn);
+  const { state, startedAt, lastError, exitCode, restarts, pid } = await readContainerState(host.root, pod, errorIn);
   if (state === 'unknown') return { state };
-  const editedMs = await changedMs(pod.file, host);
   if (state === 'running') {
-    const hasPendingEdit = editedMs === undefined || editedMs > Date.parse(startedAt ?? '');
+    const hasPendingEdit = await isEditPending({ ...pod, pid, startedMs: Date.parse(startedAt ?? '') }, host.root);
     return {
       state: ageMs(startedAt) > steadyAfterMs ? 'working' : 'starting',
       startedAt,
+      restarts,
       ...(hasPendingEdit ? { hasPendingEdit } : {}),
     };
   }
+  const editedMs = await lastEditMs(pod.file, host.root);
   if (editedMs === undefined) return { state: 'stopped' };
   if (state === 'exited' && (startedAt === undefined || Date.parse(startedAt) > editedMs))
     return {
       state: 'exiting',
-      ...omitUndefined({ startedAt }),
+      ...omitUndefined({ startedAt, exitCode }),
       error: lastError ?? `exit code ${exitCode ?? 'unknown'}`,
     };
   const error = kubeletErrorForPod(

@@ -11,6 +11,7 @@ import {
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findRevertBlockers, imageVersions, secretKindOf } from './barriers.ts';
 import { changedLines, redactedDiffLines } from './changed-lines.ts';
+import { longestLoopMs } from './history/outlived.ts';
 import { findManifestCopies, type ManifestCopy } from './manifest-copies.ts';
 import type { ControlPlaneContext, ComponentObservation } from './observe.ts';
 import { executableFingerprint, readHostFile, KnownGoodConfigStore, type HostFile } from './working-versions.ts';
@@ -24,19 +25,35 @@ export async function findLastWorkingConfig(
 ): Promise<LastWorkingConfig | undefined> {
   const { name, runsAs } = component;
   const copies = runsAs.by === 'static-pod' ? await findManifestCopies(name, runsAs.file, host) : [];
-  const earlier = (await fromMemory(component, copies, host)) ?? (await fromCopies(component, copies, host));
+  const versions = new KnownGoodConfigStore(host.stateDirectory, name);
+  const newest = await fromMemory(component, { copies, version: await versions.newest() }, host);
+  // An edit that takes minutes to fail has been saved as working in the meantime.
+  const earlier =
+    newest?.changes.length === 0 && component.restartLoop !== undefined
+      ? await fromMemory(component, { copies, version: await versions.beforeTrial(trialMs(component)) }, host)
+      : (newest ?? (await fromCopies(component, copies, host)));
   return earlier === undefined || earlier.changes.length === 0
     ? undefined
     : { ...earlier, barriers: [...new Set(earlier.barriers)] };
 }
 
+/** A loop shows after three runs at most. A version that was seen working for much longer did not cause it. */
+function trialMs({ restartLoop }: ComponentObservation): number {
+  return Math.min(longestLoopMs, 4 * (restartLoop?.livedMs ?? 0) + 180_000);
+}
+
 async function fromMemory(
   component: ComponentObservation,
-  copies: readonly ManifestCopy[],
+  {
+    copies,
+    version,
+  }: {
+    readonly copies: readonly ManifestCopy[];
+    readonly version: Awaited<ReturnType<KnownGoodConfigStore['newest']>>;
+  },
   { root, stateDirectory, editsSince }: Host,
 ): Promise<LastWorkingConfig | undefined> {
   const versions = new KnownGoodConfigStore(stateDirectory, component.name);
-  const version = await versions.newest();
   if (version?.files.some(({ isDefinition, content }) => isDefinition && content !== undefined) !== true)
     return undefined;
   const { workedAt, files, program } = version;

@@ -2,13 +2,19 @@ import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure, messageOf, catchFailure } from '../../core/failure.ts';
 import { requestText } from '../../core/http.ts';
-import { isComponentHealthy, type Component, type ControlPlaneReport } from '../../core/protocol/control-plane.ts';
+import {
+  isComponentHealthy,
+  isMisconfigured,
+  type Component,
+  type ControlPlaneReport,
+} from '../../core/protocol/control-plane.ts';
 import { hasMemberFolder } from '../host/fs/durable.ts';
 import { findFullPodDisks } from '../host/fs/full-disks.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { mismatchedKubeletNodeName } from '../runtime/other-node-name.ts';
 import { findLastWorkingConfig } from './earlier-version.ts';
+import { proposeLongerStart } from './history/longer-start.ts';
 import {
   shouldDiagnoseComponent,
   observeComponents,
@@ -16,6 +22,7 @@ import {
   type ComponentObservation,
 } from './observe.ts';
 import { mayHaveFailedFromBelow } from './untried-files.ts';
+import { wouldFailAgain } from './would-fail-again.ts';
 
 const adminConf = '/etc/kubernetes/admin.conf';
 
@@ -49,8 +56,21 @@ async function describe(
   const { name, role, runsAs, source, state, startedAt, error, isDisabled, hasPendingEdit, flags, faults } = observed;
   // A unit that was merely stopped hasn't failed with its current files.
   const isUntried = runsAs.by === 'systemd' && state === 'stopped' && faults.length === 0;
-  const earlier =
-    isComponentHealthy(observed) || isUntried ? undefined : await catchFailure(findLastWorkingConfig(observed, host));
+  const { restartLoop, failingProbes, cgroupMismatch, lastLines, isLoading } = observed;
+  const isStoppedByOthers =
+    failingProbes === undefined &&
+    faults.length === 0 &&
+    !isMisconfigured(observed) &&
+    (cgroupMismatch !== undefined || ['sandbox', 'signal', 'unknown'].includes(restartLoop?.endedBy ?? ''));
+  const found =
+    isComponentHealthy(observed) || isUntried || isStoppedByOthers
+      ? undefined
+      : await catchFailure(findLastWorkingConfig(observed, host));
+  // If a file can't be read, it is unknown what has changed.
+  const changed =
+    found instanceof Failure || (found && mayHaveFailedFromBelow(observed, all, found)) ? undefined : found;
+  // More time undoes nobody's edit, so it comes before going back.
+  const proposedEdit = await proposeLongerStart(observed, host).catch(() => undefined);
   return {
     name,
     role,
@@ -61,15 +81,20 @@ async function describe(
     settings: observed.definition.filter(
       (file) => observed.definition.length === 1 || !/^(?:\/usr)?\/lib\//.test(file),
     ),
-    // If a file can't be read, it is unknown what has changed.
     ...omitUndefined({
       source,
       startedAt,
       error,
       isDisabled,
       hasPendingEdit,
-      earlier:
-        earlier instanceof Failure || (earlier && mayHaveFailedFromBelow(observed, all, earlier)) ? undefined : earlier,
+      earlier: proposedEdit === undefined ? changed : undefined,
+      proposedEdit,
+      restartLoop,
+      failingProbes,
+      cgroupMismatch,
+      lastLines,
+      isLoading,
+      wouldFailAgain: (await wouldFailAgain(observed, host)) || undefined,
     }),
   };
 }

@@ -1,9 +1,15 @@
 /** The state of each component that this node is meant to run. */
 import { Failure, catchFailure } from '../../core/failure.ts';
-import type { ComponentFault } from '../../core/protocol/control-plane.ts';
+import {
+  componentRoles,
+  isUnstable,
+  type ComponentFault,
+  type ComponentRole,
+} from '../../core/protocol/control-plane.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import { hasMemberFolder } from '../host/fs/durable.ts';
 import { inspectApiServer } from '../inspect/api-server.ts';
+import { findCgroupMismatch } from '../runtime/cgroup-drivers.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
@@ -17,7 +23,10 @@ import {
 } from './component-state.ts';
 import { findComponents, type ConfiguredComponent } from './components.ts';
 import { findComponentFaults } from './faults.ts';
+import { longestLoopMs } from './history/outlived.ts';
+import { readHistory, type ComponentHistory } from './history/read-history.ts';
 import { findManifestCopies } from './manifest-copies.ts';
+import { loopsFromBelow } from './untried-files.ts';
 import { KnownGoodConfigStore } from './working-versions.ts';
 
 export interface ControlPlaneContext extends HostWithCommandRunner {
@@ -35,7 +44,7 @@ export interface ControlPlaneContext extends HostWithCommandRunner {
   readonly retired: () => Promise<readonly string[]>;
 }
 
-export interface ComponentObservation extends ConfiguredComponent, ProcessState {
+export interface ComponentObservation extends ConfiguredComponent, ProcessState, ComponentHistory {
   readonly faults: readonly ComponentFault[];
 }
 
@@ -54,21 +63,19 @@ export async function shouldDiagnoseComponent(host: ControlPlaneContext): Promis
   );
 }
 
-export async function observeComponents(host: ControlPlaneContext): Promise<ComponentObservation[]> {
+export async function observeComponents(
+  host: ControlPlaneContext,
+  roles: readonly ComponentRole[] = componentRoles,
+): Promise<ComponentObservation[]> {
   if (!(await shouldDiagnoseComponent(host))) return [];
   const { stopped = [] } = (await host.stalled?.()) ?? {};
-  const found = (await findComponents(host)).filter(({ role }) => !stopped.includes(role));
+  const found = (await findComponents(host)).filter(({ role }) => roles.includes(role) && !stopped.includes(role));
   const expected = (
     await Promise.all(found.map(async (each) => ((await isExpected(each, host)) ? [each] : [])))
   ).flat();
   const hasPods = expected.some(({ runsAs }) => runsAs.by === 'static-pod');
   const needed = expected.filter(({ role }) => hasPods || (role !== 'runtime' && role !== 'kubelet'));
-  const observed = await Promise.all(
-    needed.map(async (each): Promise<ComponentObservation> => {
-      const state = await withAnswer(each, await processStateOf(each, host), host);
-      return { ...each, ...state, faults: await findComponentFaults(each, state, host) };
-    }),
-  );
+  const observed = await observeAll(needed, host);
   const isKubeletNew = observed.some(({ role, startedAt }) => role === 'kubelet' && ageMs(startedAt) < readyWithinMs);
   const isAwaited = ({ runsAs, state, error }: ComponentObservation) =>
     isKubeletNew && runsAs.by === 'static-pod' && state === 'stopped' && error === undefined;
@@ -78,6 +85,59 @@ export async function observeComponents(host: ControlPlaneContext): Promise<Comp
         ['runtime', 'kubelet'].includes(role) || state !== 'stopped' || isDisabled !== true,
     )
     .map((each) => (isAwaited(each) ? { ...each, state: 'starting' } : each));
+}
+
+async function observeAll(
+  components: readonly ConfiguredComponent[],
+  host: ControlPlaneContext,
+): Promise<ComponentObservation[]> {
+  const processes = await Promise.all(
+    components.map(async (each) => ({ ...each, ...(await processStateOf(each, host)) })),
+  );
+  const supervisors = processes.filter(({ role }) => role === 'runtime' || role === 'kubelet');
+  const supervisedSinceMs = Math.max(0, ...supervisors.map(({ startedAt }) => Date.now() - ageMs(startedAt)));
+  const observed = await Promise.all(
+    processes.map(async (process): Promise<ComponentObservation> => {
+      const each = { ...process, ...(await withAnswer(process, process, host)) };
+      const [faults, history] = await Promise.all([
+        findComponentFaults(each, each, host),
+        readHistory(each, host, supervisedSinceMs),
+      ]);
+      return { ...each, ...history, faults, state: history.isLoading === true ? 'starting' : each.state };
+    }),
+  );
+  return await withCgroupMismatch(
+    observed.map((each) =>
+      loopsFromBelow(each, observed) ? { ...each, restartLoop: undefined, lastLines: undefined } : each,
+    ),
+    host,
+  );
+}
+
+async function withCgroupMismatch(
+  observed: ComponentObservation[],
+  host: ControlPlaneContext,
+): Promise<ComponentObservation[]> {
+  const pods = observed.filter(({ manifest, state }) => manifest !== undefined && state !== 'unknown');
+  if (pods.length === 0) return observed;
+  const suffering = pods.filter(
+    ({ hasLostSandbox, restartLoop, error = '' }) =>
+      hasLostSandbox === true || ['signal', 'unknown'].includes(restartLoop?.endedBy ?? '') || /cgroup/i.test(error),
+  );
+  const cgroupMismatch = await catchFailure(findCgroupMismatch(host, suffering.length > 0));
+  if (cgroupMismatch === undefined || cgroupMismatch instanceof Failure) return observed;
+  const affected = suffering.length > 0 ? suffering : pods.slice(0, 1);
+  return observed.map((each) => (affected.includes(each) ? { ...each, cgroupMismatch } : each));
+}
+
+/** For `status`. On a stable node, it costs one look at etcd's process. */
+export async function doesEtcdKeepRestarting(
+  host: ControlPlaneContext & { readonly etcd: Pick<LocalEtcdAccessor, 'process'> },
+): Promise<boolean> {
+  const { state, startedAt, restarts = Infinity } = await host.etcd.process();
+  if (state !== 'running' || restarts < 2 || ageMs(startedAt) > longestLoopMs) return false;
+  const observed = await observeComponents(host, ['runtime', 'kubelet', 'etcd']);
+  return observed.some((each) => each.role === 'etcd' && isUnstable(each));
 }
 
 /** A missing manifest is a fault only if something shows that the node ran this pod. */

@@ -49,7 +49,7 @@ async function rememberWorking(host: ControlPlaneContext, isAfterOperation: bool
     ageMs(each.startedAt) < provenAfterMs && !(isAfterOperation && servesKubectl(each));
   // A kubelet or runtime may stay up with a configuration under which no pod starts.
   const isServing = observed.filter(servesKubectl).every(isComponentHealthy);
-  for (const each of isServing ? observed : []) {
+  for (const each of isServing ? observed.filter(({ isUnproven }) => isUnproven !== true) : []) {
     if (!isComponentHealthy(each) || each.startedAt === undefined || isYoung(each) || (await needsReload(each, host)))
       continue;
     await saveKnownGoodConfig(each, Date.parse(each.startedAt), host);

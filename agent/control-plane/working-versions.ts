@@ -16,6 +16,8 @@ const keptVersions = 3;
 const writes = new SerialQueue();
 
 const workingVersion = v.object({
+  /** When it was last seen working. Set once a newer version has replaced it. */
+  workedAt: v.optional(v.string()),
   /** Identifies a unit's executable, so that an upgrade is noticed. */
   program: v.optional(v.string()),
   /** `content` is absent if the file was edited after the component started, and so has never been seen to work. */
@@ -36,6 +38,14 @@ export class KnownGoodConfigStore {
   async newest(): Promise<(KnownGoodConfig & { readonly workedAt: string }) | undefined> {
     const [version] = await this.#all();
     return version && { ...version, workedAt: (await stat(this.#index)).mtime.toISOString() };
+  }
+
+  /** The version before the newest, if the newest was seen working for less than `trialMs`. */
+  async beforeTrial(trialMs: number): ReturnType<KnownGoodConfigStore['newest']> {
+    const [newest, [, previous]] = await Promise.all([this.newest(), this.#all()]);
+    if (newest === undefined || previous?.workedAt === undefined) return undefined;
+    const { workedAt } = previous;
+    return Date.parse(newest.workedAt) - Date.parse(workedAt) < trialMs ? { ...previous, workedAt } : undefined;
   }
 
   pathOf(sha256: string): string {
@@ -65,7 +75,8 @@ export class KnownGoodConfigStore {
       await utimes(this.#index, new Date(), new Date());
       return;
     }
-    const kept = [version, ...before].slice(0, keptVersions);
+    const replaced = await this.newest();
+    const kept = [version, ...(replaced === undefined ? [] : [replaced]), ...before.slice(1)].slice(0, keptVersions);
     await writeDurably(this.#index, JSON.stringify(kept));
     const needed = new Set(kept.flatMap(({ files }) => files.map(({ content }) => content?.sha256)));
     for (const name of await readdir(this.#folder))

@@ -22,7 +22,7 @@ export { inspectDataWithManifest } from './inspect-data.ts';
 const hashWithinMs = 10 * 60_000;
 
 /** Routes for diagnosing this node. */
-export function inspectionRoutes(parts: InspectionDependencies): Routes {
+export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?: () => Promise<boolean>): Routes {
   const { node } = parts.operations;
   return {
     ...salvageFileRoutes(etcdEvenIfHeld(parts), parts.operations),
@@ -31,12 +31,19 @@ export function inspectionRoutes(parts: InspectionDependencies): Routes {
       json: await readClusterIdentifiers(etcdEvenIfHeld(parts), parts.operations),
     }),
 
-    [agentApiPath.setBack]: async () => ({
-      json: omitUndefined({
-        setBack: parts.memory.setBack,
-        dropsWrites: await dropsWrites(withCachedEtcd(parts)).catch(() => undefined),
-      }),
-    }),
+    [agentApiPath.setBack]: async () => {
+      const [drops, restarts] = await Promise.all([
+        dropsWrites(withCachedEtcd(parts)).catch(() => undefined),
+        keepsRestarting?.().catch(() => undefined),
+      ]);
+      return {
+        json: omitUndefined({
+          setBack: parts.memory.setBack,
+          dropsWrites: drops,
+          keepsRestarting: restarts || undefined,
+        }),
+      };
+    },
 
     [nodeDataPath]: async ({ query }) => ({
       json: await inspectMemberData(await withHeldEtcd(withCachedEtcd(parts)), query.has(testWriteQueryParam)),

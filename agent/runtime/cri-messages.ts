@@ -45,7 +45,9 @@ const definitions = {
     fields: {
       state: messageField('ContainerState', 3),
       startedAt: int64Field(5),
+      finishedAt: int64Field(6),
       exitCode: messageField('int32', 7),
+      image: messageField('ImageSpec', 8),
       reason: stringField(10),
       message: stringField(11),
       logPath: stringField(15),
@@ -59,6 +61,12 @@ const definitions = {
   StopContainerRequest: { fields: { containerId: stringField(1), timeout: int64Field(2) } },
   RemoveContainerRequest: { fields: { containerId: stringField(1) } },
   StopPodSandboxRequest: { fields: { podSandboxId: stringField(1) } },
+  StatusRequest: { fields: { verbose: boolField(1) } },
+  StatusResponse: { fields: { info: stringMapField(2) } },
+  CgroupDriver: { values: { SYSTEMD: 0, CGROUPFS: 1 } },
+  LinuxRuntimeConfiguration: { fields: { cgroupDriver: messageField('CgroupDriver', 1) } },
+  RuntimeConfigRequest: { fields: {} },
+  RuntimeConfigResponse: { fields: { linux: messageField('LinuxRuntimeConfiguration', 1) } },
   Done: { fields: {} },
   ImageSpec: { fields: { image: stringField(1) } },
   ImageStatusRequest: { fields: { image: messageField('ImageSpec', 1) } },
@@ -70,7 +78,7 @@ const definitions = {
   ImageFsInfoResponse: { fields: { imageFilesystems: repeatedField('FilesystemUsage', 1) } },
   ImageService: defineService(['ImageStatus', 'ImageFsInfo']),
   RuntimeService: defineService(
-    ['Version', 'ListContainers', 'ContainerStatus', 'ListPodSandbox'],
+    ['Version', 'ListContainers', 'ContainerStatus', 'ListPodSandbox', 'Status', 'RuntimeConfig'],
     ['StopContainer', 'RemoveContainer', 'StopPodSandbox'],
   ),
 };
@@ -117,7 +125,9 @@ export const containerStatusReply = v.object({
   status: v.object({
     state: containerState,
     startedAt: nanoseconds,
+    finishedAt: nanoseconds,
     exitCode: v.number(),
+    image: v.nullish(v.object({ image: v.string() })),
     reason: v.string(),
     message: v.string(),
     logPath: v.string(),
@@ -151,5 +161,9 @@ export const imageStatusReply = v.object({ image: v.nullish(v.object({ id: v.str
 export const imageFsInfoReply = v.object({
   imageFilesystems: v.array(v.object({ fsId: v.nullish(v.object({ mountpoint: v.string() })) })),
 });
+
+export const statusReply = v.object({ info: v.record(v.string(), v.string()) });
+
+export const runtimeConfigReply = v.object({ linux: v.object({ cgroupDriver: v.picklist(['SYSTEMD', 'CGROUPFS']) }) });
 
 export const emptyReply = v.object({});

@@ -14,6 +14,8 @@ import {
   emptyReply,
   criServiceName,
   containerVerboseInfo,
+  runtimeConfigReply,
+  statusReply,
   versionReply,
   type ContainerStatus,
   type CriVersion,
@@ -98,6 +100,19 @@ export class ContainerRuntime implements Disposable {
   async imageFolder(): Promise<string | undefined> {
     const { imageFilesystems } = await this.#call(imageFsInfoReply, 'ImageFsInfo', {});
     return imageFilesystems[0]?.fsId?.mountpoint || undefined;
+  }
+
+  /**
+   * containerd 2 and CRI-O 1.28 announce their cgroup driver. Older containerds show their whole configuration as JSON,
+   * which may hold registry passwords. Never throws, because both calls are optional.
+   */
+  async cgroupSettings(): Promise<{ announced?: 'systemd' | 'cgroupfs'; configuration?: string | undefined }> {
+    const [config, status] = await Promise.all([
+      this.#call(runtimeConfigReply, 'RuntimeConfig', {}).catch(() => undefined),
+      this.#call(statusReply, 'Status', { verbose: true }).catch(() => undefined),
+    ]);
+    if (config === undefined) return { configuration: status?.info['config'] };
+    return { announced: config.linux.cgroupDriver === 'SYSTEMD' ? 'systemd' : 'cgroupfs' };
   }
 
   [Symbol.dispose](): void {

@@ -2,6 +2,7 @@
 import * as v from 'valibot';
 import { wrongUsageFailure } from '../failure.ts';
 import { redactDiffLine } from '../redact.ts';
+import { cgroupMismatch, failingProbe, restartLoop } from './component-history.ts';
 import { settingRejected } from './rejected-settings.ts';
 import { nonNegativeInt, absolutePath, sha256, isoTimeString, quotedText } from './values.ts';
 
@@ -120,6 +121,19 @@ const component = v.object({
   faults: v.array(fault),
   /** Set if it doesn't work, and its files differ from an earlier version. */
   earlier: v.optional(earlierVersion),
+  restartLoop: v.optional(restartLoop),
+  /** Set if a probe fails that will make the kubelet kill it. */
+  failingProbes: v.optional(v.array(failingProbe)),
+  /** Set on the static pods that suffer from it, or else on the first. */
+  cgroupMismatch: v.optional(cgroupMismatch),
+  /** The end of its last run's log. */
+  lastLines: v.optional(v.array(v.string())),
+  /** Set if etcd has not opened its ports yet, and its startup probe still allows that. */
+  isLoading: v.optional(v.boolean()),
+  /** Set if it has exited with a complaint about its settings, and none of its files has changed since. */
+  wouldFailAgain: v.optional(v.boolean()),
+  /** An edit that removes the cause, if there is no version to go back to. `before` is the new content. */
+  proposedEdit: v.optional(fileChange),
 });
 export type Component = v.InferOutput<typeof component>;
 
@@ -141,11 +155,21 @@ export type ControlPlaneReport = v.InferOutput<typeof controlPlaneReport>;
 /** `isReady` is absent if the node isn't meant to run an API server. */
 export const apiServerReply = v.object({ isReady: v.optional(v.boolean()) });
 
-export function isComponentHealthy({
-  state,
-  faults,
-}: Pick<Component, 'state'> & { readonly faults: readonly ComponentFault[] }): boolean {
+type Stability = Pick<Component, 'restartLoop' | 'failingProbes' | 'cgroupMismatch'>;
+type Condition = Pick<Component, 'state'> & { readonly faults: readonly ComponentFault[] };
+
+/** Whether it works at this moment. */
+export function isComponentUp({ state, faults }: Condition): boolean {
   return state === 'working' && faults.length === 0;
+}
+
+/** Whether it will go down again, even if it is up now. Restarting it can't help then. */
+export function isUnstable(component: Stability): boolean {
+  return (component.restartLoop ?? component.failingProbes ?? component.cgroupMismatch) !== undefined;
+}
+
+export function isComponentHealthy(component: Condition & Stability): boolean {
+  return isComponentUp(component) && !isUnstable(component);
 }
 
 const settingRejectedByKubernetes =

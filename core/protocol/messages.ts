@@ -119,6 +119,8 @@ export type MemberDataRegression = v.InferOutput<typeof memberDataRegression>;
 export const dataRegressionReply = v.object({
   setBack: v.optional(memberDataRegression),
   dropsWrites: v.optional(v.boolean()),
+  /** Set if it runs now, but is in a restart loop. */
+  keepsRestarting: v.optional(v.boolean()),
 });
 
 /** A member of etcd. The name is empty if it is unknown. */

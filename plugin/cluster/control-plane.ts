@@ -3,7 +3,8 @@ import { Failure, catchFailure } from '../../core/failure.ts';
 import {
   controlPlanePath,
   controlPlaneReport,
-  isComponentHealthy,
+  isComponentUp,
+  isUnstable,
   type Component,
   type ComponentRole,
   type ControlPlaneReport,
@@ -70,14 +71,21 @@ export function rootCauseComponents(report: ControlPlaneReport, hasEtcd: boolean
  * configuration is left to the rules about members.
  * @param hasEtcd whether the node's API server has an etcd that serves.
  */
-export function firstBrokenLinks(
-  { components, renamedTo, endpoint }: ControlPlaneReport,
-  hasEtcd: boolean,
-): Component[] {
+export function firstBrokenLinks(report: ControlPlaneReport, hasEtcd: boolean): Component[] {
+  // A component that is up between two kills must not hide one that is down.
+  const unstable = report.components
+    .filter((each) => isComponentUp(each) && isUnstable(each))
+    .filter(({ role }) => hasEtcd || ['runtime', 'kubelet', 'etcd'].includes(role));
+  const all = [...firstLinksDown(report, hasEtcd), ...unstable];
+  const first = all.find(({ cgroupMismatch }) => cgroupMismatch !== undefined);
+  return all.filter((each) => each.cgroupMismatch === undefined || each === first);
+}
+
+function firstLinksDown({ components, renamedTo, endpoint }: ControlPlaneReport, hasEtcd: boolean): Component[] {
   const broken = (...roles: ComponentRole[]) =>
     components.filter(
       (each) =>
-        roles.includes(each.role) && !isComponentHealthy(each) && (each.state !== 'unknown' || each.faults.length > 0),
+        roles.includes(each.role) && !isComponentUp(each) && (each.state !== 'unknown' || each.faults.length > 0),
     );
   const [base] = broken('runtime', 'kubelet');
   if (base !== undefined) return [base];
@@ -89,6 +97,7 @@ export function firstBrokenLinks(
       isMisconfigured(etcd) ||
       etcd.earlier !== undefined ||
       isRejected ||
+      isUnstable(etcd) ||
       isStarting(etcd)
       ? [etcd]
       : [];
@@ -100,8 +109,8 @@ export function firstBrokenLinks(
 }
 
 /** Whether it is too early to say that the component is broken. */
-export function isStarting({ state, faults }: Component): boolean {
-  return state === 'starting' && faults.length === 0;
+export function isStarting(component: Component): boolean {
+  return component.state === 'starting' && component.faults.length === 0 && !isUnstable(component);
 }
 
 /** The component's name in a sentence. */
@@ -114,6 +123,6 @@ export function componentDisplayName({ name, role }: Pick<Component, 'name' | 'r
 export function hasReadyApiServer({ details, chain }: ReachableNode): boolean {
   return (
     details.apiServer?.state === 'ready' ||
-    chain?.components.some((each) => each.role === 'kube-apiserver' && isComponentHealthy(each)) === true
+    chain?.components.some((each) => each.role === 'kube-apiserver' && isComponentUp(each)) === true
   );
 }

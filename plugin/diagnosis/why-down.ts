@@ -64,6 +64,14 @@ export function diagnoseDownMember(node: ReachableNode, inspection: Inspection):
   if (fault !== undefined) return without({ ...fault, text: `${text}; ${fault.text}` });
   if (ailment === 'silent' && !isStuck(name, view))
     return without({ ailment: 'waiting', text: 'etcd is running, and waits for the other members' });
+  // A restart would only make it begin again.
+  if (ailment === 'silent' && node.chain?.components.some(({ isLoading }) => isLoading === true) === true)
+    return {
+      ailment: 'loading',
+      text: 'etcd is still starting',
+      repairs: stoppedMemberRepairAdvice(name, 'loading', details),
+      mayStart: false,
+    };
   const hint = ailment === 'stopped' ? hintFromLog(node) : undefined;
   return {
     ailment,

@@ -9,7 +9,7 @@ import { formatCount } from '../report/counted.ts';
 import { diskTroubleAdvice, findDiskTrouble } from './disk-trouble.ts';
 
 /**
- * `certificates`, `disk-full`, `disk-faulty`, `operation`, `no-manifest`, `unread`, `locked`, `unmounted`, `waiting`: the data is fine, and the member
+ * `certificates`, `disk-full`, `disk-faulty`, `operation`, `no-manifest`, `unread`, `locked`, `unmounted`, `waiting`, `loading`: the data is fine, and the member
  * returns once the cause is fixed.
  * `data-damaged`, `data-missing`, `not-a-member`, `fenced`: the member's data is no longer usable.
  * `wants-user`: etcd runs but rejects the agent. `silent`: it runs but doesn't respond. `stopped`: the cause is
@@ -26,6 +26,7 @@ export type StopCause =
   | 'locked'
   | 'unmounted'
   | 'waiting'
+  | 'loading'
   | 'data-damaged'
   | 'data-missing'
   | 'not-a-member'
@@ -133,7 +134,8 @@ export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, deta
         `on ${node}: put etcd's manifest back if it was moved; if it is lost, see docs/members.md for giving the node a new member`,
       ];
     case 'unread':
-      return noEtcd?.next === undefined || /\bmv /.test(noEtcd.next)
+      // Which of two manifests is the wrong one depends on which etcd is running.
+      return noEtcd?.next === undefined || noEtcd.reason === 'two-etcd-manifests'
         ? [{ on: node, note: 'see whether etcd is running, and how', run: 'ps -ef | grep [e]tcd' }]
         : [noEtcd.next];
     case 'locked':
@@ -149,6 +151,7 @@ export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, deta
     case 'wants-user':
       return [etcdAuthHint];
     case 'waiting':
+    case 'loading':
     case 'silent':
       return [{ args: ['logs', node] }];
     case 'stopped':

@@ -11,7 +11,12 @@ import {
   type AccessInspection,
 } from '../diagnosis/access.ts';
 import { backupProblems, summarizeBackups } from './backups.ts';
-import { damagedDatabaseProblems, markUnhealthy, droppedWriteProblems } from './damage-problems.ts';
+import {
+  damagedDatabaseProblems,
+  markUnhealthy,
+  droppedWriteProblems,
+  restartLoopProblems,
+} from './damage-problems.ts';
 import {
   exitCodeOfHealth,
   type Health,
@@ -84,7 +89,9 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
         : memberRows(reply, { nodeOf, agentOf, agentReports });
   const damaged = damagedDatabaseProblems(inspected.backups);
   const dropping = droppedWriteProblems(inspected.droppingWrites);
-  const members = markUnhealthy(markUnhealthy(rows, dropping, 'drops writes'), damaged, 'database damaged');
+  const restarting = restartLoopProblems(inspected.restarting);
+  const withData = markUnhealthy(markUnhealthy(rows, dropping, 'drops writes'), damaged, 'database damaged');
+  const members = markUnhealthy(withData, restarting, 'keeps restarting');
   const quorum = undecided === undefined ? describeQuorum(view, members) : null;
   const withMember = new Set(members.map(({ node }) => node));
   const usesExternal = (name: string) =>
@@ -140,6 +147,7 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     ...fenced,
     ...damaged,
     ...dropping,
+    ...restarting,
     ...dataRegressionProblems(inspected.setBacks),
     ...findDirectAccessProblems(named.access, inspectedAccess, {
       nowMs: inspected.nowMs ?? 0,

@@ -13,6 +13,10 @@ export function droppedWriteProblems(nodes: readonly string[] = []): Problem[] {
   return nodes.map((node) => ({ node, what: 'etcd serves reads, but drops every write', next: 'kubectl etcd doctor' }));
 }
 
+export function restartLoopProblems(nodes: readonly string[] = []): Problem[] {
+  return nodes.map((node) => ({ node, what: 'etcd runs now, but keeps restarting', next: 'kubectl etcd doctor' }));
+}
+
 /** Marks the members with these problems as unhealthy, although etcd itself reports them as healthy. */
 export function markUnhealthy(rows: readonly MemberRow[], problems: readonly Problem[], status: string): MemberRow[] {
   return rows.map((row) =>

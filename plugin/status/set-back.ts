@@ -1,4 +1,4 @@
-/** Detects members that restarted with data missing, or that drop writes. Neither has any other symptom. */
+/** Detects members that restarted with data missing, drop writes, or keep restarting. None has any other symptom. */
 import * as v from 'valibot';
 import { fanOutReply } from '../../core/access/messages.ts';
 import { allNodesPathPrefix } from '../../core/access/paths.ts';
@@ -13,6 +13,8 @@ export interface DataLossReports {
   readonly setBacks?: DataRegressions | undefined;
   /** Nodes whose members drop every write. */
   readonly droppingWrites?: readonly string[] | undefined;
+  /** Nodes whose members run now, but are in a restart loop. */
+  readonly restarting?: readonly string[] | undefined;
 }
 
 /**
@@ -31,6 +33,7 @@ export async function fetchDataLossReports(
     return {
       setBacks: new Map(reports.flatMap(({ node, setBack }) => (setBack === undefined ? [] : [[node, setBack]]))),
       droppingWrites: reports.flatMap(({ node, dropsWrites }) => (dropsWrites === true ? node : [])),
+      restarting: reports.flatMap(({ node, keepsRestarting }) => (keepsRestarting === true ? node : [])),
     };
   } catch {
     return {};

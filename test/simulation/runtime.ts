@@ -42,6 +42,7 @@ export class SimulatedRuntime implements Runtime {
   stopContainer = outside((id: string) => ownMachine().stopContainer(id));
   removeContainer = outside((id: string) => ownMachine().removeContainer(id));
   imageId = outside(() => 'sha256:present');
+  cgroupSettings = outside(() => ({}));
   imageFolder = outside(() => undefined);
 
   [Symbol.dispose](): void {

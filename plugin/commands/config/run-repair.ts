@@ -4,6 +4,7 @@ import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import {
   requireComponentByName,
   isComponentHealthy,
+  isUnstable,
   type Component,
   type ControlPlaneReport,
 } from '../../../core/protocol/control-plane.ts';
@@ -64,12 +65,14 @@ export async function runRepair(
   const made = { id: newOperationId('config-repair'), now: new Date(), by: defaultAccessFileOwner(), cluster };
   const isBlocked = !firstBrokenLinks(report, hasEtcd).includes(component);
   const plan = planRepair({ ...made, ...inspection, report, component, isBlocked });
-  const { earlier } = component;
+  const { earlier, proposedEdit } = component;
+  const action = proposedEdit ? 'Lengthen the startup probe of' : earlier ? 'Put back the earlier files of' : 'Start';
   const lines = joinWithNewlines([
-    `${earlier === undefined ? 'Start' : 'Put back the earlier files of'} ${componentDisplayName(component)} on ${node} in ${cluster.name}`,
-    ...[...describeFailureCauses(component), ...(earlier === undefined ? [] : describeConfigChanges(earlier))].map(
-      (line) => `  ${toSingleLine(line)}`,
-    ),
+    `${action} ${componentDisplayName(component)} on ${node} in ${cluster.name}`,
+    ...[
+      ...describeFailureCauses(component),
+      ...(earlier === undefined ? (proposedEdit?.lines ?? []) : describeConfigChanges(earlier)),
+    ].map((line) => `  ${toSingleLine(line)}`),
     '',
     ...renderPhaseTable(plan).map((line) => `  ${line}`),
     '',
@@ -133,7 +136,9 @@ async function untilWorking(
     const isEtcdDue = components.some(
       ({ role, state, faults }) => role === 'etcd' && state === 'starting' && faults.length === 0,
     );
-    if (isComponentHealthy(now) && (isLate || !isEtcdDue)) return undefined;
+    // The container that was to be replaced may still be running.
+    const isOldRun = isUnstable(repaired) && now.startedAt === repaired.startedAt;
+    if (isComponentHealthy(now) && !isOldRun && (isLate || !isEtcdDue)) return undefined;
     if (!isLate) return keepPolling;
     throw new Failure({
       reason: 'not-started',

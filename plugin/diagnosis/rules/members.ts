@@ -19,6 +19,7 @@ import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice } from '../first-
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 import { canRestartWithData, type StoppedMember } from '../why-stopped.ts';
+import { unexplainedExitLines } from './chain/links.ts';
 
 /** A member that has run before but doesn't respond. */
 export const memberDownRule: Rule = (inspection) => {
@@ -110,7 +111,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
   return {
     ...common,
     what: `the member on ${name} is down${loops}: ${stopped.text}`,
-    evidence: [quorum],
+    evidence: [...(stopped.ailment === 'stopped' ? unexplainedExitLines(node.name, inspection) : []), quorum],
     commands: [
       ...first,
       ...othersFirst(member, stopped, facts),

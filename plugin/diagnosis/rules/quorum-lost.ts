@@ -16,10 +16,13 @@ import {
   canRegainQuorum,
 } from '../quorum-evidence.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
-import { canRestartWithData, resumeOrRollbackAdvice, type StoppedMember } from '../why-stopped.ts';
-import { findBrokenEtcdDependency } from './chain/links.ts';
+import { canRestartWithData, resumeOrRollbackAdvice, type StopCause, type StoppedMember } from '../why-stopped.ts';
+import { findBrokenEtcdDependency, unexplainedExitLines } from './chain/links.ts';
 import { canSuggestBackupRestore } from './found-backups.ts';
 import { salvageableRule } from './salvage.ts';
+
+/** One member's log. */
+const mostQuotedLines = 5;
 
 /**
  * Quorum is lost. Suggests, in this order: saving a snapshot, bringing members back with their data, starting a new
@@ -44,16 +47,26 @@ export const quorumLostRule: Rule = (inspection) => {
     reachableNodes(inspection)
       .filter(({ name }) => mendable.some(({ node }) => node === name))
       .every((node) => findBrokenEtcdDependency(node, inspection) !== undefined);
+  // `recover` starts etcd on the same node, with the same settings and data. If enough members have their data, it
+  // helps only by leaving out those that may not come back, and only if another one runs.
+  const ails = (...causes: StopCause[]) => mendable.some(({ stopped }) => stopped && causes.includes(stopped.ailment));
+  const mayLeaveOut =
+    (survivors.length > 0 || ails('waiting')) && ails('stopped', 'silent', 'waiting', 'disk-full', 'disk-faulty');
+  const isPointless = canMend && open.length === 0 && !mayLeaveOut;
+  const salvage = salvageFirst(inspection);
+  const isReadable =
+    salvage.length > 0 &&
+    inspection.nodes.some(({ state }) => (state?.remains?.log ?? state?.remains?.database) !== undefined);
   // An open operation blocks all others. Abandoning it is a last resort, because resuming or rolling back leaves a
   // cleaner state.
   const lastResort =
-    unread.length > 0 || isExplained
+    unread.length > 0 || isExplained || isPointless
       ? []
       : [
           ...open.map(({ id }) => ({ args: ['operation', 'abandon', id] })),
           ...(hasData
             ? [...salvageNewer(inspection), ...recover(inspection, dead)]
-            : [...salvageFirst(inspection), ...sound, ...restore(inspection, dead)]),
+            : [...salvage, ...sound, ...restore(inspection, dead, isReadable)]),
         ];
   const mayHelp = canMend || open.length > 0;
   const finding: Finding = {
@@ -64,6 +77,9 @@ export const quorumLostRule: Rule = (inspection) => {
     evidence: [
       ...describeMembers(facts),
       ...lost.map(({ node, text }) => `${node}: ${text}`),
+      ...mendable
+        .flatMap(({ node, stopped }) => (stopped?.ailment === 'stopped' ? unexplainedExitLines(node, inspection) : []))
+        .slice(0, mostQuotedLines),
       ...apiServerEvidenceLines(inspection),
       unread.length > 0
         ? `why no recover or restore: the data on ${unread.map(({ node }) => node).join(', ')} is unknown`
@@ -73,7 +89,9 @@ export const quorumLostRule: Rule = (inspection) => {
             ? `why ${corruptSurvivor(inspection) === undefined ? 'recover' : 'salvage'}, not restore: a member has its data, which is newer than any snapshot`
             : sound.length > 0
               ? 'no member can start, but a database file is sound'
-              : 'why restore: no node that answers has usable data',
+              : isReadable
+                ? 'why salvage, not restore: the damaged files are newer than any snapshot'
+                : 'why restore: no node that answers has usable data',
     ],
     commands: [
       ...safetySnapshotAdvice(survivors),
@@ -144,11 +162,12 @@ function off(dead: readonly string[]): AdviceStep {
 }
 
 /** Names the newest snapshot that the agents know of. The user may have a newer one. */
-function restore(inspection: Inspection, dead: readonly string[]): Advice[] {
+function restore(inspection: Inspection, dead: readonly string[], canSalvage: boolean): Advice[] {
   const [newest] = reachableNodes(inspection)
     .flatMap(({ name, details }) => details.snapshots.map((snapshot) => ({ name, ...snapshot })))
     .sort((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
   const ofNode = newest === undefined ? [] : [`on ${newest.name}: ${newest.path}, taken ${newest.takenAt}`];
+  if (canSalvage) return ofNode;
   if (canSuggestBackupRestore(inspection))
     return [...ofNode, 'restore a backup from the nodes, as shown below, unless you have a newer one'];
   return [

@@ -7,6 +7,7 @@ import type {
   FileChange,
 } from '../../../core/protocol/control-plane.ts';
 import { formatTime } from '../../report/units.ts';
+import { describeHistory } from './explain-history.ts';
 
 export function faultText(fault: ComponentFault): string {
   switch (fault.kind) {
@@ -42,9 +43,13 @@ export function faultText(fault: ComponentFault): string {
 }
 
 /** The component's own error, then what the agent has found. */
-export function describeFailureCauses({ state, error, faults }: Component): string[] {
-  const said = error === undefined ? [] : [state === 'exiting' ? `it exits with: ${error}` : `last error: ${error}`];
-  return [...said, ...faults.map(faultText)];
+export function describeFailureCauses(component: Component): string[] {
+  const { state, error, faults, restartLoop } = component;
+  const said =
+    error === undefined || restartLoop !== undefined
+      ? []
+      : [state === 'exiting' ? `it exits with: ${error}` : `last error: ${error}`];
+  return [...said, ...faults.map(faultText), ...describeHistory(component)];
 }
 
 export function describeConfigChanges({ workedAt, movedTo, changes }: LastWorkingConfig): string[] {

@@ -8,6 +8,7 @@ import {
   type Component,
   type ComponentFault,
   type FileChange,
+  isUnstable,
   rejectsSettings,
 } from '../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../core/shell.ts';
@@ -37,9 +38,13 @@ export function whyNotRepairable(component: Component): string | undefined {
   if (lasting.length > 0) return lasting.map(faultText).join('; ');
   if (earlier !== undefined)
     return predatesEdit(component) ? 'it has not been restarted since its files changed' : undefined;
+  if (component.proposedEdit !== undefined) return undefined;
+  if (isUnstable(component)) return 'a restart would not remove the cause, and no edit is known to be to blame';
   // It may only be overloaded, and a restart would make that worse.
   if (state === 'unready') return 'it is running, and no change to its files is known';
-  return rejectsSettings(component) ? 'it rejects its configuration, and no earlier version is known' : undefined;
+  return rejectsSettings(component) || component.wouldFailAgain === true
+    ? 'it rejects its configuration, and no earlier version is known'
+    : undefined;
 }
 
 /** Whether the running process is older than every edit, and so says nothing about them. A unit's start time may be a second early. */
@@ -104,7 +109,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
       ? []
       : [
           phase(
-            'put-back',
+            component.proposedEdit === undefined ? 'put-back' : 'edit',
             files
               .map(({ path }) => posix.basename(path))
               .join(', ')
@@ -153,7 +158,9 @@ export function planRepair(facts: RepairPlanInput): Plan {
               next: quotedCommand`kubectl etcd operation resume ${report.stalledOperation}`,
             },
           ]),
-      ...edited.map(({ path, aside }) => ({ what: `your edit of ${path} is kept on ${node} as ${aside}` })),
+      ...edited.map(({ path, aside }) => ({
+        what: `${component.proposedEdit === undefined ? 'your edit' : 'the previous version'} of ${path} is kept on ${node} as ${aside}`,
+      })),
       ...(isDisabled === true
         ? [
             {
@@ -166,8 +173,8 @@ export function planRepair(facts: RepairPlanInput): Plan {
   };
 }
 
-function filesToPutBack({ earlier }: Component, id: string): StepOfKind<'put-back-files'>['files'] {
-  return (earlier?.changes ?? []).map(({ path, now, before }) => ({
+function filesToPutBack({ earlier, proposedEdit }: Component, id: string): StepOfKind<'put-back-files'>['files'] {
+  return (proposedEdit === undefined ? (earlier?.changes ?? []) : [proposedEdit]).map(({ path, now, before }) => ({
     path,
     // The kubelet and systemd ignore this name, even in folders whose files they all read.
     aside: posix.join(posix.dirname(path), '.kubectl-etcd', id, `${posix.basename(path)}.edited`),

@@ -24,6 +24,7 @@ test.each([
   const run = ([program]: readonly string[]) => Promise.resolve(program === 'systemctl' ? shown : journal);
   expect(await processStateOf(kubelet, { node: 'cp1', root: scratch.root, run })).toEqual({
     isDisabled: false,
+    restarts: 3,
     ...expected,
   });
 });

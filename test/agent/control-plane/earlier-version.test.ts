@@ -233,3 +233,21 @@ test.each<[what: string, flagBefore: string, flagNow: string, content: string | 
   await Promise.all([content === undefined ? rm(at(tokens)) : write(tokens, content), write(file, manifest(flagNow))]);
   expect((await earlier())?.barriers).toEqual(barriers);
 });
+
+test.each([
+  ['a few minutes', 2, ['- --v=1', '+ --v=9']],
+  ['a day', 24 * 60, undefined],
+])('a restart loop is blamed on a saved edit only if it is new: it has worked for %s', async (_, minutes, lines) => {
+  await write(file, manifest());
+  await remember();
+  const then = new Date(Date.now() - minutes * 60_000);
+  await utimes(at('state/working/kube-apiserver/versions.json'), then, then);
+  await write(file, manifest('--v=9'));
+  await remember();
+  const restartLoop = { restarts: 2, endedBy: 'memory', livedMs: 60_000 } as const;
+  const found = await findLastWorkingConfig(
+    { ...(await apiServer()), state: 'working', faults: [], restartLoop },
+    host(),
+  );
+  expect(found?.changes[0]?.lines).toEqual(lines);
+});

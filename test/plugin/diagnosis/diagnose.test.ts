@@ -82,7 +82,7 @@ describe('advice', () => {
       'quorum is lost to expired certificates: renew them instead of recovering or restoring',
       [0, 1, 2].map(() => exits('tls: bad certificate', expired)),
       'critical quorum-lost cp1,cp2,cp3',
-      ['kubectl etcd certs renew', 'if that does not help: kubectl etcd recover'],
+      ['kubectl etcd certs renew'],
       4,
     ],
     [

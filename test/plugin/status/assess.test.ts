@@ -420,3 +420,12 @@ test('reports that etcd requires authentication instead of suspecting an electio
     'etcd answers, but requires a user: authentication is enabled (user name is empty)',
   ]);
 });
+
+test('a member between two kills is not healthy', () => {
+  const { document, exit } = assessStatus({
+    ...inspected(membersOf(['cp1 leader']), nodesNamed(['cp1'])),
+    restarting: ['cp1'],
+  });
+  expect(document).toMatchObject({ health: 'degraded', members: [{ status: 'keeps restarting' }] });
+  expect(exit).toBe(3);
+});

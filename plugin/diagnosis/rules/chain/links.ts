@@ -1,6 +1,12 @@
 /** Names the first broken link on each node: disk, runtime, kubelet, etcd's manifest, API server, and what follows. */
 import { isHeldPod } from '../../../../core/operation/workload.ts';
-import { isComponentHealthy, type Component, isMisconfigured } from '../../../../core/protocol/control-plane.ts';
+import {
+  isComponentHealthy,
+  isComponentUp,
+  isUnstable,
+  type Component,
+  isMisconfigured,
+} from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import {
   rootCauseComponents,
@@ -17,9 +23,11 @@ import {
   describeFailureCauses,
   describeConfigChanges,
 } from '../../../repairs/config-repair/explain.ts';
+import { describeLastLines } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
 import { hasDamagedData } from '../../../repairs/unusable-data.ts';
 import type { Finding, Findings, Rule } from '../../finding.ts';
+import { hintFromLog } from '../../log-hints.ts';
 import { componentRepairAdvice, componentRepair } from './steps.ts';
 
 /** Leaves out what follows from a lost address, bad certificates or damaged data, because other rules have the cure for those. */
@@ -42,7 +50,9 @@ function hasOtherCause(component: Component, node: ReachableNode, inspection: In
   if (role === 'runtime' || isMisconfigured(component) || faults.some(({ kind }) => kind !== 'file-missing'))
     return false;
   if (keyCopyFor(node, inspection, true) !== undefined) return true;
-  if (faults.length > 0) return false;
+  if (faults.length > 0 || component.cgroupMismatch !== undefined) return false;
+  // It would wait for the lock however long its probe allowed.
+  if (role === 'etcd' && details.lockedBy !== undefined) return true;
   const expired = allCertificates(details).filter(
     (each) => !each.role.endsWith('admin.conf') && each.facts !== undefined && each.facts.notAfter < details.answeredAt,
   );
@@ -55,7 +65,17 @@ function hasOtherCause(component: Component, node: ReachableNode, inspection: In
 /** The link that keeps this node's etcd from starting. */
 export function findBrokenEtcdDependency(node: ReachableNode, inspection: Inspection): Component | undefined {
   const needed = node.details.etcd?.host === 'systemd' ? ['etcd'] : ['runtime', 'kubelet', 'etcd'];
-  return findBrokenComponents(node, inspection).find((each) => needed.includes(each.role) && !isStarting(each));
+  return findBrokenComponents(node, inspection).find(
+    (each) => needed.includes(each.role) && !isStarting(each) && !isComponentUp(each),
+  );
+}
+
+/** The end of etcd's log, if etcd has exited without naming a reason and no other finding explains that. */
+export function unexplainedExitLines(name: string, inspection: Inspection): string[] {
+  const node = reachableNodes(inspection).find((each) => each.name === name);
+  const etcd = node?.chain?.components.find(({ role }) => role === 'etcd');
+  if (node === undefined || etcd === undefined || findBrokenEtcdDependency(node, inspection) !== undefined) return [];
+  return describeLastLines(etcd).map((line, at) => (at === 0 ? `${name}: ${line}` : line));
 }
 
 /** Whether every node was inspected, and none has an API server that is ready. */
@@ -68,12 +88,31 @@ export function lacksDataMount({ faults }: Component): boolean {
   return faults.some(({ kind }) => kind === 'data-not-mounted');
 }
 
-export function describeComponentState({ state, faults: [fault] }: Component): string {
+const loopTexts = {
+  itself: 'keeps exiting',
+  probe: 'keeps being killed by a probe',
+  memory: 'runs out of memory',
+  sandbox: 'keeps losing its sandbox',
+  signal: 'keeps being stopped',
+  unknown: 'keeps restarting',
+};
+
+export function describeComponentState(component: Component): string {
+  const {
+    state,
+    faults: [fault],
+    restartLoop,
+    failingProbes,
+    cgroupMismatch,
+  } = component;
   if (fault?.kind === 'manifest-missing') return 'has no manifest';
   if (fault?.kind === 'data-not-mounted') return 'does not see its data';
   if (fault?.kind === 'manifests-not-read') return 'runs no static pods';
   if (fault?.kind === 'cache-ahead') return 'serves outdated data';
   if (fault?.kind === 'port-blocked') return 'cannot be reached';
+  if (cgroupMismatch !== undefined) return 'cannot stay up: the cgroup drivers differ';
+  if (failingProbes !== undefined) return 'fails its probes, so the kubelet kills it';
+  if (restartLoop !== undefined) return loopTexts[restartLoop.endedBy];
   if (state === 'exiting') return 'keeps exiting';
   if (fault !== undefined) return 'cannot start';
   return state === 'starting' ? 'is starting' : state === 'stopped' ? 'is stopped' : 'runs, but is not ready';
@@ -89,16 +128,32 @@ export const componentBrokenRule: Rule = (inspection) =>
       .map((component) => findingFor(component, node, inspection)),
   );
 
-function findingFor(component: Component, { name: node, chain }: ReachableNode, inspection: Inspection): Finding {
+/** Whether `kubectl` fails each time that this component goes down. */
+function lacksStandIn({ role }: Component, inspection: Inspection): boolean {
+  const { voting, needed } = deriveClusterFacts(inspection);
+  const same = inspection.nodes.flatMap(({ chain }) => chain?.components.filter((each) => each.role === role) ?? []);
+  if (role === 'etcd') return voting - same.filter((each) => isComponentUp(each) && isUnstable(each)).length < needed;
+  return role === 'kube-apiserver' && !same.some(isComponentHealthy);
+}
+
+function findingFor(component: Component, reached: ReachableNode, inspection: Inspection): Finding {
+  const { name: node, chain } = reached;
   const { role, earlier, isDisabled } = component;
   const isDown = hasNoReadyApiServer(inspection);
   const isOutdated = component.faults.some(({ kind }) => kind === 'cache-ahead');
-  const isCritical = isDown || isOutdated || role === 'load-balancer' || lacksDataMount(component);
+  const isCritical =
+    isDown ||
+    isOutdated ||
+    role === 'load-balancer' ||
+    lacksDataMount(component) ||
+    (isUnstable(component) && lacksStandIn(component, inspection));
   const isApiServer = role === 'kube-apiserver';
+  const ruleIfDown = isApiServer ? 'api-server-not-ready' : 'component-down';
+  const hint = role === 'etcd' && component.restartLoop?.endedBy === 'itself' ? hintFromLog(reached) : undefined;
   const own = `${componentDisplayName(component)} on ${node} ${describeComponentState(component)}`;
   return {
     severity: isCritical ? 'critical' : 'warning',
-    rule: isStarting(component) ? 'component-starting' : isApiServer ? 'api-server-not-ready' : 'component-down',
+    rule: isStarting(component) ? 'component-starting' : isComponentUp(component) ? 'component-unstable' : ruleIfDown,
     what:
       isDown && isApiServer && deriveClusterFacts(inspection).quorum === 'kept'
         ? `no API server works, although etcd does: the one on ${node} ${describeComponentState(component)}`
@@ -112,7 +167,7 @@ function findingFor(component: Component, { name: node, chain }: ReachableNode, 
       ...(earlier === undefined ? comparedWithOthers(component, inspection) : describeConfigChanges(earlier)),
       ...(earlier?.barriers ?? []).map((each) => `--fix does not go back: ${revertBlockerTexts[each]}`),
     ],
-    commands: componentRepairAdvice(node, component),
+    commands: [...(hint === undefined ? [] : [hint]), ...componentRepairAdvice(node, component)],
     remedies: whyNotRepairable(component) === undefined ? [componentRepair(node, component)] : [],
   };
 }

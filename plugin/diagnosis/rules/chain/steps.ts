@@ -1,11 +1,18 @@
 /** What a person can do about a broken component. Pure. */
 import { posix } from 'node:path';
 import type { Advice } from '../../../../core/advice.ts';
-import { emptyManifest, type Component, type ComponentFault } from '../../../../core/protocol/control-plane.ts';
+import {
+  emptyManifest,
+  isUnstable,
+  type Component,
+  type ComponentFault,
+} from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
+import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
 import { type Repair, repairStep } from '../../repair.ts';
+import { keepAnonymousOff, stepsToStayUp } from './history-steps.ts';
 
 export function componentRepair(node: string, { name }: Component): Repair {
   return { kind: 'config-repair', node, component: name };
@@ -14,7 +21,13 @@ export function componentRepair(node: string, { name }: Component): Repair {
 export function componentRepairAdvice(node: string, component: Component): Advice[] {
   const { name, faults, earlier, source, state, runsAs } = component;
   if (isStarting(component)) return [{ note: 'check again in half a minute', args: ['doctor'] }];
-  if (whyNotRepairable(component) === undefined) return [repairStep(componentRepair(node, component))];
+  if (whyNotRepairable(component) === undefined)
+    return [
+      repairStep(componentRepair(node, component)),
+      ...(rejectsAnonymousProbes(component) ? [keepAnonymousOff(node, source)] : []),
+    ];
+  if (isUnstable(component) && faults.length === 0)
+    return [...stepsToStayUp(node, component), ...goBackByHand(node, component)];
   const hasCopy = ({ kind }: ComponentFault) => kind === 'manifest-missing' && earlier !== undefined;
   const withoutFault: Advice[] = [
     { args: ['logs', node, state === 'stopped' && runsAs.by === 'static-pod' ? 'kubelet' : name, '--tail', '30'] },

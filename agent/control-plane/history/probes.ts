@@ -1,0 +1,105 @@
+/** Reads a static pod's probes, and sends them as the kubelet does (k8s pkg/probe): no credentials, no certificate check. */
+import * as v from 'valibot';
+import { systemErrorCode } from '../../../core/failure.ts';
+import { sendRequest } from '../../../core/http.ts';
+import { probeKinds, type PodProbe } from '../../../core/protocol/component-history.ts';
+import type { Pod } from '../../config-files/static-manifest.ts';
+import { connectionFault } from '../../etcd/ask-peer.ts';
+
+const answerWithinMs = 1_000;
+const address = { host: v.nullish(v.string(), ''), port: v.union([v.number(), v.string()]) };
+const count = v.nullish(v.number(), 0);
+const probeSettings = v.object({
+  httpGet: v.nullish(
+    v.object({
+      ...address,
+      path: v.nullish(v.string(), ''),
+      scheme: v.nullish(v.string()),
+      httpHeaders: v.nullish(v.array(v.object({ name: v.string(), value: v.string() })), []),
+    }),
+  ),
+  tcpSocket: v.nullish(v.object(address)),
+  initialDelaySeconds: count,
+  periodSeconds: count,
+  failureThreshold: count,
+});
+const namedPorts = v.array(v.object({ name: v.nullish(v.string()), containerPort: v.number() }));
+
+export interface ConfiguredProbe extends PodProbe {
+  /** May hold credentials, so it is never reported. Absent for commands, gRPC, and addresses that only the kubelet knows. */
+  readonly request?: { readonly url: string; readonly headers: Readonly<Record<string, string>> } | undefined;
+  readonly delayMs: number;
+  readonly periodMs: number;
+}
+
+/** In the order of `probeKinds`. */
+export function probesOf({ spec }: Pod, containerName: string): ConfiguredProbe[] {
+  const container = spec.containers.find(({ name }) => name === containerName);
+  const ports = v.is(namedPorts, container?.ports) ? container.ports : [];
+  return probeKinds.flatMap((kind) => {
+    const { success, output: probe } = v.safeParse(probeSettings, container?.[`${kind}Probe`]);
+    if (!success) return [];
+    const { httpGet, tcpSocket } = probe;
+    const [delayMs, periodMs] = [probe.initialDelaySeconds * 1000, (probe.periodSeconds || 10) * 1000];
+    const timing = { kind, delayMs, periodMs, allowsMs: delayMs + periodMs * (probe.failureThreshold || 3) };
+    const { host = '', port } = httpGet ?? tcpSocket ?? {};
+    if (port === undefined) return timing;
+    const scheme = httpGet ? (httpGet.scheme === 'HTTPS' ? 'https' : 'http') : 'tcp';
+    const number = ports.find(({ name }) => name === port)?.containerPort ?? port;
+    const url = `${scheme}://${host.includes(':') ? `[${host}]` : host || 'POD_IP'}:${number}${httpGet?.path.replace(/^\/?/, '/') ?? ''}`;
+    const headers = Object.fromEntries((httpGet?.httpHeaders ?? []).map(({ name, value }) => [name, value]));
+    const request = host !== '' && URL.canParse(url) ? { url, headers } : undefined;
+    return { ...timing, target: url.replace(/\?.*/, ''), request };
+  });
+}
+
+export interface ProbeResult {
+  readonly probe: ConfiguredProbe;
+  /**
+   * `rejected`: the program will never accept this request. `closed` and `unhealthy` are normal while it starts.
+   * `unknown` includes timeouts, because we wait less than the kubelet.
+   */
+  readonly result: 'passed' | 'rejected' | 'closed' | 'unhealthy' | 'unknown';
+  readonly status?: number;
+  readonly why?: string;
+}
+
+/** Sends all probes that can be sent, side by side. Takes about a second at most, and never rejects. */
+export async function sendProbes(probes: readonly ConfiguredProbe[]): Promise<ProbeResult[]> {
+  const sent = new Map<string, ReturnType<typeof send>>();
+  return await Promise.all(
+    probes.flatMap((probe) => {
+      if (probe.request === undefined) return [];
+      const key = JSON.stringify(probe.request);
+      const answer = sent.get(key) ?? send(probe.request);
+      sent.set(key, answer);
+      return answer.then((result) => ({ probe, ...result }));
+    }),
+  );
+}
+
+const closed = { result: 'closed', why: 'the connection is refused' } as const;
+
+async function send({ url, headers }: NonNullable<ConfiguredProbe['request']>): Promise<Omit<ProbeResult, 'probe'>> {
+  if (url.startsWith('tcp:')) {
+    const fault = await connectionFault(url);
+    return fault?.result === 'closed' ? closed : { result: fault === undefined ? 'passed' : 'unknown' };
+  }
+  try {
+    const signal = AbortSignal.timeout(answerWithinMs);
+    const response = await sendRequest(url, { headers, agent: false, rejectUnauthorized: false, signal });
+    const { statusCode: status = 0 } = response.destroy();
+    if (status < 400) return { result: 'passed' };
+    if (status === 429) return { result: 'unknown' };
+    // An API server answers 403 until it has loaded its roles.
+    return { result: status >= 500 || status === 403 ? 'unhealthy' : 'rejected', status, why: `HTTP ${status}` };
+  } catch (thrown) {
+    const code = systemErrorCode(thrown) ?? '';
+    if (code === 'ECONNREFUSED') return closed;
+    if (code === 'ECONNRESET') return { result: 'closed', why: 'the port closes the connection without an answer' };
+    if (code.startsWith('HPE_')) return { result: 'rejected', why: 'the port does not speak plain HTTP' };
+    if (/^(?:EPROTO|ERR_SSL_)/.test(code))
+      return { result: 'rejected', why: 'the port does not speak HTTPS, or wants a client certificate' };
+    return { result: 'unknown' };
+  }
+}

@@ -1,0 +1,70 @@
+/** Compares the cgroup drivers of the kubelet and the container runtime. */
+import * as v from 'valibot';
+import type { CgroupMismatch } from '../../core/protocol/component-history.ts';
+import { pathExists } from '../host/fs/durable.ts';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import type { HostCommandRunner } from '../host/host-commands.ts';
+import { ContainerRuntime } from './cri.ts';
+import { findKubeletCommandLine, readKubeletSetting } from './kubelet.ts';
+import { findRuntimeSocket } from './socket.ts';
+
+type Driver = CgroupMismatch['runtime'];
+
+/**
+ * Undefined if the drivers agree, if one is unknown, or if the difference does no harm: on cgroup v1, many clusters
+ * run for years with a kubelet on systemd and a runtime on cgroupfs.
+ * @param losesSandboxes whether a static pod has just lost its sandbox, or gets none.
+ * @throws {Failure} if the runtime or the kubelet's configuration can't be read.
+ */
+export async function findCgroupMismatch(
+  { root, run }: { readonly root: HostFilesystem; readonly run: HostCommandRunner },
+  losesSandboxes: boolean,
+): Promise<CgroupMismatch | undefined> {
+  using client = new ContainerRuntime(await findRuntimeSocket(root));
+  const [setting, { announced, configuration }] = await Promise.all([
+    readKubeletSetting(root, { flag: 'cgroup-driver', field: 'cgroupDriver' }),
+    client.cgroupSettings(),
+  ]);
+  const kubelet = setting === 'systemd' ? setting : 'cgroupfs';
+  const running = announced ?? driverOfContainerd(configuration);
+  if (running === kubelet) return undefined;
+  const isV2 = await pathExists(await root.here('/sys/fs/cgroup/cgroup.controllers'));
+  const isCertain = setting !== undefined && announced === undefined && (isV2 || running === 'systemd');
+  if (!losesSandboxes && !isCertain) return undefined;
+  if (announced !== undefined) {
+    // Since 1.31, the kubelet ignores its own setting if the runtime announces a driver (KEP-4033).
+    const [program = 'kubelet'] = (await findKubeletCommandLine(root)) ?? [];
+    if (!(Number(/v1\.(\d+)/.exec(await run([program, '--version']))?.[1]) < 31)) return undefined;
+  }
+  const { runtimeName } = await client.version();
+  const runtime = running ?? (runtimeName === 'containerd' && losesSandboxes ? await driverInFile(root) : undefined);
+  return runtime === undefined || runtime === kubelet ? undefined : { kubelet, runtime, runtimeName };
+}
+
+const containerdSettings = v.pipe(
+  v.string(),
+  v.parseJson(),
+  v.object({
+    systemdCgroup: v.optional(v.boolean()),
+    containerd: v.object({
+      defaultRuntimeName: v.string(),
+      runtimes: v.record(v.string(), v.object({ options: v.nullish(v.record(v.string(), v.unknown())) })),
+    }),
+  }),
+);
+
+function driverOfContainerd(configuration: string | undefined): Driver | undefined {
+  const { success, output } = v.safeParse(containerdSettings, configuration);
+  if (!success) return undefined;
+  const { options } = output.containerd.runtimes[output.containerd.defaultRuntimeName] ?? {};
+  // Before 1.5, containerd shows any options as an empty object.
+  if (options && Object.keys(options).length === 0) return undefined;
+  const isSet = Object.entries(options ?? {}).some(([name, value]) => /^SystemdCgroup$/i.test(name) && value === true);
+  return isSet || output.systemdCgroup === true ? 'systemd' : 'cgroupfs';
+}
+
+async function driverInFile(root: HostFilesystem): Promise<Driver | undefined> {
+  const text = (await root.readTextIfThere('/etc/containerd/config.toml')) ?? '';
+  if (/^\s*imports\s*=\s*\[\s*["']/m.test(text)) return undefined;
+  return /^\s*systemd_?cgroup\s*=\s*true/im.test(text) ? 'systemd' : 'cgroupfs';
+}

@@ -1,0 +1,68 @@
+/** Words for why a component does not stay up. Pure. */
+import type { RestartLoop } from '../../../core/protocol/component-history.ts';
+import type { Component } from '../../../core/protocol/control-plane.ts';
+import { formatCount } from '../../report/counted.ts';
+import { formatAge, formatTime } from '../../report/units.ts';
+
+/** The cause first, then the last run. */
+export function describeHistory(component: Component): string[] {
+  const { restartLoop: loop, failingProbes = [], cgroupMismatch: drivers, isLoading } = component;
+  const probes = [...Map.groupBy(failingProbes, ({ target = '', why }) => `${target}: ${why}`)].map(
+    ([answer, same]) =>
+      `its ${same.map(({ kind }) => kind).join(' and ')} ${same.length === 1 ? 'probe fails' : 'probes fail'}: ${answer}`,
+  );
+  const checked = [
+    ...(drivers === undefined
+      ? []
+      : [
+          `the kubelet uses the ${drivers.kubelet} cgroup driver, but ${drivers.runtimeName} uses ${drivers.runtime}, so no pod on this node can rely on its sandbox`,
+        ]),
+    ...probes,
+    ...(rejectsAnonymousProbes(component)
+      ? ['the kubelet sends probes without credentials, and anonymous requests are turned off']
+      : []),
+    ...failingProbes
+      .slice(0, 1)
+      .map(({ allowsMs }) => `the kubelet kills it about ${formatAge(allowsMs)} after each start`),
+  ];
+  if (loop === undefined)
+    return [...checked, ...(isLoading === true ? ['it has not opened its ports yet'] : describeLastLines(component))];
+  if (checked.length > 0) return [...checked, lastRunText(loop)];
+  const isUnexplained = loop.error === undefined && ['itself', 'signal', 'unknown'].includes(loop.endedBy);
+  return [endText(loop), lastRunText(loop), ...(isUnexplained ? describeLastLines(component) : [])];
+}
+
+export function describeLastLines({ lastLines = [], faults }: Component): string[] {
+  return lastLines.length === 0 || faults.length > 0
+    ? []
+    : ['the cause is unknown; its log ends with:', ...lastLines.map((line) => `| ${line}`)];
+}
+
+export function rejectsAnonymousProbes({ role, failingProbes = [] }: Component): boolean {
+  return role === 'kube-apiserver' && failingProbes.some(({ status }) => status === 401);
+}
+
+function endText({ endedBy, error, probe, startsSlowly, memoryLimit }: RestartLoop): string {
+  switch (endedBy) {
+    case 'itself':
+      return error === undefined ? 'it exits by itself' : `it exits by itself with: ${error}`;
+    case 'memory':
+      return `the kernel kills it: out of memory${memoryLimit === undefined ? '' : `, with a limit of ${memoryLimit}`}`;
+    case 'probe': {
+      const name = `its ${probe?.kind ?? ''} probe${probe?.target === undefined ? '' : ` (${probe.target})`}`;
+      return `it is killed ${startsSlowly === true ? 'before it has finished starting, ' : ''}when ${name} gives up, which allows ${formatAge(probe?.allowsMs ?? 0)}`;
+    }
+    case 'sandbox':
+      return "something on the node keeps stopping its pod's sandbox";
+    case 'signal':
+      return 'it reports no failure, so a person or another program is probably stopping it';
+    case 'unknown':
+      return 'the node has no record of what ended it';
+  }
+}
+
+function lastRunText({ restarts, livedMs, endedAt, exitCode }: RestartLoop): string {
+  const count = `${formatCount(restarts, 'restart')} so far`;
+  if (livedMs === undefined || endedAt === undefined) return count;
+  return `${count}; its last run ended at ${formatTime(new Date(endedAt))}, after ${formatAge(livedMs)}${exitCode === undefined ? '' : `, with exit code ${exitCode}`}`;
+}

@@ -1,0 +1,45 @@
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { parseManifest } from '../../../agent/config-files/static-manifest.ts';
+import { probesOf, sendProbes } from '../../../agent/control-plane/history/probes.ts';
+
+const server = createServer(({ url = '', headers }, response) => {
+  response.writeHead(headers.authorization === 'secret' ? 200 : Number(url.slice(1))).end();
+});
+beforeAll(() => once(server.listen(0, '127.0.0.1'), 'listening'));
+afterAll(() => void server.close());
+
+async function send(livenessProbe: unknown, { port } = server.address() as AddressInfo) {
+  const containers = [{ name: 'etcd', ports: [{ name: 'probe-port', containerPort: port }], livenessProbe }];
+  const pod = parseManifest(
+    Buffer.from(JSON.stringify({ kind: 'Pod', metadata: { name: 'etcd' }, spec: { containers } })),
+    'etcd.yaml',
+  );
+  return pod && (await sendProbes(probesOf(pod, 'etcd'))).map(({ result }) => result);
+}
+
+const address = { host: '127.0.0.1', port: 'probe-port' };
+
+test.each([
+  [{ httpGet: { ...address, path: '200' } }, ['passed']],
+  [{ httpGet: { ...address, path: '/401' } }, ['rejected']],
+  [{ httpGet: { ...address, path: '/401', httpHeaders: [{ name: 'Authorization', value: 'secret' }] } }, ['passed']],
+  [{ httpGet: { ...address, path: '/503' } }, ['unhealthy']],
+  [{ httpGet: { ...address, path: '/200', scheme: 'HTTPS' } }, ['rejected']],
+  [{ tcpSocket: address }, ['passed']],
+  [{ httpGet: { port: 'probe-port' } }, []],
+  [{ exec: { command: ['true'] } }, []],
+  ['nonsense', []],
+])('the probe %j gives %j', async (probe, results) => {
+  expect(await send(probe)).toEqual(results);
+});
+
+test('recognizes a port on which nothing listens', async () => {
+  const gone = createServer();
+  await once(gone.listen(0, '127.0.0.1'), 'listening');
+  const was = gone.address() as AddressInfo;
+  await once(gone.close(), 'close');
+  expect(await send({ httpGet: address }, was)).toEqual(['closed']);
+});
