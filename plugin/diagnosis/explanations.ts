@@ -1,5 +1,6 @@
 /** Which findings follow from which. causes.ts applies this table. Pure. */
 import { type Component, isMisconfigured } from '../../core/protocol/control-plane.ts';
+import { leaderRoles } from '../../core/protocol/kubernetes-health.ts';
 import { type ReachableNode } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { allCertificates, certificateProblems } from '../cluster/judge-certificates.ts';
@@ -112,7 +113,23 @@ export const explanations: readonly Explanation[] = [
   {
     causes: badCertificate,
     effects: ['api-server-not-ready'],
-    holds: (pair) => componentOf(pair) === undefined && isAboutApiServer(pair),
+    holds: (pair) => componentOf(pair) === undefined && isAboutCertificate(pair, 'apiserver', 'apiserver-etcd-client'),
+  },
+  {
+    causes: badCertificate,
+    effects: ['lease-expired'],
+    holds: (pair) => isAboutCertificate(pair, 'apiserver', `${pair.effect.component?.replace('kube-', '') ?? ''}.conf`),
+  },
+  {
+    causes: badCertificate,
+    effects: ['kubelet-silent'],
+    holds: (pair) => isAboutCertificate(pair, 'apiserver', 'kubelet-client'),
+  },
+  {
+    causes: ['webhook-down', 'webhook-slow'],
+    effects: componentDown,
+    holds: lostLeaseToWebhook,
+    misleading: 'finding',
   },
 ];
 
@@ -167,9 +184,20 @@ function lacksOnlyPki(pair: Pair): boolean {
   );
 }
 
-function isAboutApiServer({ cause, node, inspection }: Pair): boolean {
+/** A leader exits if it can't renew its lease. Restarting it, or putting its files back, would not help. */
+function lostLeaseToWebhook(pair: Pair): boolean {
+  const component = componentOf(pair);
+  if (component === undefined || component.faults.length > 0 || isMisconfigured(component)) return false;
+  const { writes = [] } = pair.inspection.kubernetes?.get(pair.node.name) ?? {};
+  return (
+    leaderRoles.some((role) => role === component.role) &&
+    writes.some(({ verb, resource, webhooks }) => verb === 'update' && resource === 'leases' && webhooks.length > 0)
+  );
+}
+
+function isAboutCertificate({ cause, node, inspection }: Pair, ...roles: string[]): boolean {
   return allCertificates(node.details)
-    .filter(({ role }) => role === 'apiserver' || role === 'apiserver-etcd-client')
+    .filter(({ role }) => roles.includes(role))
     .flatMap((report) => certificateProblems(report, inspection.nowMs))
     .some(({ trouble }) => cause.rule === `certificate-${trouble}`);
 }

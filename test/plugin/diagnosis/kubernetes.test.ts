@@ -4,7 +4,7 @@ import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
 import { mayLeasesRecover } from '../../../plugin/diagnosis/rules/kubernetes/leases.ts';
 import { chainOf, type Troubles } from '../repairs/config-repair/chains.ts';
-import { exits, found, inspected, member, now, rulesIn, type Change } from './inspections.ts';
+import { certificate, exits, found, inDays, inspected, member, now, rulesIn, type Change } from './inspections.ts';
 
 type Seen = Partial<KubernetesHealth>;
 
@@ -39,20 +39,26 @@ function cluster(seen: readonly Seen[], troubles: Troubles = {}) {
 
 test.each<[string, Seen[], Troubles, string[]]>([
   ['a denied write', [write('denied')], {}, []],
-  ['a webhook that one API server cannot reach', [{}, write('failed', webhook)], {}, ['critical webhook-down']],
+  ['a webhook that one API server cannot reach', [{}, write('failed', webhook)], {}, ['critical webhook-down cp2']],
   [
     'an optional webhook that hangs',
     [write('slow', { ...webhook, failurePolicy: 'Ignore' })],
     {},
-    ['warning webhook-slow'],
+    ['warning webhook-slow cp1'],
   ],
   [
     'a webhook that blocks leases',
     [{ ...write('failed', webhook), ...frozen, ...silent('w1') }],
     {},
-    ['critical webhook-down'],
+    ['critical webhook-down cp1'],
   ],
   ['a write that fails without a webhook', [write('failed')], {}, ['critical kubernetes-writes-fail cp1']],
+  [
+    'a scheduler that has lost its lease to a webhook',
+    [write('failed', webhook)],
+    { 'kube-scheduler': { state: 'exiting' } },
+    ['critical webhook-down cp1'],
+  ],
   ['an expired lease', [frozen, frozen], {}, ['warning lease-expired cp1,cp2']],
   [
     'a node whose clock is wrong',
@@ -91,6 +97,14 @@ test('prints how to get past a webhook and back, but has no remedy', () => {
     `${patch}"failurePolicy":"Fail","timeoutSeconds":10}]}'`,
   ]);
   expect(remedies).toEqual([]);
+});
+
+test.each([
+  ['scheduler.conf', 'certificate-expired'],
+  ['controller-manager.conf', undefined],
+] as const)("with an expired %s, the cause of the scheduler's silence is %s", (role, cause) => {
+  const { nodes } = inspected([{ controlPlane: [certificate(role, { notAfter: inDays(-1) })] }]);
+  expect(found({ ...cluster([frozen]), nodes }, 'lease-expired').causedBy?.rule).toBe(cause);
 });
 
 test('blames a policy that denies the renewals, instead of advising a restart', () => {

@@ -137,6 +137,7 @@ function ofLeader({ role, holder, silentSeconds, nodes }: ExpiredLeader): Findin
     rule: 'lease-expired',
     what: `${componentDisplayName({ name: role, role })} does not renew its lease, so ${effect}`,
     where: nodes,
+    component: role,
     evidence: [
       silentSeconds === undefined
         ? 'it has never taken the lease'

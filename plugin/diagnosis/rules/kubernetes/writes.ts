@@ -84,7 +84,7 @@ function ofWebhooks(writes: readonly Write[]): Finding {
     severity: blocks ? 'critical' : 'warning',
     rule: blocks ? 'webhook-down' : 'webhook-slow',
     what: `${subject} does not work, which ${blocks ? 'blocks' : 'delays'} writes of ${resourcesOf(writes)}`,
-    where: [],
+    where: distinct(writes.map(({ node }) => node)),
     evidence: [...evidenceOf(writes), ...(others.length === 0 ? [] : [`${related} ${others.join(', ')}`])],
     commands: [
       `repair the webhook's server: ${backends.join(' or ')}`,
