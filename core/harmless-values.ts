@@ -20,7 +20,7 @@ const takesNames = new RegExp(
   `(?:^|-)(?:${`name namespace kind version image plugins? gates? modes? level format driver policy type scheme protocol
     host hostname-override domain address(?:es)? address-types suites? controllers runtime-config initial-cluster
     cluster-state snapshotter component tier logger log-outputs metrics file path dir volume pod container node field
-    resources? service webhook hook code reason scope restart exec deprecation`.replace(/\s+/g, '|')})$`,
+    resources? service deprecation`.replace(/\s+/g, '|')})$|^(?:webhook|post-start-hook|reason|exec|restart)$`,
 );
 const takesNumbers =
   /(?:^|-)(?:bytes|size|count|seconds|timeout|interval|retention|index|revision|limit|max|pid)(?:-|$)/;
@@ -38,7 +38,7 @@ function normalized(name: string): string {
 
 /** Under such a name, not even a number is shown. */
 export function suggestsSecret(name: string): boolean {
-  return /(?:pass(?:wd|word|phrase|code)?|pwd?|secret|token|credentials?|key(?:-data|-id)?|(?:^|-)(?:pin|auth|authorization|cookie))$/.test(
+  return /pass(?:wd|word|phrase|code)|secret|token|(?:pass|pwd?|credentials?|key(?:-data|-id)?|(?:^|-)(?:pin|auth|authorization|cookie))$/.test(
     normalized(name),
   );
 }
@@ -105,5 +105,8 @@ function isHarmless(item: string, name: string): boolean {
   if (isPath(item, name) || harmlessForms.some((form) => form.test(item))) return true;
   if (/^\d+$/.test(item)) return takesNumbers.test(normalized(name));
   const plain = item.replace(/@sha256:[\da-f]{64}$|=(?:true|false)$/, '');
-  return takesNames.test(normalized(name)) && /^[\w./:*[\]-]+$/.test(plain) && !looksRandom(plain);
+  const isUnknownVariable = /^(?!ETCD_|KUBELET_)[A-Z\d_]+\W*$/.test(name);
+  return (
+    !isUnknownVariable && takesNames.test(normalized(name)) && /^[\w./:*[\]-]+$/.test(plain) && !looksRandom(plain)
+  );
 }

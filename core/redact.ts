@@ -49,7 +49,7 @@ function hideDocuments(line: string): string {
     line
       .replace(/-----BEGIN .*?(?:-----END [A-Z ]+-----|$)/g, hidden)
       .replace(
-        /( is missing in |, error found in #\d+ byte of |[Ii]nvalid environment assignment |invalid map key: ).*/,
+        /( is missing in |, error found in #\d+ byte of |[Ii]nvalid environment assignment |through a shell script: |invalid map key: |before the alias\): |extra characters: |shorthand flag: '.' in ).*/,
         `$1${hidden}`,
       )
       .replace(/["'`]?\b(?:apiVersion|kind): \S+ \w+:.*/, hidden)

@@ -18,7 +18,7 @@ export const diskCauseTexts: Readonly<Record<DiskCause, string>> = {
 export function diskAdvice(cause: DiskCause, path: string, on?: string): AdviceStep[] {
   const mount = quotedCommand`"$(findmnt -fno TARGET -T ${path})"`;
   const readKernelLog = { note: 'look for disk errors', run: 'dmesg -T --level=err,crit,alert | tail -n 30' };
-  const repair = `copy what is readable of ${path} to another disk, and then repair the file system with fsck or replace the disk`;
+  const repair = `copy what is readable of ${path} elsewhere, then run fsck, or replace the disk and put the copy on it`;
   const steps: Readonly<Record<DiskCause, readonly AdviceStep[]>> = {
     failing: [readKernelLog, { note: repair }],
     'read-only': [

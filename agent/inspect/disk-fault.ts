@@ -22,7 +22,9 @@ export async function findDiskFault(
   for (const [path, check] of checks) {
     const cause = await root.here(path).then(check).catch(diskCauseOf);
     // The agent's permissions say nothing about etcd's.
-    if (cause !== undefined && cause !== 'denied') return { path, cause };
+    if (cause === undefined || cause === 'denied') continue;
+    // Only the immutable flag is a matter of one file.
+    return { path: cause === 'not-permitted' || path === walDir ? path : dataDir, cause };
   }
   return undefined;
 }

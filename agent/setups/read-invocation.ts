@@ -33,7 +33,8 @@ export async function readConfigFromInvocation({
     throw new Failure({
       reason: 'etcd-command-unreadable',
       what: `cannot tell etcd's options from ${source}`,
-      why: `it runs etcd through a shell script: ${invocation.script.replace(/\s+/g, ' ').trim().slice(0, 120)}`,
+      // Any word of the script may be a password.
+      why: 'it runs etcd through a shell script',
       next: `change ${source} to run etcd directly, or with "exec etcd --name=..." and no other shell syntax`,
     });
   }

@@ -127,7 +127,7 @@ const component = v.object({
   /** Set on the static pods that suffer from it, or else on the first. */
   cgroupMismatch: v.optional(cgroupMismatch),
   /** The end of its last run's log. */
-  lastLines: v.optional(v.array(v.string())),
+  lastLines: v.optional(v.array(quotedText)),
   /** Set if etcd has not opened its ports yet, and its startup probe still allows that. */
   isLoading: v.optional(v.boolean()),
   /** Set if it has exited with a complaint about its settings, and none of its files has changed since. */

@@ -1,6 +1,6 @@
 /** Whether Kubernetes works, as seen through one node's API server. Contains no secrets. */
 import * as v from 'valibot';
-import { nonNegativeInt } from './values.ts';
+import { nonNegativeInt, quotedText } from './values.ts';
 
 /** GET: kubernetesHealth. */
 export const kubernetesHealthPath = '/v1/kubernetes-health';
@@ -21,7 +21,7 @@ const testWrite = v.object({
   resource: v.string(),
   /** `denied`: a policy or RBAC said no. `slow`: the answer came late, or never. */
   result: v.picklist(['passed', 'denied', 'slow', 'failed']),
-  why: v.optional(v.string()),
+  why: v.optional(quotedText),
   /** The webhooks that failed or, for a slow write, those that it may have waited for. */
   webhooks: v.array(webhook),
 });

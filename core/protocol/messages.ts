@@ -15,6 +15,7 @@ const quotingReasons = new Set([
   'member-not-in-sync',
   'kubelet-config-unreadable',
   'etcd-config-unreadable',
+  'etcd-command-unreadable',
   'manifest-unreadable',
 ]);
 

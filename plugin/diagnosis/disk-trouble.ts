@@ -16,13 +16,17 @@ export interface DiskTrouble {
 
 const fullBytes = 16 * 1024 * 1024;
 
+export function isFull(disk: NodeDetails['disk']): boolean {
+  return disk !== undefined && disk.freeBytes < fullBytes;
+}
+
 export function findDiskTrouble(details: NodeDetails): DiskTrouble | undefined {
   const { member, process, disk, diskFault } = details;
   if (member !== undefined) return undefined;
-  const isFull = disk !== undefined && process?.state !== 'running' && disk.freeBytes < fullBytes;
+  const lacksSpace = disk !== undefined && process?.state !== 'running' && isFull(disk);
   const found = [
     ...(diskFault === undefined ? [] : [{ ...diskFault, isConfirmed: true }]),
-    ...(isFull ? [{ cause: 'full', path: disk.dataDir, isConfirmed: true } as const] : []),
+    ...(lacksSpace ? [{ cause: 'full', path: disk.dataDir, isConfirmed: true } as const] : []),
     ...loggedTrouble(details),
   ];
   // Free space doesn't help a disk that takes no writes at all.

@@ -4,7 +4,7 @@ import { leaderRoles } from '../../core/protocol/kubernetes-health.ts';
 import { type ReachableNode } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { allCertificates, certificateProblems } from '../cluster/judge-certificates.ts';
-import { diskTroubleInMessage, findDiskTrouble } from './disk-trouble.ts';
+import { diskTroubleInMessage, findDiskTrouble, isFull } from './disk-trouble.ts';
 import type { Finding } from './finding.ts';
 import { canRegainQuorum } from './quorum-evidence.ts';
 import { findBrokenEtcdDependency, hasNoReadyApiServer, lacksDataMount } from './rules/chain/links.ts';
@@ -86,10 +86,13 @@ export const explanations: readonly Explanation[] = [
   },
   { causes: ['disk-unwritable'], effects: etcdDown, holds: (pair) => isDownFor(pair, 'disk-full', 'disk-faulty') },
   { causes: ['disk-unwritable'], effects: componentDown, holds: failsOnEtcdDisk },
+  // Space can't be freed on a disk that takes no writes, so the cause's steps come first.
+  { causes: ['disk-unwritable'], effects: ['disk-nearly-full'], holds: isDataDiskFull, misleading: 'advice' },
+  { causes: ['disk-unwritable'], effects: ['pod-disk-full'], holds: sharesFullDataDisk, misleading: 'advice' },
   {
-    causes: ['disk-unwritable'],
-    effects: ['disk-nearly-full'],
-    holds: ({ node }) => findDiskTrouble(node.details)?.cause === 'full',
+    causes: ['disk-nearly-full'],
+    effects: ['restore-refused'],
+    holds: (pair) => sharesFullDataDisk(pair) && isAboutSpace(pair),
   },
   {
     causes: ['pod-disk-full'],
@@ -154,6 +157,23 @@ function isDownFor({ effect, node, inspection }: Pair, ...ailments: StopCause[])
     ailments.includes(down.ailment) &&
     (effect.rule !== 'quorum-lost' || canRegainQuorum(inspection))
   );
+}
+
+function isDataDiskFull({ node: { details } }: Pair): boolean {
+  return findDiskTrouble(details)?.cause === 'full' || isFull(details.disk);
+}
+
+/** The agent lists each full file system once. */
+function fullFileSystems({ state }: ReachableNode) {
+  return state?.obstacles.filter(({ reason }) => reason === 'no-room') ?? [];
+}
+
+function sharesFullDataDisk(pair: Pair): boolean {
+  return isDataDiskFull(pair) && fullFileSystems(pair.node).length === 1;
+}
+
+function isAboutSpace({ effect, node }: Pair): boolean {
+  return fullFileSystems(node).some(({ why = '' }) => effect.evidence.includes(why));
 }
 
 function failsOnEtcdDisk(pair: Pair): boolean {

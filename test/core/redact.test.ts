@@ -15,6 +15,8 @@ test.each([
   'unrecognized environment variable ETCD_ANYTHING=swordfish',
   'bad flag syntax: ---anything=swordfish',
   'ran with --password swordfish',
+  'Unresolved alias (the anchor must be set before the alias): swordfish',
+  "unknown shorthand flag: 'p' in -pswordfish",
   'near token: swordfish',
   'near password = swordfish',
   'header Authorization: Bearer swordfish',
@@ -62,6 +64,9 @@ test.each([
 test.each([
   ['--nobody-listed-this=swordfish', '--nobody-listed-this=(hidden)'],
   ['--nobody-listed-this=12345678', '--nobody-listed-this=(hidden)'],
+  ['--license-code=swordfish', '--license-code=(hidden)'],
+  ['--token-auth-file=swordfish', '--token-auth-file=(hidden)'],
+  ['VAULT_ROLE_NAME=swordfish', 'VAULT_ROLE_NAME=(hidden)'],
   ['--hsm-pin=1234', '--hsm-pin=(hidden)'],
   ['value: "1234"', 'value: "(hidden)"'],
   ['LICENSE=/swordfish', 'LICENSE=(hidden)'],

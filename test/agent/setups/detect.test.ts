@@ -128,10 +128,10 @@ describe('detecting etcd as a static pod', () => {
     ).rejects.toMatchObject({ reason: 'etcd-not-found' });
   });
 
-  test("quotes a script that it can't analyse", async () => {
+  test("reports a script that it can't analyse, without quoting it", async () => {
     await expect(
       find({ [manifest]: podWith({ command: ['sh', '-c', 'etcd --name=$(hostname)'] }) }),
-    ).rejects.toMatchObject({ reason: 'etcd-command-unreadable', why: expect.stringContaining('hostname') });
+    ).rejects.toMatchObject({ reason: 'etcd-command-unreadable', why: 'it runs etcd through a shell script' });
   });
 });
 

@@ -97,3 +97,11 @@ test.each<[string, Change]>([
     );
   }
 });
+
+test('sends a kubelet that fails on a read-only disk to the disk, not to its settings', () => {
+  const error = 'open /var/lib/kubelet/cpu_manager_state: read-only file system';
+  const runsAs = { by: 'systemd', unit: 'kubelet.service' } as const;
+  expect(report(onFirst({}, chainOf({ kubelet: { state: 'exiting', error, runsAs } })), 'table')).toMatch(
+    /remount,rw .* \/var\/lib\/kubelet\)/,
+  );
+});

@@ -8,9 +8,11 @@ import {
   type ComponentFault,
 } from '../../../../core/protocol/control-plane.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import { diskAdvice } from '../../../../core/system-advice.ts';
 import { isStarting } from '../../../cluster/control-plane.ts';
 import { rejectsAnonymousProbes } from '../../../repairs/config-repair/explain-history.ts';
 import { whyNotRepairable } from '../../../repairs/config-repair/plan-repair.ts';
+import { diskTroubleInMessage } from '../../disk-trouble.ts';
 import { type Repair, repairStep } from '../../repair.ts';
 import { keepAnonymousOff, stepsToStayUp } from './history-steps.ts';
 
@@ -21,6 +23,8 @@ export function componentRepair(node: string, { name }: Component): Repair {
 export function componentRepairAdvice(node: string, component: Component): Advice[] {
   const { name, faults, earlier, source, state, runsAs } = component;
   if (isStarting(component)) return [{ note: 'check again in half a minute', args: ['doctor'] }];
+  const ofDisk = stepsForDisk(node, component);
+  if (ofDisk.length > 0) return [...ofDisk, { note: 'then start whatever is still down', args: ['doctor', '--fix'] }];
   if (whyNotRepairable(component) === undefined)
     return [
       repairStep(componentRepair(node, component)),
@@ -46,6 +50,13 @@ export function componentRepairAdvice(node: string, component: Component): Advic
     ...goBackByHand(node, component),
     { note: 'then start whatever is still down', args: ['doctor', '--fix'] },
   ];
+}
+
+/** Empty unless only a disk explains the error. In a pod, a read-only path is more likely due to its manifest. */
+function stepsForDisk(on: string, { error = '', faults, earlier, runsAs }: Component): Advice[] {
+  const { cause, path = '/var/lib' } = diskTroubleInMessage(error) ?? {};
+  if (cause === undefined || faults.length > 0 || earlier !== undefined) return [];
+  return cause === 'read-only' && runsAs.by === 'static-pod' ? [] : diskAdvice(cause, path, on);
 }
 
 function goBackByHand(on: string, { earlier }: Component): Advice[] {
