@@ -28,15 +28,18 @@ const kubeconfig = v.object({
  * The available certificate and key pairs, best first. The API server's kubelet client comes last, because kubeadm gave
  * it admin rights only before Kubernetes 1.35.5 and 1.36.1.
  */
-export async function adminKeyPairs(
+export async function* adminKeyPairs(
   { certificateFile, keyFile }: ApiServerEndpoint,
   root: HostFilesystem,
-): Promise<readonly ClientKeyPair[]> {
-  const found = await Promise.all([
-    ...kubeconfigs.map((file) => pairIn(file, root)),
-    pairOf(certificateFile, keyFile, root),
-  ]);
-  return found.filter((pair) => pair !== undefined);
+): AsyncGenerator<ClientKeyPair, void, undefined> {
+  const readers = [
+    ...kubeconfigs.map((file) => () => pairIn(file, root)),
+    () => pairOf(certificateFile, keyFile, root),
+  ];
+  for (const read of readers) {
+    const pair = await read();
+    if (pair !== undefined) yield pair;
+  }
 }
 
 async function pairIn(file: string, root: HostFilesystem): Promise<ClientKeyPair | undefined> {

@@ -1,3 +1,4 @@
+import { clientTlsContext } from '../../core/tls-context.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
 import { requestText } from '../../core/http.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
@@ -79,14 +80,13 @@ export async function sendApiServerRequest(
   asked: Asked,
   { root, signal }: Pick<Waiting, 'root' | 'signal'>,
 ): Promise<ApiResponse> {
-  const [first, ...others] = await adminKeyPairs(place, root);
-  let answer = await askAs(first, place.url, asked, signal);
-  for (const pair of others) {
+  let answer: ApiResponse | undefined;
+  for await (const pair of adminKeyPairs(place, root)) {
+    answer = await askAs(pair, place.url, asked, signal);
     // Try the next pair if this one is expired, from another CA or not authorized.
     if (answer.status !== 401 && answer.status !== 403) break;
-    answer = await askAs(pair, place.url, asked, signal);
   }
-  return answer;
+  return answer ?? (await askAs(undefined, place.url, asked, signal));
 }
 
 async function askAs(
@@ -97,7 +97,12 @@ async function askAs(
 ): Promise<ApiResponse> {
   const headers = json === undefined ? {} : { 'content-type': contentType };
   const body = json === undefined ? undefined : JSON.stringify(json);
-  const connection = { agent: false, timeout: withinMs, rejectUnauthorized: false, ...pair };
+  const connection = {
+    agent: false,
+    timeout: withinMs,
+    rejectUnauthorized: false,
+    secureContext: clientTlsContext({ ...pair }),
+  };
   const { status, text } = await requestText(new URL(path, url), { ...connection, method, headers, body, signal });
   return { status, body: text };
 }

@@ -1,14 +1,13 @@
-import { omitUndefined } from '../../core/defined.ts';
 import { requestText, type HttpResponse } from '../../core/http.ts';
-import type { TlsCredentials } from '../grpc/session.ts';
+import { type TlsCredentials, tlsOptionsOf } from '../grpc/session.ts';
 
 /** Reads a page that etcd serves beside its API, such as /metrics. @throws if the request fails or the status isn't 200. */
 export async function fetchEtcdHttpPage(
   url: URL,
-  { ca, certificate, key, serverName }: TlsCredentials,
+  credentials: TlsCredentials,
   signal: AbortSignal,
 ): Promise<HttpResponse> {
-  const tls = { ca, cert: certificate, key, ...omitUndefined({ servername: serverName }) };
+  const tls = url.protocol === 'https:' && tlsOptionsOf(credentials);
   const page = await requestText(url, { ...tls, agent: false, signal });
   if (page.status === 200) return page;
   throw new Error(`HTTP ${page.status}`);

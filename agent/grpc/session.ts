@@ -3,6 +3,7 @@
  * @grpc/grpc-js for two reasons (see agent/etcd/DESIGN.md). Its close() doesn't end a connection to a peer that accepts
  * and then stays silent, as a stopped etcd does. It also needs three times the CPU for a long stream of small messages.
  */
+import { clientTlsContext } from '../../core/tls-context.ts';
 import { connect as connectSocket } from 'node:net';
 import { connect, constants, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2';
 import { omitUndefined } from '../../core/defined.ts';
@@ -17,6 +18,10 @@ export interface TlsCredentials {
    * The name to verify the server's certificate against, if the certificate isn't valid for the address we connect to.
    */
   readonly serverName?: string;
+}
+
+export function tlsOptionsOf({ ca, certificate: cert, key, serverName: servername }: TlsCredentials) {
+  return { secureContext: clientTlsContext({ ca, cert, key }), ...omitUndefined({ servername }) };
 }
 
 export interface GrpcTarget {
@@ -56,13 +61,7 @@ export function openSession({ url, credentials }: GrpcTarget, windowBytes: numbe
   const settings = { initialWindowSize: windowBytes, enablePush: false };
   const session = url.startsWith('unix:')
     ? connect('http://localhost', { settings, createConnection: () => connectSocket(url.slice('unix:'.length)) })
-    : connect(url, {
-        settings,
-        ca: credentials.ca,
-        cert: credentials.certificate,
-        key: credentials.key,
-        ...omitUndefined({ servername: credentials.serverName }),
-      });
+    : connect(url, { settings, ...(url.startsWith('https:') && tlsOptionsOf(credentials)) });
   // The session may have been destroyed while connecting.
   session.once('connect', () => {
     if (!session.destroyed) session.setLocalWindowSize(windowBytes);

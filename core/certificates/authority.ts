@@ -1,4 +1,5 @@
 /** Creates a CA, finds one in a PEM file, and extends its validity by re-signing it. */
+import { memoize } from '../memoize.ts';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { AsnConvert } from '@peculiar/asn1-schema';
 import {
@@ -39,9 +40,12 @@ export function createKubernetesCa(
   }).certificate;
 }
 
+/** An inspection reads a node's twenty certificates, and their CAs again for each of them. */
+const parseBlock = memoize(32, (block) => new X509Certificate(block));
+
 /** @throws if a block isn't a certificate. */
 export function parseCertificates(pem: string): X509Certificate[] {
-  return (pem.match(pemBlock) ?? []).map((block) => new X509Certificate(block));
+  return (pem.match(pemBlock) ?? []).map(parseBlock);
 }
 
 /** The certificate in a CA file that belongs to `key`, preferably an unexpired one. Falls back to the first. */

@@ -1,3 +1,4 @@
+import { memoize } from '../memoize.ts';
 import { Composer, Parser, type Document } from 'yaml';
 
 /** A real manifest or configuration file is a few KiB. Parsing megabytes of YAML would block the agent. */
@@ -24,20 +25,12 @@ export function parseBoundedYaml(text: string): unknown {
  * The cache size: enough for a control plane's manifests and the kubelet's configuration, plus their previous versions.
  */
 const mostRemembered = 10;
-const remembered = new Map<string, unknown>();
 
 /**
  * A cached `parseBoundedYaml`, for text that is read often and rarely changes. Don't modify the result, or pass text
  * with secrets.
  */
-export function parseCachedYaml(text: string): unknown {
-  const value = remembered.has(text) ? remembered.get(text) : parseBoundedYaml(text);
-  // Evict the least recently used entry first.
-  remembered.delete(text);
-  remembered.set(text, value);
-  for (const oldest of remembered.keys()) if (remembered.size > mostRemembered) remembered.delete(oldest);
-  return value;
-}
+export const parseCachedYaml = memoize(mostRemembered, parseBoundedYaml);
 
 /** Like `parseBoundedYaml`, but returns nodes with their source positions. @throws like `parseBoundedYaml`. */
 export function parseBoundedYamlDocument(text: string): Document.Parsed | undefined {

@@ -1,0 +1,28 @@
+import { createSecureContext, type SecureContext } from 'node:tls';
+import { memoize } from './memoize.ts';
+
+type Pem = Buffer | string | undefined;
+
+/** Enough for a node's clients of etcd, its peers and the API server. */
+const mostKept = 8;
+
+const contextOf = memoize(mostKept, (json) => createSecureContext(JSON.parse(json) as object));
+
+/**
+ * A client's TLS context. Parsing the key and certificates costs more than a handshake, so it is cached by their
+ * content. Each connection still has a full handshake, which notices an expired certificate.
+ * @throws if the key or a certificate is unusable.
+ */
+export function clientTlsContext({
+  ca,
+  cert,
+  key,
+}: {
+  readonly ca?: Pem;
+  readonly cert?: Pem;
+  readonly key?: Pem;
+}): SecureContext {
+  // Node takes an empty string for "not set", and would then trust the public CAs instead of none.
+  const text = (pem: Pem) => (pem === undefined ? undefined : `${pem.toString()}\n`);
+  return contextOf(JSON.stringify({ ca: text(ca), cert: text(cert), key: text(key) }));
+}
