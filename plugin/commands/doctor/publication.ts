@@ -6,10 +6,7 @@ import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import { lostControlPlaneNodes } from '../../repairs/certs/plan-publish.ts';
 import { fetchPublicationReport } from '../../workers/reconnect.ts';
 
-/**
- * Adds whether the objects fit this control plane. The Nodes of a former one are dropped from the inspection, so that
- * no rule advises switching them on.
- */
+/** Adds whether the objects fit this control plane. */
 export async function withPublication(
   inspection: Inspection,
   reach: ClusterConnection,
@@ -20,10 +17,16 @@ export async function withPublication(
   const report = await catchFailure(fetchPublicationReport(asked, signal));
   signal.throwIfAborted();
   if (report instanceof Failure) return inspection;
+  return { ...inspection, publication: { ...report, logins: reach.ssh?.nodes ?? [] } };
+}
+
+/** Drops the Nodes of a former control plane, so that no rule advises switching them on. */
+export function withoutFormerNodes(inspection: Inspection): Inspection {
+  if (inspection.publication === undefined) return inspection;
   const lost = lostControlPlaneNodes(
-    report,
+    inspection.publication,
     inspection.nodes.flatMap(({ state }) => state ?? []),
   );
   const nodes = inspection.nodes.filter(({ name, details }) => !(details instanceof Failure && lost.includes(name)));
-  return { ...inspection, nodes, publication: { ...report, logins: reach.ssh?.nodes ?? [] } };
+  return { ...inspection, nodes };
 }

@@ -1,20 +1,12 @@
-import { omitUndefined } from '../../../core/defined.ts';
+import { inspectInDepth } from './inspect-in-depth.ts';
 import { Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
-import { fetchNodeData } from '../../cluster/ask-data.ts';
-import { addControlPlaneReports } from '../../cluster/control-plane.ts';
 import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
-import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
 import { inspectNodes } from '../../cluster/inspect-nodes.ts';
-import { inspectWorkers } from '../../cluster/inspect-workers.ts';
 import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
-import { inspectUntilDataReadable } from '../../cluster/survivors/unread.ts';
-import { isForbidden } from '../../connect/agent/ask-agents.ts';
-import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { getNodeByName } from '../../connect/agent/reach.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { diagnose, needsBackupSearch } from '../../diagnosis/diagnose.ts';
 import { withRemedies } from '../../diagnosis/propose.ts';
-import { completedReaddressPlans } from '../../repairs/readdress/earlier-moves.ts';
-import { mapOldAddressesToNew } from '../../repairs/readdress/worker-moves.ts';
 import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -22,12 +14,9 @@ import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
 import { findExpiredLogin } from './expired-login.ts';
 import { applyRemedies, type DiagnosisResult } from './fix.ts';
 import { addNodeBackupsToInspection } from './found-backups.ts';
-import { fetchKubernetesHealth, onceLeasesSettle } from './kubernetes-health.ts';
-import { findKubeconfigProblem } from './own-kubeconfig.ts';
-import { withPublication } from './publication.ts';
+import { onceLeasesSettle } from './kubernetes-health.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
 import { findChangedNodes, steadyReport } from './steady-report.ts';
-import { fetchUnreadableObjects } from './unreadable-objects.ts';
 import { renderDiagnosis } from './view.ts';
 
 export interface DoctorFlags extends ConfirmationFlags {
@@ -100,12 +89,6 @@ async function inspectAndDiagnose(input: Input, earlier: Inspection | undefined)
   return { inspection, findings: findings.map((each) => withRemedies(each, inspection)) };
 }
 
-/**
- * How long to wait for a member's files to be read. If etcd has just started, they are read only once they have been
- * idle for three seconds.
- */
-const readWithinMs = 5_000;
-
 async function inspect({ flags, context, open }: Input): Promise<Inspection> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
@@ -123,48 +106,12 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
   const mayBeBusy = ({ name, details }: InspectedNode) =>
     details instanceof Failure && details.reason === 'agent-unreachable' && flags.dead?.includes(name) !== true;
   const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(reach, signal) : first;
-  const [kubernetes, unreadable, ofMachines] = await Promise.all([
-    fetchKubernetesHealth(ofNodes, reach, signal),
-    fetchUnreadableObjects(ofNodes, reach, signal),
-    addControlPlaneReports(ofNodes, reach, signal).then((found) => withWorkers(found, reach, signal)),
-  ]);
-  const isOnNode = reach.fromNode !== undefined;
-  const inspection = {
-    ...ofMachines,
-    kubernetes,
-    ...omitUndefined({ unreadable }),
-    ownKubeconfig: await findKubeconfigProblem(ofMachines, { flags, context, isOnNode }),
-  };
-  // Add what the planners see, which includes the files of members that are down.
-  const wanted = reachableNodes(inspection);
-  if (wanted.length === 0 || reach.etcd !== undefined) return inspection;
-  const asked = { ...reach, nodes: reach.nodes.filter((node) => wanted.some(({ name }) => name === node.name)) };
-  const waiting = (nodes: readonly string[]) => progress.wait(`reading the data on ${nodes.join(', ')}`);
-  const readStates = () =>
-    inspectUntilDataReadable(async () => inspectForOperation(asked, signal), {
-      withinMs: readWithinMs,
-      signal,
-      waiting,
-    }).catch((thrown: unknown) => {
-      // Only administrators may ask for this, but doctor works with every role.
-      if (isForbidden(thrown)) return { nodeStates: [] };
-      throw thrown;
-    });
-  const unread = new Map<string, Failure>();
-  const [{ nodeStates }, onDisks] = await Promise.all([
-    readStates(),
-    fetchNodeData(asked, signal, { tryWrite: true, onUnread: (node, failure) => unread.set(node, failure) }),
-  ]);
-  const nodes = inspection.nodes.map((node) => {
-    const [state, data] = [nodeStates.find((each) => each.node === node.name), onDisks.get(node.name)];
-    return { ...node, data, noData: unread.get(node.name), state: state && { ...state, data } };
-  });
-  const published = await withPublication({ ...inspection, nodes, dead: flags.dead ?? [] }, reach, signal);
-  const whole = await onceLeasesSettle(published, {
-    reach,
-    signal,
-    waiting: () => progress.wait('waiting for the controllers and kubelets to report'),
-  });
+  const inspection = await inspectInDepth(ofNodes, reach, { flags, context, progress });
+  if (reachableNodes(inspection).length === 0 || reach.etcd !== undefined) return inspection;
+  const whole = await onceLeasesSettle(
+    { ...inspection, dead: flags.dead ?? [] },
+    { reach, signal, waiting: () => progress.wait('waiting for the controllers and kubelets to report') },
+  );
   if (!needsBackupSearch(whole)) return whole;
   progress.wait('looking for backups on the nodes');
   return await addNodeBackupsToInspection(whole, { reach, scope: 'everywhere', signal });
@@ -174,10 +121,4 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
 function isKnown(name: string, inspection: Inspection): boolean {
   const withoutNode = deriveClusterFacts(inspection).members.filter(({ node }) => node === undefined);
   return [...inspection.nodes, ...withoutNode].some((each) => each.name === name);
-}
-
-async function withWorkers(inspection: Inspection, reach: ClusterConnection, signal: AbortSignal): Promise<Inspection> {
-  if (reach.ssh === undefined || reach.ssh.workers.length === 0) return inspection;
-  const [workers, plans] = await Promise.all([inspectWorkers(reach), completedReaddressPlans(reach, signal)]);
-  return { ...inspection, ssh: { nodes: reach.ssh.nodes, workers, abandonedAddresses: mapOldAddressesToNew(plans) } };
 }

@@ -40,6 +40,7 @@ export class AgentSession implements Disposable {
   readonly #running = new Set<ClientHttp2Stream>();
   #keep: SessionOptions['keep'];
   #isDisposed = false;
+  #lender: AgentSession | undefined;
 
   constructor(way: Duplex | AgentConnection, node: string, { pingEveryMs, etcd, keep }: SessionOptions = {}) {
     this.node = node;
@@ -104,6 +105,13 @@ export class AgentSession implements Disposable {
     }
   }
 
+  /** Another session on this one's connection. Disposing of it cancels only its own requests. */
+  lend(): AgentSession {
+    const session = new AgentSession(this.#connection, this.node, { etcd: this.#etcd, keep: this.#keep });
+    session.#lender = this;
+    return session;
+  }
+
   get isOpen(): boolean {
     return !this.#isDisposed && this.#connection.isOpen;
   }
@@ -117,7 +125,10 @@ export class AgentSession implements Disposable {
     if (this.#isDisposed) return;
     const isIdle = this.isOpen && [...this.#running].every(({ closed }) => closed);
     this.#isDisposed = true;
-    if (isIdle && this.#keep !== undefined) this.#keep(this.#connection);
+    if (this.#lender !== undefined) {
+      for (const stream of this.#running) stream.close(constants.NGHTTP2_CANCEL);
+      if (!isIdle || this.#keep === undefined) this.#lender.#keep = undefined;
+    } else if (isIdle && this.#keep !== undefined) this.#keep(this.#connection);
     else this.#connection.destroy();
   }
 

@@ -1,3 +1,5 @@
+import { shareConnections } from '../../../../plugin/connect/agent/share-connections.ts';
+import { askAgent } from '../../../../plugin/connect/agent/ask-agents.ts';
 import { expect, jest, test } from '@jest/globals';
 import * as v from 'valibot';
 import { applyStepPath, operationPath } from '../../../../core/operation/paths.ts';
@@ -57,4 +59,31 @@ test('connects again after the agent has restarted', async () => {
     await agents.stopOne('n1');
     await agents.startOne('n1');
   }
+});
+
+test('concurrent requests share one connection, which is kept for later', async () => {
+  const { reach, open, session } = await counting();
+  {
+    using shared = shareConnections(reach, signal);
+    const request = { target: operationPath.operations, schema: v.unknown() };
+    await Promise.all([1, 2, 3].map(() => askAgent(shared, getNodeByName(reach, 'n1'), request, signal)));
+  }
+  await Promise.resolve();
+  using _ = await session();
+  expect(open).toHaveBeenCalledTimes(1);
+});
+
+test('cancelling a borrowed session leaves the others working, but the connection is not kept', async () => {
+  await takeUpAll(plan);
+  shutGate('n1 a');
+  const { open, session } = await counting();
+  {
+    using owner = await session();
+    const busy = owner.lend();
+    await busy.stream(applyStepPath(plan.id, 'a.n1'), signal, { method: 'POST', json: {} });
+    busy[Symbol.dispose]();
+    expect(await owner.get(...list)).toMatchObject({ node: 'n1' });
+  }
+  using _ = await session();
+  expect(open).toHaveBeenCalledTimes(2);
 });
