@@ -1,5 +1,4 @@
 import { Failure } from '../../core/failure.ts';
-import { openExecStream } from './agent/exec-stream.ts';
 import type { ClusterConnection } from './agent/reach.ts';
 import type { KubernetesClusterClient, DiscoveredCluster } from './kubeconfig/cluster.ts';
 
@@ -12,7 +11,11 @@ export function connectThroughApi(
     cluster: { name: name ?? cluster.config.getCurrentCluster()?.name ?? 'kubernetes', uid },
     nodes,
     unsupported: unsupported && asFailed(unsupported),
-    open: async (node, signal) => openExecStream(await cluster.bridgeTarget(node.agent?.pod ?? '', node.name), signal),
+    open: async (node, signal) =>
+      (await import('./agent/exec-stream.ts')).openExecStream(
+        await cluster.bridgeTarget(node.agent?.pod ?? '', node.name),
+        signal,
+      ),
   };
 }
 

@@ -12,7 +12,7 @@ export function withSelectedEtcd(found: ClusterConnection, { etcd }: ClusterAcce
 }
 
 /**
- * Connects to the cluster that the flags name. Imports client-node only when needed, because it takes 0.1 s to load.
+ * Connects to the cluster that the flags name.
  * @param shortcut see `connectForQuickRead` and `preconnectToAgents`.
  */
 export async function connectToCluster(

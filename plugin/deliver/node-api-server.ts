@@ -3,7 +3,7 @@ import type { ApiServerRecord } from '../../core/access/register.ts';
 import { Failure } from '../../core/failure.ts';
 import { hasSameCa } from '../connect/agent/access-directory.ts';
 import type { CommandContext, ConnectionFlags } from '../connect/context.ts';
-import { apiServerOf, KubeConfig, loadKubeConfig } from '../connect/kubeconfig/connection.ts';
+import { apiServerOf, parseKubeConfig, loadKubeConfig } from '../connect/kubeconfig/connection.ts';
 import type { SshLogin } from '../connect/ssh/agent-behind.ts';
 
 /**
@@ -19,10 +19,8 @@ do [ ! -r "$file" ] || exec sed /client-key-data/d "$file"; done`;
 /** The API server in a kubelet's kubeconfig. Its CA is the cluster's, but its address may work only on that node. */
 export async function readKubeletApiServer(root: SshLogin['root']): Promise<ApiServerRecord | undefined> {
   const { stdout } = await root.run(['/bin/sh', '-c', readKubeletConfig]);
-  const config = new KubeConfig();
   try {
-    config.loadFromString(stdout);
-    return apiServerOf(config);
+    return apiServerOf(await parseKubeConfig(stdout));
   } catch {
     return undefined;
   }

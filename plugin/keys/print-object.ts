@@ -61,7 +61,7 @@ export async function formatStoredObject(
   async function viaServer(decoded: Exclude<typeof stored, { form: 'encrypted' | 'other' }>) {
     const name = parseObjectKey(decodeKeyAsUtf8(key), flags.etcdPrefix);
     if (name === undefined) return decoded;
-    // Imported lazily, because only this path needs client-node.
+    // Imported lazily, because only this path needs the kubeconfig.
     const { decodeViaApiServer } = await import('./decode-via-server.ts');
     const { environment, signal } = context;
     const next = 'omit --via-server: unknown fields are then shown by number';

@@ -17,6 +17,8 @@ function packagesLoadedWith(source: string): string[] {
 
 test.each([
   'plugin/status/show.ts',
+  'plugin/commands/doctor/run-doctor.ts',
+  'plugin/connect/reach-cluster.ts',
   'plugin/connect/agent/reach-directly.ts',
   'plugin/backups/save/run-save.ts',
   'plugin/commands/snapshot/run-verify.ts',
@@ -33,8 +35,8 @@ test('--help loads only the packages that parse the command line and measure tex
   expect(packagesLoadedWith('plugin/main.ts')).toEqual(['commander', 'get-east-asian-width']);
 });
 
-test('connecting through the API server loads the Kubernetes client', () => {
-  expect(packagesLoadedWith('plugin/connect/reach-cluster.ts')).toContain('@kubernetes/client-node');
+test('the Kubernetes client is a module of its own', () => {
+  expect(packagesLoadedWith('plugin/connect/kubeconfig/client-node.ts')).toContain('@kubernetes/client-node');
 });
 
 test('the notices name every bundled package with its licence', () => {

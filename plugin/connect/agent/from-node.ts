@@ -1,5 +1,4 @@
 import type { Duplex } from 'node:stream';
-import { generatePemKeyPair } from '../../../core/access/certificates.ts';
 import type { DialCredentials } from '../../../core/access/dial.ts';
 import { accessState, temporaryCertificateReply, type AccessState } from '../../../core/access/messages.ts';
 import { accessApiPaths } from '../../../core/access/paths.ts';
@@ -85,7 +84,7 @@ export async function connectThroughAgent(
 }
 
 async function accessForNode(node: string, stream: Duplex, signal: AbortSignal): Promise<DialCredentials> {
-  const { key, publicKey } = generatePemKeyPair();
+  const { key, publicKey } = (await import('../../../core/access/certificates.ts')).generatePemKeyPair();
   using session = new AgentSession(stream, node);
   const send = { method: 'POST', json: { publicKey } } as const;
   return {

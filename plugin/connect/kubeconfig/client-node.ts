@@ -1,3 +1,6 @@
-/** The parts of the Kubernetes client that we use. */
-export { KubeConfig } from '@kubernetes/client-node';
+/** The parts of the Kubernetes client that we use. It takes over 0.1 s to load, so import the class only when needed. */
+import { KubeConfig as ClientConfig } from '@kubernetes/client-node';
+
+export { ClientConfig };
+export type KubeConfig = Pick<ClientConfig, 'getCurrentCluster' | 'getCurrentUser' | 'applyToHTTPSOptions'>;
 export type { Cluster, Context, KubernetesObject, User } from '@kubernetes/client-node';

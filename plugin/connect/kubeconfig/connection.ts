@@ -4,7 +4,7 @@ import { delimiter, join } from 'node:path';
 import { wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { CommandContext, ConnectionFlags } from '../context.ts';
 import { apiFailure } from './api-failure.ts';
-import { KubeConfig } from './client-node.ts';
+import type { KubeConfig } from './client-node.ts';
 import type { LoginContext } from './exec-plugin.ts';
 import {
   omitEmptyFields,
@@ -17,7 +17,7 @@ import { KubectlConfig } from './kubectl-config.ts';
 import { ApiStatusError, requestJson } from './request-json.ts';
 
 export { apiServerFromUrl, apiServerOf } from './api-server.ts';
-export { KubeConfig, type KubernetesObject } from './client-node.ts';
+export type { KubeConfig, KubernetesObject } from './client-node.ts';
 
 /**
  * Loads the kubeconfig as kubectl does (--kubeconfig, KUBECONFIG, ~/.kube/config, or a pod's service account), then
@@ -80,11 +80,7 @@ function readFiles(flags: ConnectionFlags, environment: NodeJS.ProcessEnv): Kube
       currentContext: files.map(({ currentContext }) => currentContext).find((name) => name !== '') ?? '',
     };
   }
-  if (named.length === 0 && environment['KUBERNETES_SERVICE_HOST'] !== undefined) {
-    const config = new KubeConfig();
-    config.loadFromCluster();
-    return config;
-  }
+  if (named.length === 0 && environment['KUBERNETES_SERVICE_HOST'] !== undefined) return podKubeconfig(environment);
   if (server !== undefined) return { clusters: [], users: [], contexts: [], currentContext: '' };
   throw usage(
     'no-kubeconfig',
@@ -93,6 +89,29 @@ function readFiles(flags: ConnectionFlags, environment: NodeJS.ProcessEnv): Kube
       : `there is no kubeconfig at ${named.join(delimiter)}`,
     'name a kubeconfig with --kubeconfig FILE or KUBECONFIG (on a kubeadm node it is /etc/kubernetes/admin.conf)',
   );
+}
+
+/** Logs in with the pod's service account. */
+export function podKubeconfig({
+  KUBERNETES_SERVICE_HOST: host = '',
+  KUBERNETES_SERVICE_PORT: port = '443',
+}: NodeJS.ProcessEnv): Kubeconfig {
+  const folder = '/var/run/secrets/kubernetes.io/serviceaccount';
+  const scheme = ['80', '8080', '8001'].includes(port) ? 'http' : 'https';
+  const server = `${scheme}://${host.includes(':') ? `[${host}]` : host}:${port}`;
+  return {
+    clusters: [{ name: 'inCluster', server, caFile: `${folder}/ca.crt`, skipTLSVerify: false }],
+    users: [{ name: 'inClusterUser', tokenFile: `${folder}/token` }],
+    contexts: [{ name: 'inClusterContext', cluster: 'inCluster', user: 'inClusterUser' }],
+    currentContext: 'inClusterContext',
+  };
+}
+
+/** Parses a kubeconfig that isn't the user's. @throws if it is invalid. */
+export async function parseKubeConfig(text: string): Promise<KubeConfig> {
+  const config = new (await import('./client-node.ts')).ClientConfig();
+  config.loadFromString(text);
+  return config;
 }
 
 function clusterFor(flags: ConnectionFlags, name: string | undefined, clusters: readonly ClusterEntry[]): ClusterEntry {

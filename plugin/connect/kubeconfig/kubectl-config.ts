@@ -1,9 +1,10 @@
+import { type Authenticator, authenticatorFor } from './authenticator.ts';
 import { readFileSync } from 'node:fs';
 import type { OutgoingHttpHeaders } from 'node:http';
 import { isDeepStrictEqual } from 'node:util';
 import { omitUndefined } from '../../../core/defined.ts';
 import { noCredentialsFailure } from './api-failure.ts';
-import { KubeConfig, type Cluster } from './client-node.ts';
+import type { KubeConfig, Cluster } from './client-node.ts';
 import { runExecCredentialPlugin, type LoginContext } from './exec-plugin.ts';
 import { impersonationHeaders } from './impersonation.ts';
 import { trustedCaBundle } from './known-authorities.ts';
@@ -15,22 +16,28 @@ import { proxyForUrl } from './proxy.ts';
 type Options = Parameters<KubeConfig['applyToHTTPSOptions']>[0];
 
 /** A KubeConfig for a single cluster and user, which handles proxies and credentials as kubectl does. */
-export class KubectlConfig extends KubeConfig {
+export class KubectlConfig implements KubeConfig {
   readonly #cluster: ClusterEntry;
   readonly #user: UserEntry;
   readonly #context: LoginContext;
-  #ready: { readonly credentials: Credentials; readonly config: KubeConfig } | undefined;
+  #ready: { readonly credentials: Credentials; readonly config: Promise<Authenticator> } | undefined;
 
   constructor(cluster: ClusterEntry, user: UserEntry, context: LoginContext) {
-    super();
-    this.loadFromClusterAndUser(cluster, user);
     this.#cluster = cluster;
     this.#user = user;
     this.#context = context;
   }
 
+  getCurrentCluster(): ClusterEntry {
+    return this.#cluster;
+  }
+
+  getCurrentUser(): UserEntry {
+    return this.#user;
+  }
+
   /** For requests and WebSockets. @throws {Failure} `no-credentials` */
-  override async applyToHTTPSOptions(options: Options): Promise<void> {
+  async applyToHTTPSOptions(options: Options): Promise<void> {
     const { actAs } = this.#user;
     const { disableCompression, server } = this.#cluster;
     try {
@@ -45,20 +52,18 @@ export class KubectlConfig extends KubeConfig {
     }
   }
 
-  async #readyConfig(): Promise<KubeConfig> {
+  async #readyConfig(): Promise<Authenticator> {
     const isTls = this.#cluster.server.startsWith('https:');
     const credentials = isTls ? await this.#credentials() : {};
     // Rebuild when the credentials change, or client-node would reuse a connection with the old certificate.
     if (this.#ready === undefined || !isDeepStrictEqual(this.#ready.credentials, credentials)) {
-      const config = new KubeConfig();
       // Like kubectl, never send credentials over plain HTTP. We handle exec plugins and OpenID Connect ourselves,
       // because client-node supports them only partly.
       const own = { ...this.#user, exec: undefined, ...(isOidc(this.#user) ? { authProvider: undefined } : {}) };
       const user = isTls ? { ...own, ...credentials } : { name: own.name };
-      config.loadFromClusterAndUser(this.#way(isTls), user);
-      this.#ready = { credentials, config };
+      this.#ready = { credentials, config: authenticatorFor(this.#way(isTls), user) };
     }
-    return this.#ready.config;
+    return await this.#ready.config;
   }
 
   async #credentials(): Promise<Credentials> {

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ConnectionFlags } from '../../../../plugin/connect/context.ts';
-import { loadKubeConfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
+import { loadKubeConfig, podKubeconfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
 
 let directory: string;
 beforeEach(() => {
@@ -95,5 +95,17 @@ describe("kubectl's connection flags", () => {
       [{ kubeconfig: kubeconfig('c', '') }, 'unknown-cluster'],
     ] as const)
       expect(() => load(flags)).toThrow(expect.objectContaining({ reason, exit: 2 }));
+  });
+});
+
+test.each([
+  ['10.96.0.1', '443', 'https://10.96.0.1:443'],
+  ['fd00::1', '6443', 'https://[fd00::1]:6443'],
+  ['localhost', '8001', 'http://localhost:8001'],
+])("in a pod, logs in at %s with the pod's service account", (host, port, server) => {
+  const folder = '/var/run/secrets/kubernetes.io/serviceaccount';
+  expect(podKubeconfig({ KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port })).toMatchObject({
+    clusters: [{ server, caFile: `${folder}/ca.crt`, skipTLSVerify: false }],
+    users: [{ tokenFile: `${folder}/token` }],
   });
 });
