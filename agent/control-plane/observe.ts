@@ -22,6 +22,7 @@ import {
   type ProcessState,
 } from './component-state.ts';
 import { findComponents, type ConfiguredComponent } from './components.ts';
+import { lastEditMs } from './edits.ts';
 import { findComponentFaults } from './faults.ts';
 import { longestLoopMs } from './history/outlived.ts';
 import { readHistory, type ComponentHistory } from './history/read-history.ts';
@@ -135,9 +136,11 @@ export async function doesEtcdKeepRestarting(
   host: ControlPlaneContext & { readonly etcd: Pick<LocalEtcdAccessor, 'process'> },
 ): Promise<boolean> {
   const { state, startedAt, restarts = Infinity } = await host.etcd.process();
-  if (state !== 'running' || restarts < 2 || ageMs(startedAt) > longestLoopMs) return false;
-  const observed = await observeComponents(host, ['runtime', 'kubelet', 'etcd']);
-  return observed.some((each) => each.role === 'etcd' && isUnstable(each));
+  if (state !== 'running' || restarts === 0 || ageMs(startedAt) > longestLoopMs) return false;
+  const isSeenAmong = async (...roles: ComponentRole[]) =>
+    (await observeComponents(host, roles)).some((each) => each.role === 'etcd' && isUnstable(each));
+  // Asking systemd is slow, and can only show that a restart of the kubelet or the runtime has ended the loop.
+  return (await isSeenAmong('etcd')) && (await isSeenAmong('runtime', 'kubelet', 'etcd'));
 }
 
 /** A missing manifest is a fault only if something shows that the node ran this pod. */
@@ -172,7 +175,11 @@ async function withAnswer(
   if (answer.state === 'ready') return { ...process, state: 'working' };
   if (process.startedAt === undefined) return process;
   const error = (runsAs.by === 'static-pod' ? await previousContainerError(runsAs, host) : undefined) ?? answer.why;
-  return { ...process, state: ageMs(process.startedAt) < readyWithinMs ? 'starting' : 'unready', error };
+  // After an edit, the old API server takes up to 30 s to shut down.
+  const editedMs =
+    runsAs.by === 'static-pod' && process.hasPendingEdit === true ? await lastEditMs(runsAs.file, host.root) : 0;
+  const waitedMs = Math.min(ageMs(process.startedAt), Date.now() - (editedMs ?? 0));
+  return { ...process, state: waitedMs < readyWithinMs ? 'starting' : 'unready', error };
 }
 
 async function askRuntime({ root }: HostWithCommandRunner): Promise<void> {

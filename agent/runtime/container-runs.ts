@@ -34,7 +34,9 @@ export async function readEndedRuns(root: HostFilesystem, named: PodContainerRef
     ended.map(async ({ id, metadata: { attempt }, createdAt }): Promise<EndedRun> => {
       const { startedAt, finishedAt, exitCode, reason, logPath } = await runtime.containerStatus(id);
       const own = sandboxes.find((each) => each.state && each.createdAt <= createdAt);
-      const isNew = own !== undefined && toMs(createdAt - own.createdAt) < followsSandboxMs;
+      // In a fast loop, a whole earlier run fits into that time.
+      const withinMs = Math.min(followsSandboxMs, 0.8 * toMs(finishedAt - startedAt));
+      const isNew = own !== undefined && toMs(createdAt - own.createdAt) < withinMs;
       const sandbox = own === undefined && sandboxes.length > 0 ? 'gone' : isNew ? 'new' : 'reused';
       return { attempt, startedMs: toMs(startedAt), endedMs: toMs(finishedAt), exitCode, reason, logPath, sandbox };
     }),

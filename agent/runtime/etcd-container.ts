@@ -51,6 +51,7 @@ async function whyStopped(
   const lines = await readLastLogLines({ newest: async () => root.here(status.logPath), decoder: containerLogDecoder });
   const said = errorIn(lines);
   if (said !== undefined) return said;
+  if (status.reason === 'Unknown' && status.message === '') return 'ended by a reboot, or while the runtime was down';
   // A container that could not be started has no log; the runtime knows why.
   const runtimeWords = status.message === '' ? status.reason : status.message;
   return ['', 'Completed', 'Error'].includes(runtimeWords) ? undefined : quoteMessage(runtimeWords);

@@ -142,6 +142,7 @@ testAll(
 testAll(
   'names a memory limit, and a kubelet that keeps being killed',
   async () => {
+    await prepare(user, 'before');
     await shell(edit(scheduler, 's|^    resources:$|&\\n      limits: {memory: 8Mi}|'));
     await untilNamed(user, /out of memory, with a limit of 8Mi/);
     expect(await fix(user)).toContain('config repair cp1 kube-scheduler');
