@@ -105,3 +105,9 @@ test('sends a kubelet that fails on a read-only disk to the disk, not to its set
     /remount,rw .* \/var\/lib\/kubelet\)/,
   );
 });
+
+test('points to the file that the error names', () => {
+  const error = `error decoding encryption provider configuration file "/etc/enc.yaml": Object 'Kind' is missing in (hidden)`;
+  const chain = chainOf({ 'kube-apiserver': { state: 'exiting', error, wouldFailAgain: true } });
+  expect(report(onFirst({}, chain), 'table')).toContain('fix the cause of the error in /etc/enc.yaml or ');
+});

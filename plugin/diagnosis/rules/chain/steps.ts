@@ -35,10 +35,7 @@ export function componentRepairAdvice(node: string, component: Component): Advic
   const hasCopy = ({ kind }: ComponentFault) => kind === 'manifest-missing' && earlier !== undefined;
   const withoutFault: Advice[] = [
     { args: ['logs', node, state === 'stopped' && runsAs.by === 'static-pod' ? 'kubelet' : name, '--tail', '30'] },
-    {
-      on: node,
-      note: `fix the cause of the error in ${component.settings?.join(' or ') ?? source ?? 'its configuration'}`,
-    },
+    { on: node, note: `fix the cause of the error in ${filesToCorrect(component).join(' or ')}` },
     ...(runsAs.by === 'systemd'
       ? [{ on: node, run: quotedCommand`systemctl daemon-reload && systemctl restart ${name}` }]
       : []),
@@ -50,6 +47,12 @@ export function componentRepairAdvice(node: string, component: Component): Advic
     ...goBackByHand(node, component),
     { note: 'then start whatever is still down', args: ['doctor', '--fix'] },
   ];
+}
+
+/** A file that the error names comes first. */
+function filesToCorrect({ error = '', source = 'its configuration', settings = [source] }: Component): string[] {
+  const named = /(?<=[ "'])\/[\w./-]+\.(?:ya?ml|json|toml|conf|csv)\b/.exec(error) ?? [];
+  return [...new Set([...named, ...settings])];
 }
 
 /** Empty unless only a disk explains the error. In a pod, a read-only path is more likely due to its manifest. */
