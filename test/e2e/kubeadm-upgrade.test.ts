@@ -32,9 +32,7 @@ afterAll(async () => {
 testAll(
   'doctor raises no warning after a restore',
   async () => {
-    expect(await type(user, 'install', '--backup-to', 'node:///var/backups/etcd', ...confirmed)).toContain(
-      'exit code 0',
-    );
+    done(await user.plugin(['install', '--name', 'kubernetes', '--backup-to', 'node:///var/backups', ...confirmed]));
     expect(await type(user, 'snapshot', 'save', 'before-upgrade.db')).toContain('exit code 0');
     expect(await type(user, 'restore', 'before-upgrade.db', ...confirmed)).toContain('exit code 0');
     expect(await type(user, 'doctor')).toMatch(noWarning);
