@@ -29,7 +29,12 @@ import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { isCausedByKubeadm, kubeadmRunningRule } from './rules/kubeadm.ts';
 import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
 import { leasesRule } from './rules/kubernetes/leases.ts';
-import { kubernetesUncheckedRule, kubernetesWritesRule, webhookBlocksExecRule } from './rules/kubernetes/writes.ts';
+import {
+  isCausedByBlockedExec,
+  kubernetesUncheckedRule,
+  kubernetesWritesRule,
+  webhookBlocksExecRule,
+} from './rules/kubernetes/writes.ts';
 import {
   strayManifestCopyRule,
   forceNewClusterLeftSetRule,
@@ -202,7 +207,9 @@ const notWorking = new Set(['kubeadm-running', 'webhook-down', 'kubernetes-write
 /** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = deriveClusterFacts(inspection);
-  const found = rules.flatMap((rule) => rule(inspection)).filter((each) => !isCausedByKubeadm(each, inspection));
+  const found = rules
+    .flatMap((rule) => rule(inspection))
+    .filter((each) => !isCausedByKubeadm(each, inspection) && !isCausedByBlockedExec(each, inspection));
   const findings = adaptAdviceToCluster(sortBySeverity(traceCauses(found, inspection)), inspection);
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
   const { name, uid } = inspection.cluster;

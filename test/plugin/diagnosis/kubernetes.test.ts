@@ -1,4 +1,5 @@
 import { describe, expect, test } from '@jest/globals';
+import { Failure } from '../../../core/failure.ts';
 import type { KubernetesHealth, Leader, TestWrite, Webhook } from '../../../core/protocol/kubernetes-health.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
@@ -105,6 +106,11 @@ test.each([
 ] as const)("with an expired %s, the cause of the scheduler's silence is %s", (role, cause) => {
   const { nodes } = inspected([{ controlPlane: [certificate(role, { notAfter: inDays(-1) })] }]);
   expect(found({ ...cluster([frozen]), nodes }, 'lease-expired').causedBy?.rule).toBe(cause);
+});
+
+test('a webhook that blocks exec is the only finding', () => {
+  const refused = new Failure({ reason: 'exec-refused', what: 'no exec', why: 'failed calling webhook "a.b.c": EOF' });
+  expect(rulesIn(inspected([refused, refused, refused]))).toEqual(['critical webhook-down']);
 });
 
 test('blames a policy that denies the renewals, instead of advising a restart', () => {

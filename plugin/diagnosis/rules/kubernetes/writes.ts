@@ -3,6 +3,7 @@ import type { Advice } from '../../../../core/advice.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { parseWebhookFailure, type TestWrite, type Webhook } from '../../../../core/protocol/kubernetes-health.ts';
 import { quotedCommand } from '../../../../core/shell.ts';
+import type { InspectedNode, Inspection } from '../../../cluster/inspection.ts';
 import type { Finding, Rule } from '../../finding.ts';
 import { healthReports } from './reports.ts';
 
@@ -21,9 +22,7 @@ export const kubernetesWritesRule: Rule = (inspection) => {
 
 /** A webhook for all subresources also blocks our exec into the agents' pods, so only its name is known. */
 export const webhookBlocksExecRule: Rule = (inspection) => {
-  const [failure] = inspection.nodes.flatMap(({ details }) =>
-    details instanceof Failure ? (parseWebhookFailure(details.message) ?? []) : [],
-  );
+  const [failure] = inspection.nodes.flatMap((node) => blockedExec(node) ?? []);
   if (failure === undefined || healthReports(inspection).length > 0) return [];
   const { name, cause } = failure;
   const template = `go-template={{range $c := .items}}{{range .webhooks}}{{if eq .name "${name}"}}{{$c.kind}}/{{$c.metadata.name}} {{end}}{{end}}{{end}}`;
@@ -33,7 +32,7 @@ export const webhookBlocksExecRule: Rule = (inspection) => {
     rule: 'webhook-down',
     what: `the admission webhook ${name} does not work, which also blocks the way to the agents`,
     where: [],
-    evidence: [cause],
+    evidence: [cause, 'etcd was not checked; an access file or --ssh would reach the nodes without the API server'],
     commands: [
       "repair the webhook's server",
       {
@@ -45,6 +44,15 @@ export const webhookBlocksExecRule: Rule = (inspection) => {
     ],
   };
 };
+
+/** Whether etcd's state is unknown only because of that webhook. The advice for machines that are off would mislead. */
+export function isCausedByBlockedExec({ rule }: Finding, { nodes }: Inspection): boolean {
+  return rule === 'quorum-unknown' && nodes.length > 0 && nodes.every((node) => blockedExec(node) !== undefined);
+}
+
+function blockedExec({ details }: InspectedNode): ReturnType<typeof parseWebhookFailure> {
+  return details instanceof Failure ? parseWebhookFailure(details.message) : undefined;
+}
 
 export const kubernetesUncheckedRule: Rule = (inspection) => {
   const reports = healthReports(inspection);
