@@ -14,7 +14,9 @@ export interface ClientKeyPair {
  * kubeadm's kubeconfigs. super-admin.conf (on the first node, since 1.29) gets admin rights from its group alone, so it
  * needs no RBAC role in the restored cluster.
  */
-const kubeconfigs = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
+const kubeconfigReaders = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'].map(
+  (file) => (root: HostFilesystem) => pairIn(file, root),
+);
 
 const base64 = v.pipe(v.string(), v.minLength(1));
 const kubeconfig = v.object({
@@ -32,12 +34,8 @@ export async function* adminKeyPairs(
   { certificateFile, keyFile }: ApiServerEndpoint,
   root: HostFilesystem,
 ): AsyncGenerator<ClientKeyPair, void, undefined> {
-  const readers = [
-    ...kubeconfigs.map((file) => () => pairIn(file, root)),
-    () => pairOf(certificateFile, keyFile, root),
-  ];
-  for (const read of readers) {
-    const pair = await read();
+  for (const read of [...kubeconfigReaders, () => pairOf(certificateFile, keyFile, root)]) {
+    const pair = await root.once(read);
     if (pair !== undefined) yield pair;
   }
 }

@@ -25,8 +25,9 @@ export function controlPlaneRoutes(
   dataWith: (manifest?: Manifest) => Promise<NodeData>,
 ): Routes {
   const { root, node } = host;
+  const cached = () => ({ ...host, root: root.cached() });
   return {
-    [controlPlanePath.report]: async () => ({ json: await inspectControlPlane(withCachedEtcd(host)) }),
+    [controlPlanePath.report]: async () => ({ json: await inspectControlPlane(withCachedEtcd(cached())) }),
 
     [controlPlanePath.earlierState]: async () => ({ json: await stateWith(await earlierEtcdManifest(host)) }),
 
@@ -34,7 +35,7 @@ export function controlPlaneRoutes(
 
     [controlPlanePath.apiServer]: async () => ({ json: omitUndefined({ isReady: await isApiServerReady(host) }) }),
 
-    [kubernetesHealthPath]: async ({ signal }) => ({ json: await inspectKubernetes(host, signal) }),
+    [kubernetesHealthPath]: async ({ signal }) => ({ json: await inspectKubernetes(cached(), signal) }),
 
     [componentLogsPath]: async ({ query, signal }) => {
       const wanted = query.get('component') ?? '';

@@ -71,7 +71,8 @@ export async function inspectNode({
   memory,
   coordinator,
 }: InspectionDependencies): Promise<NodeDetails> {
-  const { root, node, store, fenceKeeper } = operations;
+  const { node, store, fenceKeeper } = operations;
+  const root = operations.root.cached();
   const receivedAt = new Date().toISOString();
   const signal = AbortSignal.timeout(partWithinMs);
   const manifests = await readManifests(root);

@@ -35,7 +35,9 @@ export function certificateRoutes(parts: Parts): Routes {
       return { json: { ...(await issueClient(kubeletOf, parts)), former } };
     },
     [certificatesPath.kubelets]: async ({ signal }) => ({ json: { kubelets: await listKubelets(parts, signal) } }),
-    [certificatesPath.published]: async ({ signal }) => ({ json: await reportPublication(parts, signal) }),
+    [certificatesPath.published]: async ({ signal }) => ({
+      json: await reportPublication({ ...parts, root: parts.root.cached() }, signal),
+    }),
   };
 }
 

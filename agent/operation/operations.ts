@@ -37,7 +37,7 @@ import { checkNodeRequirements } from '../inspect/needs/check-needs.ts';
 import { OfflineSnapshotter } from '../inspect/stopped-snapshot.ts';
 import { discoverNodeWorkloads } from '../inspect/workloads.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
-import type { LocalEtcdAccessor } from '../serve/routes.ts';
+import { type LocalEtcdAccessor, withCachedEtcd } from '../serve/routes.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import { openEtcdInstanceCache } from '../setups/other-etcds.ts';
 import { ReceivedFileHashes } from './arrivals.ts';
@@ -133,11 +133,11 @@ export class NodeOperationService implements NodeOperationContext {
     this.fenceKeeper.fence === undefined ? await listHeldPods(this) : [];
 
   #nodeStateParts(): NodeStateDependencies {
-    const { configuration, etcd } = this.parts;
+    const { configuration, etcd } = withCachedEtcd(this.parts);
     const { stateDirectory } = configuration;
     return {
       node: this.node,
-      root: this.root,
+      root: this.root.cached(),
       stateDirectory,
       find: () => etcd.find(),
       endpoint: () => etcd.endpoint(),

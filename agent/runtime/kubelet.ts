@@ -15,7 +15,7 @@ const configurationFiles = ['/var/lib/kubelet/instance-config.yaml', '/var/lib/k
 
 /** The running kubelet's command line, however it was started. Undefined if none is running. */
 export async function findKubeletCommandLine(root: HostFilesystem): Promise<readonly string[] | undefined> {
-  return (await runningKubelet(root)) ?? (await kubeletAmong(await listAllPids(root), root));
+  return (await root.once(runningKubelet)) ?? (await kubeletAmong(await listAllPids(root), root));
 }
 
 /** The command line of the kubelet in kubelet.service. */
@@ -74,7 +74,7 @@ interface Started {
 }
 
 async function startedWith(root: HostFilesystem, running?: readonly string[]): Promise<Started> {
-  const words = running ?? (await runningKubelet(root));
+  const words = running ?? (await root.once(runningKubelet));
   if (words !== undefined) return { texts: [words.join('\n')], usualFiles: [] };
   const texts = await Promise.all(flagFiles.map((file) => root.readTextIfThere(file)));
   return { texts: texts.filter((text) => text !== undefined), usualFiles: configurationFiles };

@@ -25,7 +25,11 @@ export interface StaticPodManifests {
  * Reads every static manifest like the kubelet: any file whose name does not begin with a dot (k8s pkg/kubelet/config/file.go). Undefined if there is
  * no such directory. @throws {Failure} if it cannot be read.
  */
-export async function readManifests(root: HostFilesystem, from?: string): Promise<StaticPodManifests | undefined> {
+export function readManifests(root: HostFilesystem, from?: string): Promise<StaticPodManifests | undefined> {
+  return from === undefined ? root.once(readFolder) : readFolder(root, from);
+}
+
+async function readFolder(root: HostFilesystem, from?: string): Promise<StaticPodManifests | undefined> {
   const folder = from ?? (await manifestFolder(root));
   const names = await root.namesIn(folder);
   if (names === undefined) return undefined;

@@ -27,7 +27,7 @@ async function foldersOn(
  * or a link to /dev/null).
  */
 export async function findSystemdUnitFile(root: HostFilesystem, name: string): Promise<string | undefined> {
-  const folders = await foldersOn(root);
+  const folders = await root.once(foldersOn);
   for (const each of [name, templateOf(name)]) {
     const folder = folders.find(({ names }) => each !== undefined && names.includes(each))?.folder;
     if (folder === undefined || each === undefined) continue;
@@ -41,7 +41,7 @@ export async function findSystemdUnitFile(root: HostFilesystem, name: string): P
 /** The services whose names match, without aliases. For a template, lists its enabled instances. */
 export async function findSystemdServicesByName(root: HostFilesystem, fits: RegExp): Promise<readonly string[]> {
   const found = new Set<string>();
-  const folders = await foldersOn(root);
+  const folders = await root.once(foldersOn);
   const fitting = folders.flatMap(({ folder, names }) =>
     names.filter((name) => name.endsWith('.service') && fits.test(name)).map((name) => ({ folder, name })),
   );
@@ -130,7 +130,7 @@ async function dropIns(root: HostFilesystem, unit: string): Promise<SystemdServi
   const names = [unit, ...(template === undefined ? [] : [template]), ...prefixes, 'service'].map(
     (name) => `${name}.d`,
   );
-  const there = await foldersOn(root);
+  const there = await root.once(foldersOn);
   const folders = names.flatMap((name) =>
     there.flatMap(({ folder, names: has }) => (has.includes(name) ? [posix.join(folder, name)] : [])),
   );

@@ -19,7 +19,11 @@ const wellKnown = [
  * runtime would report no pods. Without a setting, uses the first well-known socket that accepts connections.
  * @throws {Failure} `runtime-not-found`.
  */
-export async function findRuntimeSocket(root: HostFilesystem): Promise<string> {
+export function findRuntimeSocket(root: HostFilesystem): Promise<string> {
+  return root.once(searchSocket);
+}
+
+async function searchSocket(root: HostFilesystem): Promise<string> {
   const told = (await readKubeletSetting(root, endpoint).catch(ignoreUnreadableConfig))?.replace(/^unix:(?:\/\/)?/, '');
   if (told !== undefined) return await root.here(told);
   for (const candidate of wellKnown) {

@@ -21,7 +21,7 @@ type Told = Pick<AgentConfiguration, 'node' | 'hostRoot' | 'processDirectory'> &
 /** This node's etcd for the routes: detects how it is run, and picks the matching credentials. */
 export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcdAccessor {
   const { node, hostRoot, processDirectory, stateDirectory, etcd: wanted } = told;
-  const root = new HostFilesystem(hostRoot);
+  const root = isCached ? new HostFilesystem(hostRoot).cached() : new HostFilesystem(hostRoot);
   const otherEtcds = stateDirectory === undefined ? undefined : openEtcdInstanceCache(stateDirectory);
   const cache = <Value>(read: () => Promise<Value>) => (isCached ? once(read) : read);
   const host = cache(() => detectEtcd({ root, node, processDirectory, wanted, otherEtcds }));

@@ -1,5 +1,5 @@
 import { constants } from 'node:fs';
-import { open, readdir } from 'node:fs/promises';
+import { open, readdir, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, messageOf, systemErrorCode } from '../../../core/failure.ts';
 import { resolveHostSymlinks } from '../../../core/files/host-path.ts';
@@ -19,9 +19,24 @@ const defaultFileLimitBytes = 1024 * 1024;
  */
 export class HostFilesystem {
   readonly #root: string;
+  #results: Map<unknown, Promise<unknown>> | undefined;
 
   constructor(root: string) {
     this.#root = root;
+  }
+
+  /** A copy for a single inspection, on which `once` remembers. Never wait for a change on it. */
+  cached(): HostFilesystem {
+    const copy = new HostFilesystem(this.#root);
+    copy.#results = new Map();
+    return copy;
+  }
+
+  /** Calls `read`; on a `cached` copy, only the first time. */
+  once<Result>(read: (root: HostFilesystem) => Promise<Result>): Promise<Result> {
+    const result = (this.#results?.get(read) as Promise<Result> | undefined) ?? read(this);
+    this.#results?.set(read, result);
+    return result;
   }
 
   /**
@@ -45,10 +60,7 @@ export class HostFilesystem {
   /** Reads a whole regular file, up to the limit. @throws {Failure} `host-file-missing`, `host-file-unreadable`, `host-file-too-large`, `host-path-loop`. */
   async readFile(hostPath: string, limitBytes: number = defaultFileLimitBytes): Promise<Buffer> {
     try {
-      await using file = await open(
-        await this.here(hostPath),
-        constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOFOLLOW,
-      );
+      await using file = await this.#open(hostPath);
       const status = await file.stat();
       if (!status.isFile())
         throw new Failure({ reason: 'host-file-unreadable', what: `cannot read ${hostPath}`, why: 'it is not a file' });
@@ -64,10 +76,22 @@ export class HostFilesystem {
           throw new Failure({ reason: 'host-file-too-large', what: `cannot read ${hostPath}`, why });
         }
         gathered.push(Buffer.from(bytes.subarray(0, bytesRead)));
+        if (total === status.size) return Buffer.concat(gathered);
       }
     } catch (thrown) {
       throw unreadable(hostPath, thrown);
     }
+  }
+
+  async #open(hostPath: string): Promise<FileHandle> {
+    const flags = constants.O_RDONLY | constants.O_NONBLOCK;
+    try {
+      // In our own root, the kernel follows the links as we would, in a single call.
+      if (this.isOwn && hostPath.startsWith('/')) return await open(hostPath, flags);
+    } catch (thrown) {
+      if (systemErrorCode(thrown) !== 'ELOOP') throw thrown;
+    }
+    return await open(await this.here(hostPath), flags | constants.O_NOFOLLOW);
   }
 
   /** Reads up to `count` bytes from the start of a file of any size. Fails like `readFile`. */

@@ -1,3 +1,4 @@
+import { HostFilesystem } from '../../../../agent/host/fs/root.ts';
 import { execFile } from 'node:child_process';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -47,4 +48,21 @@ test('does not wait for a pipe that nobody writes to', async () => {
   await using scratch = await scratchRoot({});
   await promisify(execFile)('mkfifo', [join(scratch.folder, 'pipe')]);
   await expect(scratch.root.readFile('/pipe')).rejects.toMatchObject({ why: 'it is not a file' });
+});
+
+test("follows links and reports the same failures in the process's own root", async () => {
+  await using scratch = await scratchRoot({ '/plain': 'plain', '/link': '-> plain', '/loop': '-> loop' });
+  const read = async (name: string) => new HostFilesystem('/').readText(join(await scratch.root.here('/'), name));
+  expect(await read('link')).toBe('plain');
+  await expect(read('loop')).rejects.toMatchObject({ reason: 'host-path-loop' });
+  await expect(read('plain/below')).rejects.toMatchObject({ reason: 'host-file-missing' });
+});
+
+test('only a cached copy remembers a result, and only for itself', async () => {
+  let reads = 0;
+  const read = () => Promise.resolve((reads += 1));
+  const root = new HostFilesystem('/');
+  const copy = root.cached();
+  const results = await Promise.all([root, root, copy, copy, copy.cached()].map((each) => each.once(read)));
+  expect(results).toEqual([1, 2, 3, 3, 4]);
 });
