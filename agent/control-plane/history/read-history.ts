@@ -126,8 +126,10 @@ async function unitHistory(unit: string, component: Observed, host: Host): Promi
     ({ atMs, text }) => (atMs <= endedMs && atMs >= endedMs - (loop?.livedMs ?? endedMs) ? text : []),
   );
   const error = loop?.endedBy === 'itself' ? errorIn(log, component) : undefined;
+  // The loop already says what systemd has logged about the end.
+  const own = log.filter((line) => loop === undefined || !line.startsWith(`${unit}: `));
   return {
-    lastLines: quoteLastMessages(log, shownLines),
+    lastLines: quoteLastMessages(own, shownLines),
     ...(loop && { restartLoop: { ...loop, ...omitUndefined({ error }) } }),
   };
 }
