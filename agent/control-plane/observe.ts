@@ -52,6 +52,8 @@ export interface ComponentObservation extends ConfiguredComponent, ProcessState,
 const answerWithinMs = 2_000;
 /** A restarted kubelet needs a while for its pods, and an API server for its caches. */
 const readyWithinMs = 45_000;
+/** An API server that has outlasted an outage of etcd reconnects with a back-off. */
+const reconnectsWithinMs = 60_000;
 
 /** False if a running operation, a fence or another installer decides what runs here. */
 export async function shouldDiagnoseComponent(host: ControlPlaneContext): Promise<boolean> {
@@ -78,8 +80,12 @@ export async function observeComponents(
   const needed = expected.filter(({ role }) => hasPods || (role !== 'runtime' && role !== 'kubelet'));
   const observed = await observeAll(needed, host);
   const isKubeletNew = observed.some(({ role, startedAt }) => role === 'kubelet' && ageMs(startedAt) < readyWithinMs);
-  const isAwaited = ({ runsAs, state, error }: ComponentObservation) =>
-    isKubeletNew && runsAs.by === 'static-pod' && state === 'stopped' && error === undefined;
+  const isEtcdNew = observed.some(
+    ({ role, state, startedAt }) => role === 'etcd' && state === 'working' && ageMs(startedAt) < reconnectsWithinMs,
+  );
+  const isAwaited = ({ role, runsAs, state, error }: ComponentObservation) =>
+    (isKubeletNew && runsAs.by === 'static-pod' && state === 'stopped' && error === undefined) ||
+    (isEtcdNew && role === 'kube-apiserver' && state === 'unready');
   return observed
     .filter(
       ({ role, state, isDisabled }) =>
