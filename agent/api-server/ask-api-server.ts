@@ -1,4 +1,5 @@
 import { clientTlsContext } from '../../core/tls-context.ts';
+import { Agent } from 'node:https';
 import { Failure, messageOf } from '../../core/failure.ts';
 import { requestText } from '../../core/http.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
@@ -89,6 +90,16 @@ export async function sendApiServerRequest(
   return answer ?? (await askAs(undefined, place.url, asked, signal));
 }
 
+/** One for each login, because an agent doesn't tell its connections apart by their TLS contexts. */
+const agents = new WeakMap<object, Agent>();
+
+/** Keeps connections for a second. The API server checks our certificate again for every request. */
+function agentFor(login: object): Agent {
+  const agent = agents.get(login) ?? new Agent({ keepAlive: true, timeout: 1_000, maxCachedSessions: 0 });
+  agents.set(login, agent);
+  return agent;
+}
+
 async function askAs(
   pair: ClientKeyPair | undefined,
   url: string,
@@ -97,12 +108,9 @@ async function askAs(
 ): Promise<ApiResponse> {
   const headers = json === undefined ? {} : { 'content-type': contentType };
   const body = json === undefined ? undefined : JSON.stringify(json);
-  const connection = {
-    agent: false,
-    timeout: withinMs,
-    rejectUnauthorized: false,
-    secureContext: clientTlsContext({ ...pair }),
-  };
+  const secureContext = clientTlsContext({ ...pair });
+  const agent = method === 'GET' && agentFor(secureContext);
+  const connection = { agent, timeout: withinMs, rejectUnauthorized: false, secureContext };
   const { status, text } = await requestText(new URL(path, url), { ...connection, method, headers, body, signal });
   return { status, body: text };
 }

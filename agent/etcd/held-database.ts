@@ -19,7 +19,7 @@ const windowBytes = 64 * 1024;
  * Minimum database size, well above what etcd sends before it blocks. A smaller database could be sent completely,
  * which would end the transaction.
  */
-const smallestBytes = 4 * 1024 * 1024;
+export const smallestPinnedBytes = 4 * 1024 * 1024;
 const pieceBytes = 512 * 1024;
 const mostTries = 4;
 /** The page check yields this often. It shares the thread with the snapshot's stream, whose compression and writes would stall during a long turn. */
@@ -84,7 +84,7 @@ export class PinnedDatabaseReader implements AsyncDisposable {
     if ('why' in meta) return false;
     this.#metas = beginning.subarray(0, 2 * meta.pageBytes);
     this.#sizeBytes = meta.pageCount * meta.pageBytes;
-    return this.#sizeBytes >= smallestBytes && (await isOf(this.#file, beginning, meta));
+    return this.#sizeBytes >= smallestPinnedBytes && (await isOf(this.#file, beginning, meta));
   }
 
   /**

@@ -1,6 +1,6 @@
 import { checksumTrailerBytes, type SnapshotHasher } from '../../core/database/checksum.ts';
 import { inMemorySource, type RandomAccessSource } from '../../core/files/source.ts';
-import { PinnedDatabaseReader } from './held-database.ts';
+import { PinnedDatabaseReader, smallestPinnedBytes } from './held-database.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { streamSnapshot } from './snapshot-stream.ts';
 
@@ -27,7 +27,7 @@ export async function openLiveDatabase(
   sizeBytes: number,
   signal: AbortSignal,
 ): Promise<LiveDatabase | undefined> {
-  const held = await PinnedDatabaseReader.of(own, signal);
+  const held = sizeBytes < smallestPinnedBytes ? undefined : await PinnedDatabaseReader.of(own, signal);
   if (held !== undefined || sizeBytes > smallBytes) return held;
   const pieces: Buffer[] = [];
   for await (const piece of streamSnapshot(own, signal)) pieces.push(Buffer.from(piece));

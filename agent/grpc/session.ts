@@ -28,6 +28,8 @@ export interface GrpcTarget {
   /** `https://127.0.0.1:2379`, `http://…` or `unix:/run/containerd/containerd.sock`. */
   readonly url: string;
   readonly credentials: TlsCredentials;
+  /** Lets unary calls use a connection that was opened a moment ago. Only for inspections. */
+  readonly isShared?: boolean | undefined;
 }
 
 /** The gRPC status codes that we distinguish. */

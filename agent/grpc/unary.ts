@@ -1,8 +1,9 @@
+import { holdSession, isOpen } from './shared-sessions.ts';
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import type { PackageDefinition } from '@grpc/proto-loader';
 import { messageOf } from '../../core/failure.ts';
 import { noAnswerError } from '../../core/protocol/no-answer.ts';
-import { beginCall, GrpcError, grpcStatus, openSession, waitForCallStatus, type GrpcTarget } from './session.ts';
+import { beginCall, GrpcError, grpcStatus, waitForCallStatus, type GrpcTarget } from './session.ts';
 
 const windowBytes = 256 * 1024;
 /** Size limit for a reply. For comparison, a node's container list is tens of kilobytes. */
@@ -13,7 +14,7 @@ const envelopeBytes = 5;
 export class UnaryGrpcClient implements Disposable {
   readonly #target: GrpcTarget;
   readonly #definitions: PackageDefinition;
-  #session: ClientHttp2Session | undefined;
+  #held: ReturnType<typeof holdSession> | undefined;
 
   constructor(options: GrpcTarget & { readonly definitions: PackageDefinition }) {
     this.#target = options;
@@ -41,14 +42,13 @@ export class UnaryGrpcClient implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#session?.destroy();
-    this.#session = undefined;
+    this.#held?.[Symbol.dispose]();
+    this.#held = undefined;
   }
 
   #openSession(): ClientHttp2Session {
-    if (this.#session === undefined || this.#session.closed || this.#session.destroyed)
-      this.#session = openSession(this.#target, windowBytes);
-    return this.#session;
+    if (this.#held === undefined || !isOpen(this.#held.session)) this.#held = holdSession(this.#target, windowBytes);
+    return this.#held.session;
   }
 
   #method(service: string, method: string) {

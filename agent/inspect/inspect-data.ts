@@ -32,7 +32,8 @@ const mostSetAside = 3;
 
 /** Changes no data. @throws {Failure} if the node has no etcd. */
 export async function inspectMemberData(parts: InspectionDependencies, triesWrite: boolean): Promise<NodeData> {
-  const { root, store } = parts.operations;
+  const { store } = parts.operations;
+  const root = parts.operations.root.cached();
   const { etcd, tls, inEffect } = await parts.etcd.find();
   const [live, replacedAt] = await Promise.all([askMember(parts.etcd), store.dataReplacedAt()]);
   const folder = posix.join(etcd.dataDir, 'member');

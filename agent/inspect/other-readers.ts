@@ -43,5 +43,5 @@ export async function findOtherUsersWithReadAccess(
 async function statUpwards(file: string, root: HostFilesystem) {
   const paths = [];
   for (let path = await root.canonical(file); path !== '/'; path = posix.dirname(path)) paths.push(path);
-  return await Promise.all(paths.map(async (path) => stat(await root.here(path))));
+  return await Promise.all(paths.map((path) => root.once(async () => stat(await root.here(path)), `stat ${path}`)));
 }

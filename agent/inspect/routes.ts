@@ -59,7 +59,7 @@ export function inspectionRoutes(parts: InspectionDependencies, keepsRestarting?
       const revision = Number(query.get('revision'));
       if (!Number.isSafeInteger(revision) || revision < 1)
         throw new Failure({ reason: 'unknown-request', what: `${revision} is not a valid revision`, node });
-      const own = await selectEtcdFromQuery(parts.etcd, query).endpoint();
+      const own = { ...(await selectEtcdFromQuery(parts.etcd, query).endpoint()), isShared: true };
       // Hashing reads every page, and etcd crashes on a bad one, so check first. If etcd doesn't answer, the call below
       // reports it.
       const verdict = await checkMemberDatabase(own, node, signal).catch(() => undefined);

@@ -42,6 +42,7 @@ export function createLocalEtcdAccessor(told: Told, isCached = false): LocalEtcd
       const url = etcd.clientUrl;
       return {
         url,
+        isShared: isCached,
         credentials: tls === undefined ? {} : await credentialsFor(url, tls, root),
         findDatabase: () => databaseIn(etcd.dataDir),
         openScratch,

@@ -106,9 +106,10 @@ export function agentRoutes(etcd: LocalEtcdAccessor, node: string, own = nothing
     [agentApiPath.agent]: async ({ query }) => ({ json: await report(meant(query), node, own) }),
 
     [agentApiPath.members]: async ({ query }) => {
+      const { etcd: local } = withCachedEtcd({ etcd: meant(query) });
       const listed = query.has(remoteMemberQueryParam)
-        ? await listMembersFromAnyEndpoint(meant(query), node)
-        : await inspectMembers(await meant(query).endpoint(), node);
+        ? await listMembersFromAnyEndpoint(local, node)
+        : await inspectMembers(await local.endpoint(), node);
       return { json: { ...listed, ...(await openOf(own)) } };
     },
 

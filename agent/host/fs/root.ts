@@ -9,6 +9,10 @@ import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 
 /** Configuration files, certificates and manifests are a few KiB. Reject anything much larger. */
 const defaultFileLimitBytes = 1024 * 1024;
+/** An inspection needs about a hundred results, but a search for data may visit any number of paths. */
+const mostCached = 1_000;
+
+const copiesOfThisTurn = new Map<string, HostFilesystem>();
 
 /**
  * The host's file system: at `/host` in the pod, or at `/` for a plain process. Arguments and results are host paths.
@@ -25,17 +29,24 @@ export class HostFilesystem {
     this.#root = root;
   }
 
-  /** A copy for a single inspection, on which `once` remembers. Never wait for a change on it. */
+  /**
+   * A copy for a single inspection, which remembers links, the files in /etc and the results of `once`. Never wait for a
+   * change on it. Requests that arrive together get the same copy.
+   */
   cached(): HostFilesystem {
+    const known = copiesOfThisTurn.get(this.#root);
+    if (known !== undefined) return known;
     const copy = new HostFilesystem(this.#root);
     copy.#results = new Map();
+    copiesOfThisTurn.set(this.#root, copy);
+    setImmediate(() => copiesOfThisTurn.delete(this.#root));
     return copy;
   }
 
-  /** Calls `read`; on a `cached` copy, only the first time. */
-  once<Result>(read: (root: HostFilesystem) => Promise<Result>): Promise<Result> {
-    const result = (this.#results?.get(read) as Promise<Result> | undefined) ?? read(this);
-    this.#results?.set(read, result);
+  /** Calls `read`; on a `cached` copy, only once for each key. */
+  once<Result>(read: (root: HostFilesystem) => Promise<Result>, key: unknown = read): Promise<Result> {
+    const result = (this.#results?.get(key) as Promise<Result> | undefined) ?? read(this);
+    if ((this.#results?.size ?? 0) < mostCached) this.#results?.set(key, result);
     return result;
   }
 
@@ -44,7 +55,7 @@ export class HostFilesystem {
    * @throws {Failure} `host-path-loop` after 40 links; `host-file-unreadable`.
    */
   canonical(hostPath: string): Promise<string> {
-    return resolveHostSymlinks(this.#root, hostPath);
+    return this.once(() => resolveHostSymlinks(this.#root, hostPath), `link ${hostPath}`);
   }
 
   /** The path at which this process can open the file. Don't use it in messages. Fails like `canonical`. */
@@ -58,7 +69,12 @@ export class HostFilesystem {
   }
 
   /** Reads a whole regular file, up to the limit. @throws {Failure} `host-file-missing`, `host-file-unreadable`, `host-file-too-large`, `host-path-loop`. */
-  async readFile(hostPath: string, limitBytes: number = defaultFileLimitBytes): Promise<Buffer> {
+  readFile(hostPath: string, limitBytes: number = defaultFileLimitBytes): Promise<Buffer> {
+    const read = () => this.#read(hostPath, limitBytes);
+    return hostPath.startsWith('/etc/') ? this.once(read, `${limitBytes} ${hostPath}`) : read();
+  }
+
+  async #read(hostPath: string, limitBytes: number): Promise<Buffer> {
     try {
       await using file = await this.#open(hostPath);
       const status = await file.stat();

@@ -22,7 +22,9 @@ beforeAll(async () => {
     const { socket } = request;
     const name = socket instanceof TLSSocket ? commonNameOf(socket) : '';
     asked.push(name);
-    response.writeHead(name === administrator ? 201 : 403).end(name);
+    // Longer than an idle connection is kept.
+    const delayMs = request.url === '/slow' ? 1_200 : 0;
+    setTimeout(() => response.writeHead(name === administrator ? 201 : 403).end(name), delayMs);
   }).listen(0, '127.0.0.1');
   await once(server, 'listening');
 });
@@ -66,6 +68,11 @@ test.each([
     const answer = await sendApiServerRequest(place, request, { root: host.root, signal: AbortSignal.timeout(5_000) });
     expect(answer).toEqual({ status: 201, body: who });
     expect(asked).toEqual(all);
+    // Reads keep their connections, but never use that of another login.
+    const read = (path: string) =>
+      sendApiServerRequest(place, { path }, { root: host.root, signal: AbortSignal.timeout(20_000) });
+    expect([await read('/apis'), await read(who === 'admin' ? '/slow' : '/apis')]).toEqual([answer, answer]);
+    expect(asked).toEqual([...all, ...all, ...all]);
   },
 );
 

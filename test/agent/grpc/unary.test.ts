@@ -85,3 +85,22 @@ describe('a unary gRPC call', () => {
     expect(calls).toBe(2);
   });
 });
+
+test('inspections share a connection for a moment, and a call that is still running keeps it open', async () => {
+  const [sockets, streams]: [Socket[], ServerHttp2Stream[]] = [[], []];
+  const url = await listening(
+    answering((stream) => streams.push(stream)).on('connection', (each) => sockets.push(each)),
+  );
+  const ask = async (timeoutMs: number) => {
+    using client = new UnaryGrpcClient({ url, credentials: {}, definitions: etcdProtoDefinitions, isShared: true });
+    return await status(client, timeoutMs).catch(String);
+  };
+  const slow = ask(30_000);
+  expect(await ask(1_600)).toMatch('no answer');
+  expect(sockets).toHaveLength(1);
+  await ask(200);
+  streams[0]?.respond({ ':status': 200, 'grpc-status': '2', 'grpc-message': 'late' }, { endStream: true });
+  expect(await slow).toMatch('late');
+  await Promise.all(sockets.filter(({ closed }) => !closed).map((each) => once(each, 'close')));
+  expect(sockets).toHaveLength(2);
+});

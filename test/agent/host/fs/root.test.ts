@@ -58,11 +58,13 @@ test("follows links and reports the same failures in the process's own root", as
   await expect(read('plain/below')).rejects.toMatchObject({ reason: 'host-file-missing' });
 });
 
-test('only a cached copy remembers a result, and only for itself', async () => {
+test('only a cached copy remembers a result, and a later inspection reads again', async () => {
   let reads = 0;
   const read = () => Promise.resolve((reads += 1));
   const root = new HostFilesystem('/');
   const copy = root.cached();
-  const results = await Promise.all([root, root, copy, copy, copy.cached()].map((each) => each.once(read)));
+  const together = root.cached();
+  await new Promise(setImmediate);
+  const results = await Promise.all([root, root, copy, together, root.cached()].map((each) => each.once(read)));
   expect(results).toEqual([1, 2, 3, 3, 4]);
 });
