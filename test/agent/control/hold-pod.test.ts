@@ -16,7 +16,7 @@ const pod = {
 } as const;
 
 let folder: string;
-const run = jest.fn((_: readonly string[]) => Promise.resolve(''));
+const run = jest.fn<(argv: readonly string[]) => Promise<string>>(() => Promise.resolve(''));
 const read = (path: string) => readFile(join(folder, path), 'utf8').catch(() => undefined);
 const hold = () => holdPodWithoutRuntime(pod, { root: new HostFilesystem(folder), node: 'cp1', run });
 
