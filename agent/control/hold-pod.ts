@@ -22,7 +22,7 @@ export async function holdPodWithoutRuntime(
       reason: 'data-in-use',
       what: `etcd still runs as process ${pid}, and may have the last copy of its data`,
       node,
-      next: 'on the node, start the container runtime yourself; kubectl etcd doctor',
+      next: `leave the runtime stopped until you have copied the files that etcd has open, or the kubelet may kill it\nto list them on the node: ls -l /proc/${pid}/fd`,
     });
   }
   const [file, aside] = [await root.here(pod.file), await root.here(pod.aside)];
