@@ -145,7 +145,7 @@ export async function doesEtcdKeepRestarting(
   if (state !== 'running' || restarts === 0 || ageMs(startedAt) > longestLoopMs) return false;
   const isSeenAmong = async (...roles: ComponentRole[]) =>
     (await observeComponents(host, roles)).some((each) => each.role === 'etcd' && isUnstable(each));
-  // Asking systemd is slow, and can only show that a restart of the kubelet or the runtime has ended the loop.
+  // Querying systemd is slow, so do it last. It only rules out a loop that a kubelet or runtime restart has ended.
   return (await isSeenAmong('etcd')) && (await isSeenAmong('runtime', 'kubelet', 'etcd'));
 }
 

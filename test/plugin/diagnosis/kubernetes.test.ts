@@ -89,7 +89,7 @@ test.each<[string, Seen[], Troubles, string[]]>([
   expect(rulesIn(cluster(seen, troubles))).toEqual(rules);
 });
 
-test('prints how to get past a webhook and back, but has no remedy', () => {
+test('prints how to bypass a webhook and how to undo that, but offers no automatic fix', () => {
   const inspection = cluster([write('failed', webhook)]);
   const { advice, remedies } = withRemedies(found(inspection, 'webhook-down'), inspection);
   const patch = `kubectl patch mutatingwebhookconfiguration/policy -p '{"webhooks":[{"name":"a.example.com",`;
