@@ -7,6 +7,7 @@ import type { NodeAssumption, Plan, Step, StepOfKind } from '../../../core/opera
 import {
   type Component,
   type ComponentFault,
+  type ControlPlaneReport,
   type FileChange,
   isUnstable,
   rejectsSettings,
@@ -21,6 +22,7 @@ import {
   withOperationStashPath,
 } from '../../operation/plan-parts.ts';
 import { combineRefusals, openOperationRefusals } from '../../safety/refusals.ts';
+import { withApiServerPaused } from '../pause-api-server.ts';
 import { hasDamagedData } from '../unusable-data.ts';
 import { type RepairPlanInput, etcdHazardRefusals, etcdToStart, etcdToHold } from './etcd-hazards.ts';
 import { revertBlockerTexts, faultText } from './explain.ts';
@@ -93,7 +95,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
     files,
     reloadsUnits: runsAs.by === 'systemd',
   };
-  const phases = [
+  const repair = [
     ...(held === undefined
       ? []
       : [
@@ -121,6 +123,8 @@ export function planRepair(facts: RepairPlanInput): Plan {
       ? []
       : [phase('start', componentDisplayName(component), { kind: 'start-component', ...guard, runsAs })]),
   ];
+  const mayWaitForApiServer = component.role === 'etcd' && !staysDown && hasHangingApiServer(report);
+  const phases = mayWaitForApiServer ? withApiServerPaused(id, own, repair) : repair;
   const edited = planned.flatMap(({ path, aside, sha256 }) => (sha256 === undefined ? [] : { path, aside, sha256 }));
   const unchanged: NodeAssumption[] = [
     { node, assumes: { that: 'fence' } },
@@ -171,6 +175,13 @@ export function planRepair(facts: RepairPlanInput): Plan {
         : []),
     ],
   };
+}
+
+/** Whether the API server runs without answering, and is sure to start again. */
+function hasHangingApiServer({ components, stalledOperation }: ControlPlaneReport): boolean {
+  const server = components.find(({ role }) => role === 'kube-apiserver');
+  if (stalledOperation !== undefined || server?.state !== 'unready') return false;
+  return server.faults.length === 0 && server.earlier === undefined && server.hasPendingEdit !== true;
 }
 
 function filesToPutBack({ earlier, proposedEdit }: Component, id: string): StepOfKind<'put-back-files'>['files'] {

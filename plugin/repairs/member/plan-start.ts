@@ -5,8 +5,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan, Step } from '../../../core/operation/plan.ts';
-import { isHeldPod, isApiServer, isEtcd } from '../../../core/operation/workload.ts';
-import { isLoopback } from '../../../core/url.ts';
+import { isHeldPod, isEtcd } from '../../../core/operation/workload.ts';
 import { withPreconditions, nodeUnchangedAssumptions } from '../../operation/assumptions.ts';
 import {
   stopGracePeriodSeconds,
@@ -15,6 +14,7 @@ import {
   withOperationStashPath,
 } from '../../operation/plan-parts.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
+import { withApiServerPaused } from '../pause-api-server.ts';
 
 export interface StartPlanInput extends Cluster {
   readonly id: string;
@@ -40,18 +40,8 @@ export function planStart({ id, now, by, cluster, own, nodeStates, view }: Start
   const edit = isForced ? { etcdFlags: { 'force-new-cluster': null } } : {};
   const phase = (name: string, what: string, does: Step) =>
     createPhase(name, what, [{ node, does }], mutatingPhaseOptions);
-  const apiServers = dependentApiServers(own).map((each) => withOperationStashPath(id, each));
-  const ofApiServer = (name: string, what: string, does: Step) =>
-    apiServers.length === 0 ? [] : [phase(name, what, does)];
-  const stopApiServer: Step = {
-    kind: 'stop',
-    workloads: apiServers,
-    graceSeconds: stopGracePeriodSeconds,
-    startsAgain: true,
-  };
   const held = own.workloads.filter((each) => isHeldPod(each) && !isEtcd(each));
-  const phases = [
-    ...ofApiServer('stop-api-server', 'the API server, which has no other etcd', stopApiServer),
+  const restart = [
     phase('stop-etcd', 'etcd, if it hangs', {
       kind: 'stop',
       workloads,
@@ -62,7 +52,9 @@ export function planStart({ id, now, by, cluster, own, nodeStates, view }: Start
       ? []
       : [phase('own-data', `give its files back to user ${denied.uid}`, { kind: 'own-data', ...denied })]),
     phase('start-etcd', 'etcd, on its own data', { kind: 'start', workloads, ...edit }),
-    ...ofApiServer('start-api-server', 'the API server', { kind: 'start', workloads: apiServers }),
+  ];
+  const phases = [
+    ...withApiServerPaused(id, own, restart),
     ...(held.length === 0
       ? []
       : [
@@ -81,18 +73,6 @@ export function planStart({ id, now, by, cluster, own, nodeStates, view }: Start
     ...(hasQuorumNow(view, nodeStates) ? {} : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? nodeUnchangedAssumptions(own) : [])),
   };
-}
-
-/**
- * The node's API server, if it uses only this member. Without etcd it accepts requests but doesn't answer them, and the
- * kubelet waits minutes for such requests before it starts etcd's pod.
- */
-function dependentApiServers({ workloads, etcdServers }: NodeState): NodeState['workloads'] {
-  const isPod = workloads.some((each) => isEtcd(each) && each.by === 'static-pod');
-  const servers = etcdServers?.list.split(',') ?? [];
-  return isPod && servers.length === 1 && servers.every(isLoopback)
-    ? workloads.filter((each) => isApiServer(each) && !isHeldPod(each))
-    : [];
 }
 
 function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etcdFlagsFixed }: NodeState): Failure[] {

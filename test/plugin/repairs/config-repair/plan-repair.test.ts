@@ -51,6 +51,21 @@ test.each<[string, Partial<Component>]>([
   expect(() => planOf('kube-apiserver', trouble)).toThrow(why);
 });
 
+test.each<[string, Partial<Component>, string[]]>([
+  [
+    'pauses an API server that hangs',
+    { state: 'unready' },
+    ['stop-api-server', 'put-back', 'start', 'start-api-server'],
+  ],
+  ['leaves an edited API server alone', { state: 'unready', hasPendingEdit: true }, ['put-back', 'start']],
+  ['leaves a failing API server alone', { state: 'exiting' }, ['put-back', 'start']],
+])('a repair of etcd %s', (_, server, phases) => {
+  const etcd = { state: 'stopped', earlier: edited } as const;
+  const report = chainOf({ etcd, 'kube-apiserver': server });
+  const plan = planOf('etcd', etcd, { etcdServers: { list: 'https://127.0.0.1:2379' } }, [], { report });
+  expect(plan.phases.map(({ name }) => name)).toEqual(phases);
+});
+
 test("doesn't start a kubelet that would apply an edit to the running etcd", () => {
   const report = chainOf({ kubelet: { state: 'stopped' }, etcd: { hasPendingEdit: true } });
   expect(() => planOf('kubelet', { state: 'stopped' }, nodeStateOf('cp1'), [], { report })).toThrow(
