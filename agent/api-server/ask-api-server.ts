@@ -109,7 +109,7 @@ async function askAs(
   const headers = json === undefined ? {} : { 'content-type': contentType };
   const body = json === undefined ? undefined : JSON.stringify(json);
   const secureContext = clientTlsContext({ ...pair });
-  const agent = method === 'GET' && agentFor(secureContext);
+  const agent = method === 'GET' && url.startsWith('https:') && agentFor(secureContext);
   const connection = { agent, timeout: withinMs, rejectUnauthorized: false, secureContext };
   const { status, text } = await requestText(new URL(path, url), { ...connection, method, headers, body, signal });
   return { status, body: text };
