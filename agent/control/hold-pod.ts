@@ -1,5 +1,6 @@
 import { Failure } from '../../core/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
+import { quotedCommand } from '../../core/shell.ts';
 import { pathExists, renameDurably } from '../host/fs/durable.ts';
 import { listAllPids } from '../host/proc.ts';
 import { assertNotDistributionManaged } from '../setups/distributions/installer-of.ts';
@@ -22,7 +23,7 @@ export async function holdPodWithoutRuntime(
       reason: 'data-in-use',
       what: `etcd still runs as process ${pid}, and may have the last copy of its data`,
       node,
-      next: `leave the runtime stopped until you have copied the files that etcd has open, or the kubelet may kill it\nto list them on the node: ls -l /proc/${pid}/fd`,
+      next: `leave the runtime stopped until you have copied the files that etcd has open, or the kubelet may kill it\nto list them on the node: ${quotedCommand`ls -l /proc/${pid}/fd`}`,
     });
   }
   const [file, aside] = [await root.here(pod.file), await root.here(pod.aside)];

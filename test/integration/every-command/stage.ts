@@ -55,6 +55,7 @@ export async function setStage(stack: AsyncDisposableStack): Promise<Stage> {
   const etcdDirectory = await directoryOfEtcd();
   const cluster = stack.use(await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true }));
   const [closedPort = 0, metricsPort = 0] = await freePorts(2);
+  write('with-password', kubeconfigFor(`https://127.0.0.1:${closedPort}`, 'username: a, password: b'));
   write('kubeconfig', kubeconfigFor(`https://127.0.0.1:${closedPort}`));
   const recording = {
     NODE_OPTIONS: `--require=${join(import.meta.dirname, 'record-modules.cjs')}`,
@@ -107,11 +108,11 @@ function writeSnapshots(work: string): void {
   run('tar', '-czf', 'kubernetes.tar.gz', 'kubernetes.db');
 }
 
-function kubeconfigFor(server: string): string {
+function kubeconfigFor(server: string, login = 'token: token'): string {
   return `
 current-context: down
 contexts: [{ name: down, context: { cluster: down, user: somebody } }]
 clusters: [{ name: down, cluster: { server: "${server}", insecure-skip-tls-verify: true } }]
-users: [{ name: somebody, user: { token: token } }]
+users: [{ name: somebody, user: { ${login} } }]
 `;
 }

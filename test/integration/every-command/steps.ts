@@ -150,6 +150,7 @@ const installation: readonly Step[] = [
   ['access revoke anna', 0, /revoked anna/],
   [`access show ${apiDown}`, 2, /no access file/],
   [`status ${apiDown}`, 1, noAnswer],
+  ['status --kubeconfig with-password', 1, noAnswer],
   [`get /colour ${apiDown}`, 1, noAnswer],
   [`install ${apiDown}`, 1, noAnswer],
   [`install --name local --ssh 127.0.0.1:{closedPort} ${yes}`, 1, /cannot reach .* by SSH/],
@@ -163,6 +164,8 @@ export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...sto
 /** Lazily loaded modules that no step can reach, each with the reason. The test only checks that they load. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
+  'plugin/connect/agent/exec-stream.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
+  'core/access/certificates.ts': 'is imported lazily only on a node; test/integration/from-node.test.ts covers it',
   'plugin/connect/etcd-machines.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'agent/access/auto-enrollment/auto-enrollment.ts':
     'needs a node that is not enrolled; test/integration/auto-enrollment.test.ts covers it',

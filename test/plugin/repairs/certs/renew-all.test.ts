@@ -208,7 +208,8 @@ test.each([
     writeKubeadmPki(root, 'cp1', expire);
     rmSync(join(root, pki, gone));
     const inspection = await inspect();
-    expect(adviceFor(inspection)).toEqual([expect.stringMatching(advice)]);
+    expect(adviceFor(inspection).join('; ')).toMatch(advice);
+    expect(adviceFor(inspection).join('; ')).not.toContain('kubectl etcd certs renew');
     expect(() => planOf(inspection)).toThrow(expect.objectContaining({ exit: 5 }));
   },
 );
