@@ -17,7 +17,11 @@ export const status = defineCommand({
     'Print how many more members may fail': "kubectl etcd status -o json | jq '.quorum.canLose'",
   },
   anyRole: true,
-  exits: { done: 'healthy', degraded: 'degraded; a member or an alarm needs attention', quorumLost: 'quorum lost' },
+  exits: {
+    done: 'etcd is healthy; doctor also checks Kubernetes',
+    degraded: 'degraded; a member or an alarm needs attention',
+    quorumLost: 'quorum lost',
+  },
   run: async (given: CommandHandlerInput<{ readonly output?: string; readonly watch?: boolean }>) => {
     const { showStatus, watchStatus } = await import('../../status/show.ts');
     return given.flags.watch === true ? await watchStatus(given) : await showStatus(given);
