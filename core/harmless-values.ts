@@ -13,6 +13,8 @@ const harmlessForms = [
   /^(?:-\w, )?--[a-z][a-z\d-]*$/,
   /^(?:kube-[a-z-]+|kubelet|etcd|containerd|systemd|cgroupfs|Kind|apiVersion|REDACTED|(?:Create|Start|Kill)(?:Container|PodSandbox))$/,
   /^\\?.$/,
+  // How systemd says that a process ended.
+  /^(?:exited|killed|dumped|exit-code|signal|core-dump|oom-kill|timeout|watchdog|start-limit-hit|\d{1,3}\/(?:[A-Z_]{2,23}[12]?|n\/a))$/,
 ];
 
 /** Settings that take names or keywords, by the last words of their own names. */
@@ -20,10 +22,10 @@ const takesNames = new RegExp(
   `(?:^|-)(?:${`name namespace kind version image plugins? gates? modes? level format driver policy type scheme protocol
     host hostname-override domain address(?:es)? address-types suites? controllers runtime-config initial-cluster
     cluster-state snapshotter component tier logger log-outputs metrics file path dir volume pod container node field
-    resources? service deprecation`.replace(/\s+/g, '|')})$|^(?:webhook|post-start-hook|reason|exec|restart)$`,
+    resources? service deprecation`.replace(/\s+/g, '|')})$|^(?:webhook|post-start-hook|reason|exec|restart|port)$`,
 );
 const takesNumbers =
-  /(?:^|-)(?:bytes|size|count|seconds|timeout|interval|retention|index|revision|limit|max|pid)(?:-|$)/;
+  /(?:^|-)(?:bytes|size|count|seconds|timeout|interval|retention|index|revision|limit|max|pid|memory)(?:-|$)/;
 const takesPath = /(?:file|path|dir|config|prefix|root)$/;
 
 /** `staticPodPath`, `--static-pod-path` and `STATIC_POD_PATH` all become `static-pod-path`. */
@@ -89,6 +91,7 @@ export function redactValue(value: string, name: string): string {
   if (switchOrDuration.test(value) || isPath(value, name)) return value;
   // `value` is that of an environment variable or a header, whose name is on another line.
   if (suggestsSecret(name) || normalized(name) === 'value') return hidden;
+  if (isHarmlessMap(value)) return value;
   if (/^(?:[\w.-]+=)?[a-z][a-z\d+]*:\/\/\S*$/.test(value))
     return value
       .split(/,(?=(?:[\w.-]+=)?\w+:\/\/)/)
@@ -99,6 +102,15 @@ export function redactValue(value: string, name: string): string {
     .split(/, ?/)
     .map((item) => item.replace(/^(["'])(.*)\1$/, '$2'));
   return isHarmless(value, name) || items.every((item) => isHarmless(item, name)) ? value : hidden;
+}
+
+/** A YAML map on one line, such as `{cpu: 1, memory: 8Mi}`. */
+function isHarmlessMap(text: string): boolean {
+  const entries = /^\{(.{1,200})\}$/.exec(text)?.[1]?.split(/,(?![^{]*\})/);
+  return (entries ?? ['']).every((entry) => {
+    const [, name, value = ''] = /^"?([\w-]+)"?: (.+)$/.exec(entry.trim()) ?? [];
+    return name !== undefined && !looksRandom(name) && redactValue(value, name) === value;
+  });
 }
 
 function isHarmless(item: string, name: string): boolean {

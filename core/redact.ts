@@ -26,7 +26,10 @@ export function redactMessage(text: string): string {
     )
     .replace(/\s+/g, ' ')
     .trim();
-  return [hideDocuments, hideStructures, hideQuoted, hideAssigned, hideWords].reduce((rest, hide) => hide(rest), line);
+  return [hideDocuments, hideStructures, hideQuoted, hideAssigned, hideAnnounced, hideWords].reduce(
+    (rest, hide) => hide(rest),
+    line,
+  );
 }
 
 /** Redacts a line of a manifest, a unit or a configuration file. */
@@ -108,6 +111,26 @@ function hideAssigned(line: string): string {
     );
 }
 
+/** Words that follow `password` or `token` in a sentence. Any other word there may be the secret itself. */
+const continuesSentence = new Set(
+  `a an the and or but for from in of on to at with without as by if that because is was are has have had does did can may
+  should will file files flag auth authentication authenticator review request provider controller cleaner manager cache
+  volume key keys type name id length format signature signing issuer audience audiences options lookup expired empty
+  too set used provided specified given incorrect wrong mismatch rejected found object data plugin issued bound valid
+  after before into verification validation signed claim claims lifetime expiration deleted created`.split(/\s+/),
+);
+
+/** Values without quotes or `=`, which only the words before them give away. */
+function hideAnnounced(line: string): string {
+  return line.replace(
+    /(?<=(?:^|[ ("])(?:pass(?:word|wd|phrase|code)|secret|token|credentials?|pin|(?:api|access|secret)[ _-]?key|(?:unknown|unexpected) (?:command|argument):?)(?: is| was)? )[^ "'`(]\S*?(?=[.,:;"')]*(?: |$))/gi,
+    (word) =>
+      continuesSentence.has(word.toLowerCase()) || startsCause.test(word) || word === '=' || word === '...'
+        ? word
+        : redactValue(word, 'secret'),
+  );
+}
+
 function hideWords(line: string): string {
   return line.replace(/[^ "`]+/g, (token) => {
     const word = token.replace(/(?<![.,:;'\]])[.,:;'\]]+$/, '');
@@ -122,6 +145,9 @@ function redactWord(word: string): string {
       .map(redactUrl)
       .join(',');
   if (/^[^:]*:.*@(?!sha256:)/.test(word)) return `${hidden}${word.slice(word.lastIndexOf('@'))}`;
+  // Password rules ask for such characters, and no name or path has them.
+  if (/^(?=.{8})[\w@.-]+(?:[!#$^&]+[\w@.-]+)+[!#$^&]*$|^(?=.*\d)(?=.*[a-z])[\w@]{6,}[!#$^&]+$/.test(word))
+    return hidden;
   return word.replace(/[\w+/.~@-]+(?:=+$)?/g, (part) =>
     !isPath(part) && (looksRandom(part) || isBase64(part)) ? hidden : part,
   );
