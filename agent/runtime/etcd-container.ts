@@ -49,7 +49,7 @@ async function whyStopped(
   // An OOM-killed process logs no reason.
   if (status.reason === 'OOMKilled') return 'killed: out of memory';
   const lines = await readLastLogLines({ newest: async () => root.here(status.logPath), decoder: containerLogDecoder });
-  const said = errorIn(lines);
+  const said = errorIn(lines, status.exitCode);
   if (said !== undefined) return said;
   if (status.reason === 'Unknown' && status.message === '') return 'ended by a reboot, or while the runtime was down';
   // A container that could not be started has no log; the runtime knows why.

@@ -62,7 +62,7 @@ export function createPlainProcessDriver({
       if (running?.startTime === process.startTime)
         return { state: 'running', pid: process.pid, startedAt: running.startedAt, ...omitUndefined({ restarts }) };
       const lines = await readLastLogLines({ newest: () => logAt(logFile), decoder: plainLogDecoder });
-      return { state: 'exited', ...omitUndefined({ restarts, exitCode, lastError: lastErrorInLog(lines) }) };
+      return { state: 'exited', ...omitUndefined({ restarts, exitCode, lastError: lastErrorInLog(lines, exitCode) }) };
     },
     logs: ({ previous, tailLines, follow, signal }) => {
       const newest = async () => {

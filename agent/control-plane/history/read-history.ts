@@ -86,7 +86,7 @@ async function podHistory(
     readLastLogLines({ newest: async () => root.here(last.logPath), decoder: containerLogDecoder }),
     last.attempt === 0 ? [] : readJournal(['--unit', 'kubelet.service'], host),
   ]);
-  const error = errorIn(log, component);
+  const error = errorIn(log, component, last.exitCode);
   const loop = findPodLoop({
     ...check,
     nowMs: Date.now(),
@@ -134,6 +134,6 @@ async function unitHistory(unit: string, component: Observed, host: Host): Promi
   };
 }
 
-function errorIn(log: readonly string[], { role }: Observed): string | undefined {
-  return role === 'etcd' ? lastErrorInLog(log) : exitReasonFromLog(log);
+function errorIn(log: readonly string[], { role }: Observed, exitCode?: number): string | undefined {
+  return role === 'etcd' ? lastErrorInLog(log, exitCode) : exitReasonFromLog(log);
 }

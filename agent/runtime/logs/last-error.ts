@@ -4,8 +4,10 @@ import { quoteMessage } from '../../../core/redact.ts';
  * Extracts a short reason why etcd stopped from the end of its log. Understands zap's JSON (3.5 and later, optional in
  * 3.4), zap's text (--log-format=console, since 3.6), capnslog (3.4's default), and the output of the Go runtime and
  * the flag parser. Pure.
+ * @param exitCode how etcd ended, if that is known.
  */
-export function lastErrorInLog(lines: readonly string[]): string | undefined {
+export function lastErrorInLog(lines: readonly string[], exitCode?: number): string | undefined {
+  if (wasKilled(lines, exitCode)) return undefined;
   const read = lines.map(readLine);
   // Prefer a fatal line: errors also occur during normal operation, and a stack trace may follow it.
   const fatal = read.findLast(({ weight }) => weight === 'fatal');
@@ -13,11 +15,22 @@ export function lastErrorInLog(lines: readonly string[]): string | undefined {
   const signalAt = read.findLastIndex(({ text }) =>
     /received (?:signal; shutting down|(?:terminated|interrupt) signal)/.test(text),
   );
-  const errorAt = read.findLastIndex(({ weight }) => weight === 'error');
+  const errorAt = read.findLastIndex(
+    ({ weight, text }) => weight === 'error' && !(signalAt !== -1 && ofShutdown.test(text)),
+  );
   if (signalAt > errorAt) return 'stopped by a signal';
   const error = read[errorAt];
   return error === undefined ? undefined : shorten(error.text);
 }
+
+/** SIGKILL leaves no time to log anything, so whatever error the log has, etcd had survived it. */
+function wasKilled(lines: readonly string[], exitCode: number | undefined): boolean {
+  const unitEnd = lines.findLast((line) => /\.service: Main process exited/.test(line));
+  return exitCode === 137 || /status=(?:9\/KILL|137\/)/.test(unitEnd ?? '');
+}
+
+/** Errors about the listeners that a shutdown has just closed. */
+const ofShutdown = /(?:server closed|use of closed network connection)$/i;
 
 interface ReadLine {
   readonly weight: 'fatal' | 'error' | 'other';

@@ -205,6 +205,17 @@ describe('finding out from the log why etcd stopped', () => {
     expect(lastErrorInLog(lines)).toBe(reason);
   });
 
+  test('does not blame an earlier error if etcd was killed from outside', () => {
+    const error = zap('error', 'failed to update storage version');
+    const killed = 'etcd.service: Main process exited, code=killed, status=9/KILL';
+    const exited = 'etcd.service: Main process exited, code=exited, status=1/FAILURE';
+    expect(lastErrorInLog([error], 137)).toBeUndefined();
+    expect(lastErrorInLog([error, exited, killed])).toBeUndefined();
+    expect(lastErrorInLog([killed, error, exited], 1)).toBe('failed to update storage version');
+    const shutdown = [zap('info', 'received signal; shutting down'), zap('error', 'http: Server closed')];
+    expect(lastErrorInLog([error, ...shutdown], 0)).toBe('stopped by a signal');
+  });
+
   test('truncates a long reason', () => {
     expect(lastErrorInLog([zap('fatal', `${'long '.repeat(200)}cause`)])).toMatch(/^long.{140,151}cause$/);
   });
