@@ -1,4 +1,5 @@
 /** Sends writes through the API server's admission with `dryRun=All`, so nothing is stored. */
+import { omitUndefined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { parseWebhookFailure, type TestWrite, type Webhook } from '../../core/protocol/kubernetes-health.ts';
@@ -49,6 +50,16 @@ function probesOn(node: string): Probe[] {
   ];
 }
 
+/** One more write for each webhook that skips the `default` namespace. */
+function probesElsewhere(usual: readonly Probe[], webhooks: readonly ConfiguredWebhook[]): Probe[] {
+  const probes = webhooks.flatMap((webhook) => {
+    const { namespace = create.namespace } = webhook;
+    const probe = usual.find((each) => each.namespace === create.namespace && webhooksFor(each, [webhook]).length > 0);
+    return probe === undefined || namespace === create.namespace ? [] : { ...probe, namespace };
+  });
+  return [...new Map(probes.map((probe) => [requestOf(probe).path, probe])).values()];
+}
+
 /** The controller-manager and the scheduler give up on a renewal after this long. */
 const slowSeconds = 5;
 const defaultWebhookSeconds = 10;
@@ -68,7 +79,7 @@ export async function sendTestWrites(
   );
   const all = webhooks.map(({ webhook }) => webhook);
   return await Promise.all(
-    probes.map(async (probe) => {
+    [...probes, ...probesElsewhere(probes, webhooks)].map(async (probe) => {
       const matching = webhooksFor(probe, webhooks);
       // Only the API server can tell which of several webhooks hangs, and it does so after that webhook's timeout.
       const timeouts = matching.length > 1 ? matching.map(({ timeoutSeconds }) => timeoutSeconds) : [];
@@ -78,7 +89,13 @@ export async function sendTestWrites(
         (thrown: unknown) => ({ status: 0, body: messageOf(thrown) }),
       );
       const seconds = Math.floor((performance.now() - begunMs) / 1000);
-      return { verb: probe.verb, resource: probe.resource, ...judgeWrite({ ...answer, seconds }, { matching, all }) };
+      const { verb, resource, namespace } = probe;
+      return {
+        verb,
+        resource,
+        ...omitUndefined({ namespace }),
+        ...judgeWrite({ ...answer, seconds }, { matching, all }),
+      };
     }),
   );
 }

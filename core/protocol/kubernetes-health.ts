@@ -19,6 +19,7 @@ export type Webhook = v.InferOutput<typeof webhook>;
 const testWrite = v.object({
   verb: v.picklist(['create', 'update']),
   resource: v.string(),
+  namespace: v.optional(v.string()),
   /** `denied`: a policy or RBAC said no. `slow`: the answer came late, or never. */
   result: v.picklist(['passed', 'denied', 'slow', 'failed']),
   why: v.optional(quotedText),

@@ -1,33 +1,24 @@
 /** One node goes through a restore, a real `kubeadm upgrade apply` and a reboot. None of it may alarm `doctor`. */
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { expect } from '@jest/globals';
 import { until } from '../lab/command.ts';
-import { down } from '../lab/down.ts';
-import type { LabShape } from '../lab/lab-shape.ts';
-import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { prepareUpgrade } from '../lab/upgrade.ts';
 import { done } from '../local/expect-code.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { testAll } from '../local/tier.ts';
 import { expectKubectlWorks, fix, type } from './bad-night.ts';
-import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
+import { useOwnLab } from './own-lab.ts';
+import { confirmed, storyMs, type Stranger } from './stranger.ts';
 
 const noWarning = /no problems found[^]*exit code 0/;
-let shape: LabShape;
 let user: Stranger;
 let upgrade: string[];
 
-beforeAll(async () => {
-  if (!everything) return;
-  shape = await currentState();
-  user = await meetStranger({ count: 1, kubernetes: '1.33', etcd: '3.5', probes: shape.probes });
-  upgrade = await prepareUpgrade(user.lab, '1.34');
-}, storyMs);
-afterAll(async () => {
-  if (!everything) return;
-  await user[Symbol.asyncDispose]();
-  await down();
-  await up(shape);
-}, storyMs);
+useOwnLab(
+  ({ probes }) => ({ count: 1, kubernetes: '1.33', etcd: '3.5', probes }),
+  async (ready) => {
+    user = ready;
+    upgrade = await prepareUpgrade(user.lab, '1.34');
+  },
+);
 
 testAll(
   'doctor raises no warning after a restore',

@@ -1,31 +1,21 @@
 /** Every program runs and etcd is healthy, but Kubernetes doesn't work. Only the last story has agents installed. */
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { expect } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer, type AddressInfo } from 'node:net';
 import { until } from '../lab/command.ts';
-import { down } from '../lab/down.ts';
-import type { LabShape } from '../lab/lab-shape.ts';
-import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { testAll } from '../local/tier.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
-import { meetStranger, storyMs, type Stranger } from './stranger.ts';
+import { useOwnLab } from './own-lab.ts';
+import { storyMs, type Stranger } from './stranger.ts';
 
 const apiVersion = 'admissionregistration.k8s.io/v1';
-let shape: LabShape;
+const common = { name: 'guard.example.com', sideEffects: 'None', admissionReviewVersions: ['v1'] };
 let user: Stranger;
 
-beforeAll(async () => {
-  if (!everything) return;
-  shape = await currentState();
-  user = await meetStranger({ ...shape, count: 1 });
-}, storyMs);
-afterAll(async () => {
-  if (!everything) return;
-  await user[Symbol.asyncDispose]();
-  await down();
-  await up(shape);
-}, storyMs);
+useOwnLab(
+  (shape) => ({ ...shape, count: 1 }),
+  (ready) => (user = ready),
+);
 
 const rulesFor = (resource: string) => [
   { apiGroups: ['*'], apiVersions: ['*'], operations: ['*'], resources: [resource] },
@@ -42,7 +32,6 @@ async function create(kind: string, fields: object): Promise<AsyncDisposable> {
 }
 
 function createWebhook(kind: 'Validating' | 'Mutating', resource: string, url: string): Promise<AsyncDisposable> {
-  const common = { name: 'guard.example.com', sideEffects: 'None', admissionReviewVersions: ['v1'] };
   return create(`${kind}WebhookConfiguration`, {
     webhooks: [{ ...common, clientConfig: { url }, rules: rulesFor(resource) }],
   });
@@ -75,6 +64,32 @@ testAll(
     await untilNamed(laptop, /no problems found/);
     await user.kubectlOnNode('run test --image=none --dry-run=server');
     server.close();
+  },
+  storyMs,
+);
+
+testAll(
+  'dead webhooks that select namespaces are named, and the printed command gets past them',
+  async () => {
+    await user.kubectlOnNode('create namespace shop');
+    await user.kubectlOnNode('label namespace shop inject=yes');
+    const except = (...values: string[]) => ({ key: 'kubernetes.io/metadata.name', operator: 'NotIn', values });
+    const notIgnored = { key: 'admission.gatekeeper.sh/ignore', operator: 'DoesNotExist' };
+    for (const [name, resource, namespaceSelector] of [
+      ['validate.kyverno.svc-fail', 'pods', { matchExpressions: [except('kube-system', 'kyverno')] }],
+      ['validation.gatekeeper.sh', '*', { matchExpressions: [notIgnored, except('kube-system')] }],
+      ['check-ignore-label.gatekeeper.sh', 'namespaces', { matchExpressions: [except('gatekeeper-system')] }],
+      ['tenants.example.com', 'pods', { matchExpressions: [notIgnored, except('kube-system', 'default')] }],
+      ['sidecar.example.com', 'pods', { matchLabels: { inject: 'yes' } }],
+    ] as const) {
+      const clientConfig = { service: { namespace: 'shop', name: 'gone' } };
+      await using _webhook = await create('ValidatingWebhookConfiguration', {
+        webhooks: [{ ...common, name, clientConfig, rules: rulesFor(resource), namespaceSelector }],
+      });
+      await follow(await untilNamed(user, new RegExp(`CRITICAL .*webhook ${name}`)), 'kubectl patch');
+      await user.kubectlOnNode('-n shop run test --image=none --dry-run=server');
+    }
+    await untilNamed(user, /no problems found/);
   },
   storyMs,
 );

@@ -1,31 +1,20 @@
 /** One node of three loses /etc/kubernetes/pki, and `doctor --fix` alone cures it from the other nodes' keys. */
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { expect } from '@jest/globals';
 import { kill } from '../disasters/control-plane.ts';
-import { down } from '../lab/down.ts';
-import type { LabShape } from '../lab/lab-shape.ts';
-import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { testAll } from '../local/tier.ts';
 import { expectKubectlWorks, fix } from './bad-night.ts';
-import { meetStranger, storyMs, type Stranger } from './stranger.ts';
+import { useOwnLab } from './own-lab.ts';
+import { storyMs, type Stranger } from './stranger.ts';
 
 const pki = '/etc/kubernetes/pki';
 const sharedKeys = `cd ${pki} && ls . etcd && sha256sum *ca.* sa.* etcd/ca.* && stat -c '%a %n' *ca.key sa.key etcd/ca.key`;
 const restartAll = kill('kubelet etcd kube-apiserver kube-controller-manager');
-let shape: LabShape;
 let user: Stranger;
 
-beforeAll(async () => {
-  if (!everything) return;
-  shape = await currentState();
-  user = await meetStranger({ ...shape, count: 3 });
-}, storyMs);
-afterAll(async () => {
-  if (!everything) return;
-  await user[Symbol.asyncDispose]();
-  await down();
-  await up(shape);
-}, storyMs);
+useOwnLab(
+  (shape) => ({ ...shape, count: 3 }),
+  (ready) => (user = ready),
+);
 
 async function expectCure(node: string, injury: string): Promise<void> {
   const before = await user.shell(node, sharedKeys);

@@ -1,15 +1,12 @@
 /** Components that a real kubelet, the kernel or systemd keeps restarting. Each story follows doctor's advice. */
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { edit, kill } from '../disasters/control-plane.ts';
-import { down } from '../lab/down.ts';
-import type { LabShape } from '../lab/lab-shape.ts';
-import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { testAll } from '../local/tier.ts';
 import { prepare } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
-import { meetStranger, storyMs, type Stranger } from './stranger.ts';
+import { useOwnLab } from './own-lab.ts';
+import { storyMs, type Stranger } from './stranger.ts';
 
 const etcd = '/etc/kubernetes/manifests/etcd.yaml';
 const apiServer = '/etc/kubernetes/manifests/kube-apiserver.yaml';
@@ -17,21 +14,13 @@ const scheduler = '/etc/kubernetes/manifests/kube-scheduler.yaml';
 const containerd = '/etc/containerd/config.toml';
 const useless = /etcd (?:recover|restore|member start)/;
 
-let shape: LabShape;
 let user: Stranger;
 const shell = (script: string) => user.shell('cp1', script);
 
-beforeAll(async () => {
-  if (!everything) return;
-  shape = await currentState();
-  user = await meetStranger({ ...shape, count: 1 });
-}, storyMs);
-afterAll(async () => {
-  if (!everything) return;
-  await user[Symbol.asyncDispose]();
-  await down();
-  await up(shape);
-}, storyMs);
+useOwnLab(
+  (shape) => ({ ...shape, count: 1 }),
+  (ready) => (user = ready),
+);
 
 /** Waits longer than the shortened probes of these stories allow. */
 async function expectStaysUp(): Promise<void> {

@@ -1,14 +1,11 @@
 /** Outages with several symptoms, or with a cause that is hard to quote. Each must give one short finding whose steps work. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterAll, beforeAll, expect } from '@jest/globals';
+import { expect } from '@jest/globals';
 import { addFlag, edit, kill } from '../disasters/control-plane.ts';
-import { down } from '../lab/down.ts';
-import type { LabShape } from '../lab/lab-shape.ts';
-import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { testAll } from '../local/tier.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
-import { meetStranger, storyMs, type Stranger } from './stranger.ts';
+import { useOwnLab } from './own-lab.ts';
+import { storyMs, type Stranger } from './stranger.ts';
 
 interface Outage {
   readonly injure: string;
@@ -50,20 +47,12 @@ const outages: Readonly<Record<string, Outage>> = {
   },
 };
 
-let shape: LabShape;
 let user: Stranger;
 
-beforeAll(async () => {
-  if (!everything) return;
-  shape = await currentState();
-  user = await meetStranger({ ...shape, count: 1 });
-}, storyMs);
-afterAll(async () => {
-  if (!everything) return;
-  await user[Symbol.asyncDispose]();
-  await down();
-  await up(shape);
-}, storyMs);
+useOwnLab(
+  (shape) => ({ ...shape, count: 1 }),
+  (ready) => (user = ready),
+);
 
 for (const [title, { injure, named, follow }] of Object.entries(outages))
   testAll(

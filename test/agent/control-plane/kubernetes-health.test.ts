@@ -2,6 +2,7 @@ import { expect, test } from '@jest/globals';
 import { apiServerFlagsOf } from '../../../agent/api-server/api-server.ts';
 import { secondsSinceRenewal } from '../../../agent/api-server/leases.ts';
 import { judgeWrite } from '../../../agent/api-server/test-writes.ts';
+import { selectorText } from '../../../agent/api-server/webhooks.ts';
 import { hasLeasesElsewhere } from '../../../agent/control-plane/api-server-faults.ts';
 import { readElection } from '../../../agent/control-plane/kubernetes-health.ts';
 import type { Webhook } from '../../../core/protocol/kubernetes-health.ts';
@@ -75,4 +76,13 @@ test('notices leases in a second etcd, also if the flag is repeated', () => {
   });
   expect(hasLeasesElsewhere(flagsFor('coordination.k8s.io/leases', '/events'))).toBe(true);
   expect(hasLeasesElsewhere(flagsFor('/events'))).toBe(false);
+});
+
+test("turns a webhook's namespace selector into a query", () => {
+  const matchExpressions = [
+    { key: 'b', operator: 'NotIn', values: ['x', 'y'] },
+    { key: 'c', operator: 'Exists', values: [] },
+    { key: 'd', operator: 'DoesNotExist', values: [] },
+  ];
+  expect(selectorText({ matchLabels: { a: '1' }, matchExpressions })).toBe('a=1,b notin (x,y),c,!d');
 });

@@ -118,7 +118,9 @@ function patches(webhooks: readonly Webhook[], settings: (webhook: Webhook) => o
 }
 
 function evidenceOf(writes: readonly Write[]): string[] {
-  return [`a dry-run write on ${distinct(writes.map(({ node }) => node)).join(', ')}: ${writes[0]?.why ?? ''}`];
+  const { namespace = 'default', why = '' } = writes[0] ?? {};
+  const place = namespace === 'default' ? '' : ` to the namespace ${namespace}`;
+  return [`a dry-run write${place} on ${distinct(writes.map(({ node }) => node)).join(', ')}: ${why}`];
 }
 
 function resourcesOf(writes: readonly Write[]): string {
