@@ -47,6 +47,12 @@ export async function runInstallFromNode(failure: Failure, parts: Parts): Promis
   const { flags, context } = parts;
   const here = await findLocalFallbackDestination(failure, { ...parts, command: 'install' });
   if (here === undefined || flags.image !== undefined) throw failure;
+  if (failure.reason === 'no-kubeconfig' && flags.backupTo !== undefined)
+    throw wrongUsageFailure({
+      reason: 'wrong-usage',
+      what: '--backup-to needs a kubeconfig, and none was found',
+      next: 'repeat the command with --kubeconfig FILE (kubeadm writes /etc/kubernetes/admin.conf)\nif the API server is down, install without --backup-to for now',
+    });
   checkFlags(flags, 'needs the API server');
   context.terminal.note(`${failure.what}; installing from this node`);
   const found = await findMachines([here], context);
@@ -76,7 +82,7 @@ function checkFlags(flags: InstallFlags, why: string): void {
     throw wrongUsageFailure({
       reason: 'wrong-usage',
       what: `--backup-to ${why}`,
-      next: 'install without --backup-to; once the API server is back: kubectl etcd install --backup-to URL',
+      next: 'install without --backup-to; then, through the API server: kubectl etcd install --backup-to URL',
     });
   checkBackupFlags(flags);
   if (flags.name !== undefined) validateClusterName(flags.name);
