@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { apiServerFolder, scratchClustersFolder } from '../api-server/api-server-program.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { knownGoodConfigFolder } from '../control-plane/working-versions.ts';
-import { lastKnownMemberFile } from '../data-guard/known-member.ts';
+import { lastKnownMemberFile, withMemberRecordLock } from '../data-guard/known-member.ts';
 import { toolsFolder } from '../etcd-tools/keep-tools.ts';
 import { damageMarkerFileName } from '../host/damage-mark.ts';
 import { etcdVersionFileName } from '../operation/keep-tools.ts';
@@ -60,7 +60,8 @@ export async function removeCachedState(stateDirectory: string): Promise<readonl
     scratchClustersFolder,
     knownGoodConfigFolder,
   ];
-  await removeFrom(stateDirectory, learned);
+  // The data guard may be writing its record right now.
+  await withMemberRecordLock(stateDirectory, () => removeFrom(stateDirectory, learned));
   // Fails harmlessly if operations have left files there.
   await rmdir(join(stateDirectory, 'operations')).catch(() => undefined);
   const kept = (await readdir(stateDirectory).catch(() => [])).filter((name) => !learned.includes(name));
