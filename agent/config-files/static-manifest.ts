@@ -4,6 +4,7 @@ import { Failure, messageOf } from '../../core/failure.ts';
 import { parseCachedYaml } from '../../core/files/bounded-yaml.ts';
 import { decodeYaml } from '../../core/files/yaml-encoding.ts';
 import { describeIssue } from '../../core/protocol/decode.ts';
+import { warningPhrases } from '../../core/protocol/node-warnings.ts';
 import { imageBaseName, parseEtcdInvocation, type EtcdInvocation } from './command-line.ts';
 import { containerPathToHost } from './container-run.ts';
 import { unknownShellValue as unknownValue } from './shell-words.ts';
@@ -200,5 +201,10 @@ function hostPathOf(manifest: Pod, { volumeMounts }: Container, inside: string):
 }
 
 function unreadable(file: string, why: string, cause?: unknown): Failure {
-  return new Failure({ reason: 'manifest-unreadable', what: `cannot read the static manifest ${file}`, why, cause });
+  return new Failure({
+    reason: 'manifest-unreadable',
+    what: `${warningPhrases.unreadableManifest} ${file}`,
+    why,
+    cause,
+  });
 }

@@ -44,7 +44,9 @@ export async function findUnreadableObjects(
     const resource = why && parseObjectKey(bytes.toString(), defaultPrefix)?.resource;
     if (why === undefined || resource === undefined) continue;
     found.count += 1;
-    if (found.objects.length < mostListed) found.objects.push({ key: bytes.toString(), resource, why });
+    if (found.objects.length === mostListed) continue;
+    const lacksKey = decodeObject(atRest?.decrypt(bytes, value) ?? value).form === 'encrypted';
+    found.objects.push({ key: bytes.toString(), resource, why, lacksKey });
   }
   return found;
 }

@@ -1,5 +1,6 @@
 import { Failure, catchFailure } from '../../core/failure.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
+import { warningPhrases } from '../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { isLoopback } from '../../core/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
@@ -127,12 +128,12 @@ function foundOf(
       ...found.warnings,
       ...(isPod ? copies : []).map(
         ({ source }) =>
-          `${source} is a second manifest of etcd, and the kubelet runs every file in ${folder}, whatever its name: ` +
+          `${source} ${warningPhrases.secondManifest}, and the kubelet runs every file in ${folder}, whatever its name: ` +
           quotedCommand`mv ${source} /root/`,
       ),
       ...others.map(
         ({ source, name }) =>
-          `${name} is another etcd of this node (${source}), and is not touched: snapshots do not contain its data`,
+          `${name} ${warningPhrases.otherEtcd} (${source}), and is not touched: snapshots do not contain its data`,
       ),
       ...(isPod ? unreadable.map(({ message }) => message) : []),
     ],

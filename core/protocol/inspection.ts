@@ -240,7 +240,15 @@ export const unreadableObjectsPath = '/v1/unreadable-objects';
 
 export const unreadableObjects = v.object({
   /** The first few unreadable objects. */
-  objects: v.array(v.object({ key: v.string(), resource: v.string(), why: v.string() })),
+  objects: v.array(
+    v.object({
+      key: v.string(),
+      resource: v.string(),
+      why: v.string(),
+      /** Whether the right encryption key would make it readable. Older agents don't say. */
+      lacksKey: v.optional(v.boolean()),
+    }),
+  ),
   count: nonNegativeInt,
   /** False if there was no time to read all objects. */
   isComplete: v.boolean(),

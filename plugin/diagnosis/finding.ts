@@ -1,5 +1,5 @@
 import { distinctSteps, adviceText, type AdviceStep, type Advice } from '../../core/advice.ts';
-import { exitCode, type ExitCode } from '../../core/failure.ts';
+import { exitCode, type ExitCode, type Failure } from '../../core/failure.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import type { Remedy } from './remedy.ts';
 
@@ -34,6 +34,12 @@ export interface ReportedFinding extends Finding {
   /** `advice` as text. */
   readonly commands: readonly string[];
   readonly advice: readonly AdviceStep[];
+  /** The commands that a dry run refused, each with the failure's reason and its line in `evidence`. */
+  readonly refusals?: readonly {
+    readonly args: readonly string[];
+    readonly reason: Failure['reason'];
+    readonly evidence: string;
+  }[];
 }
 
 export function withAdvice(finding: Finding, steps: readonly Advice[]): ReportedFinding {

@@ -58,10 +58,8 @@ function memberRow(
   const alarms = reply.alarms.filter(({ memberId }) => memberId === member.id).map(({ alarm }) => alarm);
   // etcd repeats every member's alarms in each member's errors, so filter them out.
   const errors = status === undefined ? [] : status.errors.filter((error) => parseAlarm(error) === undefined);
-  const inWords =
-    status === undefined
-      ? whySilent(member, report)
-      : (whyUnhealthy(status, member.learner, alarms, errors) ?? 'healthy');
+  const problem =
+    status === undefined ? whySilent(member, report) : whyUnhealthy(status, member.learner, alarms, errors);
   // Fields are in output order: identity, state, then figures.
   return {
     name: member.name,
@@ -69,8 +67,8 @@ function memberRow(
     node,
     endpoint: member.endpoint ?? member.clientUrls[0] ?? null,
     peerUrls: member.peerUrls,
-    healthy: inWords === 'healthy',
-    status: inWords,
+    healthy: problem === undefined,
+    status: problem ?? 'healthy',
     ...(status === undefined ? withoutStatus : statusFields(status, member.id, head)),
     learner: member.learner,
     started: member.name !== '' || status !== undefined,
@@ -144,7 +142,7 @@ function whySilent(member: MemberWithStatus, report: AgentReport | undefined): s
   if (report?.noEtcd !== undefined)
     return report.noEtcd.reason === 'etcd-not-found' ? 'no manifest or unit runs etcd' : report.noEtcd.what;
   if (member.error === undefined) return 'does not answer';
-  if (member.error.startsWith('it answers')) return member.error.replace(/^it /, '');
+  if (member.otherCluster !== undefined) return 'answers, but has its own cluster';
   // Avoid the redundant "does not answer (no answer within 2 s)".
   const within = /^no answer (within .*)$/.exec(member.error)?.[1];
   return within === undefined ? `does not answer (${member.error})` : `does not answer ${within}`;

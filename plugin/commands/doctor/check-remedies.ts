@@ -110,9 +110,6 @@ function checkableCommand(step: AdviceStep): AdviceStep[] {
  */
 const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
 
-/** Starts the line of evidence about a refused command. */
-export const refusalPrefix = 'not possible now: ';
-
 /**
  * Tries each remedy and suggested command with `--dry-run`, and keeps those that pass, best first. A refused command is
  * replaced by the reason for the refusal and the advice that came with it.
@@ -142,6 +139,11 @@ export async function filterRemediesByDryRun(
     const { remedies = [], evidence, advice } = finding;
     const own = new Set([...remedies.map(repairStep), ...advice.flatMap(checkableCommand)].map(adviceText));
     const refused = [...refusals].filter(([line]) => own.has(line));
+    const reported = refused.map(([line, { reason, message }]) => ({
+      args: distinct.get(line)?.args ?? [],
+      reason,
+      evidence: `not possible now: ${line}: ${message.replaceAll('\n', '; ')}`,
+    }));
     const instead = (step: AdviceStep): Advice[] => {
       const refusal = step.when === undefined ? refusals.get(adviceText({ args: step.args ?? [] })) : undefined;
       return refusal === undefined ? [step] : adviceOf(refusal, step);
@@ -151,10 +153,8 @@ export async function filterRemediesByDryRun(
         ...advice.flatMap(instead),
         ...refused.flatMap(([line, refusal]) => adviceOf(refusal, distinct.get(line))),
       ]),
-      evidence: [
-        ...evidence,
-        ...refused.map(([line, { message }]) => `${refusalPrefix}${line}: ${message.replaceAll('\n', '; ')}`),
-      ],
+      evidence: [...evidence, ...reported.map((each) => each.evidence)],
+      ...(reported.length > 0 && { refusals: reported }),
       remedies: sortByDataLoss(remedies.filter((remedy) => !refusals.has(formatRemedyCommand(remedy)))),
     };
   });

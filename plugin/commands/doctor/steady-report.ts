@@ -6,8 +6,6 @@ import { busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import { withAdvice, type ReportedFinding } from '../../diagnosis/finding.ts';
-import { quorumNotLost } from '../../repairs/recover/refusals.ts';
-import { refusalPrefix } from './check-remedies.ts';
 import type { DiagnosisResult } from './fix.ts';
 
 const mostLooks = 3;
@@ -37,7 +35,7 @@ export async function findChangedNodes(
   reach: ClusterConnection,
   signal: AbortSignal,
 ): Promise<string[]> {
-  const withinMs = findings.some(({ evidence }) => evidence.some(isRefusal)) ? busyAgentTimeoutMs : recoveredWithinMs;
+  const withinMs = findings.some(({ refusals }) => refusals !== undefined) ? busyAgentTimeoutMs : recoveredWithinMs;
   const request = { target: nodeDetailsPath, schema: nodeDetails, withinMs };
   const changed = reach.nodes.map(async (node) => {
     const before = reachableNodes(inspection).find(({ name }) => name === node.name);
@@ -52,13 +50,12 @@ function summaryOf({ member, apiServer, kubeadm }: NodeDetails): string {
   return [(member?.status.leader ?? '0') !== '0', apiServer?.state === 'ready', kubeadm !== undefined].join();
 }
 
-function isRefusal(line: string): boolean {
-  return line.startsWith(refusalPrefix);
-}
-
 /** The quorum may have come back only for the moment of the dry run. */
-function isContradicted({ rule, evidence }: ReportedFinding): boolean {
-  return rule.startsWith('quorum-') && evidence.some((line) => isRefusal(line) && line.includes(quorumNotLost));
+function isContradicted({ rule, refusals = [] }: ReportedFinding): boolean {
+  return (
+    rule.startsWith('quorum-') &&
+    refusals.some(({ args, reason }) => args[0] === 'recover' && reason === 'quorum-exists')
+  );
 }
 
 /** Keeps the advice about causes, which is what a crash loop needs, but not the advice to rebuild the cluster. */
@@ -66,12 +63,13 @@ function markIfOutdated(finding: ReportedFinding, changed: readonly string[]): R
   const isOfQuorum = finding.rule.startsWith('quorum-');
   if (finding.severity === 'info' || (!isOfQuorum && !finding.where.some((node) => changed.includes(node))))
     return finding;
+  const { refusals = [], ...rest } = finding;
   const evidence = [
-    ...finding.evidence.filter((line) => !isRefusal(line)),
+    ...finding.evidence.filter((line) => !refusals.some((refusal) => refusal.evidence === line)),
     `this may no longer be true: the cluster changed during each of ${mostLooks} inspections`,
   ];
-  if (!isOfQuorum) return { ...finding, evidence };
-  return withAdvice({ ...finding, evidence, remedies: [] }, [
+  if (!isOfQuorum) return { ...rest, evidence };
+  return withAdvice({ ...rest, evidence, remedies: [] }, [
     ...finding.where.map((node) => ({ args: ['logs', node, '--tail', '30'] })),
     { note: 'check again in half a minute', args: ['doctor'] },
   ]);

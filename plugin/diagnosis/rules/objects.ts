@@ -19,7 +19,7 @@ export const objectsUnreadableRule: Rule = ({ unreadable }) => {
     where: [],
     evidence: objects.map(({ key, why }) => toSingleLine(`${key}: ${why}`)),
     commands: [
-      ...(objects.some(({ why }) => why.includes('encrypted'))
+      ...(objects.some(({ lacksKey }) => lacksKey !== false)
         ? ["if you still have the old key, add it to the API servers' encryption configuration instead of deleting"]
         : []),
       ...objects.map(({ key }) => ({ note: 'to delete the unreadable object', args: ['del', key] })),

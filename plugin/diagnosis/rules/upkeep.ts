@@ -1,6 +1,7 @@
 /** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, formatFailureSummary } from '../../../core/failure.ts';
+import { isWarningOf } from '../../../core/protocol/node-warnings.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
@@ -78,7 +79,7 @@ export const directAccessRule: Rule = (inspection) => {
     ({ node, what, next }) => ({
       severity: 'warning',
       rule: 'access',
-      what: node === null ? what : `${node}${what.startsWith('not enrolled') ? ' is' : ':'} ${what}`,
+      what: node === null ? what : `${node}: ${what}`,
       where: node === null ? [] : [node],
       evidence:
         first === undefined
@@ -134,10 +135,10 @@ export const unfinishedOperationRule: Rule = (inspection) => {
 export const agentWarningsRule: Rule = (inspection) =>
   reachableNodes(inspection).flatMap(({ name, details: { warnings } }) =>
     warnings
-      .filter((text) => !/is a second manifest of etcd|fenced|cannot read the static manifest/.test(text))
+      .filter((text) => !isWarningOf(text, 'secondManifest', 'unreadableManifest'))
       .map((text) => ({
         // This describes the node's setup and needs no action.
-        severity: /is another etcd of this node/.test(text) ? 'info' : 'warning',
+        severity: isWarningOf(text, 'otherEtcd') ? 'info' : 'warning',
         rule: 'agent-warning',
         what: `${name}: ${text}`,
         where: [name],

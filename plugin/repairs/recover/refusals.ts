@@ -26,8 +26,6 @@ import { selectNodes, type ExcludedNode } from '../restore/left-out.ts';
 import { toRestorableNode, type RestorableNode } from '../restore/ready-node.ts';
 import { chooseRecoveryRevisionBump, type RevisionBump } from './raise.ts';
 
-export const quorumNotLost = 'quorum is not lost';
-
 export interface RecoveryInspection extends Cluster {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
@@ -168,7 +166,7 @@ export function quorumExistsRefusals(
   return [
     refusalFailure({
       reason: 'quorum-exists',
-      what: `${quorumNotLost}: ${healthy.sort().join(', ')} ${healthy.length === 1 ? 'is' : 'are'} healthy, ${healthy.length} of ${voters.length} members`,
+      what: `quorum is not lost: ${healthy.sort().join(', ')} ${healthy.length === 1 ? 'is' : 'are'} healthy, ${healthy.length} of ${voters.length} members`,
       why: 'a recovery would stop all members, and build a new cluster from one of them',
       next:
         away.length === 0

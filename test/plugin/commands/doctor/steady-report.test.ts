@@ -10,7 +10,15 @@ const lost = (...evidence: string[]) => ({
   ...healthy,
   findings: [withAdvice({ ...finding, evidence }, [{ args: ['recover'] }])],
 });
-const contradicted = lost('not possible now: kubectl etcd recover: quorum is not lost');
+const refusal = {
+  args: ['recover'],
+  reason: 'quorum-exists',
+  evidence: 'kubectl etcd recover: quorum is not lost',
+} as const;
+const contradicted = {
+  ...healthy,
+  findings: lost(refusal.evidence).findings.map((each) => ({ ...each, refusals: [refusal] })),
+};
 
 async function play(first: DiagnosisResult, later: DiagnosisResult, changed: string[]) {
   const calls: string[] = [];
