@@ -8,6 +8,7 @@ const real = {
   clearTimeout,
   setInterval,
   clearInterval,
+  setImmediate,
   timeout: AbortSignal.timeout.bind(AbortSignal),
   any: AbortSignal.any.bind(AbortSignal),
 };
@@ -43,6 +44,8 @@ const simulated = {
   // Intervals never fire: the product uses them only to redraw progress, which nobody watches here.
   setInterval: () => new Timer(() => undefined),
   clearInterval: clear,
+  // A whole story plays within one turn of the real event loop. The next tick comes before simulated time advances.
+  setImmediate: (ring: () => void) => process.nextTick(ring),
 };
 
 const tooLate = new DOMException('The operation was aborted due to timeout', 'TimeoutError');
