@@ -100,6 +100,8 @@ export const explanations: readonly Explanation[] = [
     holds: (pair) => diskTroubleInMessage(componentOf(pair)?.error ?? '')?.cause === 'full',
   },
   { causes: ['mount-missing'], effects: etcdDown, holds: (pair) => isDownFor(pair, 'unmounted') },
+  { causes: ['component-down'], effects: ['restore-refused'], holds: isAboutRuntime, misleading: 'advice' },
+  { causes: ['component-down'], effects: ['certificate-unreadable'], holds: putsCertificatesBack },
   // No certificate can be issued until the CAs are back.
   {
     causes: ['shared-keys-lost'],
@@ -140,7 +142,7 @@ function isCertain({ cause }: Pair): boolean {
   return cause.severity === 'critical';
 }
 
-function componentOf({ effect, node }: Pair): Component | undefined {
+function componentOf({ effect, node }: Pick<Pair, 'effect' | 'node'>): Component | undefined {
   return node.chain?.components.find(({ name }) => name === effect.component);
 }
 
@@ -174,6 +176,23 @@ function sharesFullDataDisk(pair: Pair): boolean {
 
 function isAboutSpace({ effect, node }: Pair): boolean {
   return fullFileSystems(node).some(({ why = '' }) => effect.evidence.includes(why));
+}
+
+function isAboutRuntime({ cause, effect, node }: Pair): boolean {
+  const obstacles = node.state?.obstacles.filter(({ reason }) => reason === 'runtime-unavailable') ?? [];
+  return (
+    componentOf({ effect: cause, node })?.role === 'runtime' &&
+    obstacles.some(({ why = '' }) => effect.evidence.includes(why))
+  );
+}
+
+/** Whether the component's earlier version has every certificate that is unreadable now. */
+function putsCertificatesBack({ cause, node, inspection }: Pair): boolean {
+  const earlier = componentOf({ effect: cause, node })?.earlier;
+  if (earlier === undefined || earlier.barriers.length > 0) return false;
+  return allCertificates(node.details)
+    .filter((report) => certificateProblems(report, inspection.nowMs).some(({ trouble }) => trouble === 'unreadable'))
+    .every(({ file }) => earlier.changes.some(({ path }) => path === file));
 }
 
 function failsOnEtcdDisk(pair: Pair): boolean {

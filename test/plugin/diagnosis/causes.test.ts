@@ -6,7 +6,7 @@ import { groupByCause } from '../../../plugin/diagnosis/causes.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { explanations } from '../../../plugin/diagnosis/explanations.ts';
 import { withRemedies } from '../../../plugin/diagnosis/propose.ts';
-import { chainOf } from '../repairs/config-repair/chains.ts';
+import { chainOf, edited } from '../repairs/config-repair/chains.ts';
 import { certificate, certificates, type Change, exits, inDays, inspected, withDamagedLog } from './inspections.ts';
 
 const dataDir = '/var/lib/etcd';
@@ -20,6 +20,14 @@ const noCa = exits('x', {
 });
 const lacking = (...files: string[]) =>
   chainOf({ etcd: { state: 'exiting', faults: files.map((file) => ({ kind: 'file-missing', file, flag: 'x' })) } });
+
+const peerFile = certificate('etcd-peer').file;
+const problem = { reason: 'certificate-unreadable', what: 'it contains no certificate' };
+const emptied = exits('x', { certificates: certificates({ role: 'etcd-peer', file: peerFile, problem }) });
+const changed = (path: string) =>
+  chainOf({
+    etcd: { state: 'exiting', earlier: { ...edited, changes: edited.changes.map((each) => ({ ...each, path })) } },
+  });
 
 const onFirst = (change: Change, chain?: ControlPlaneReport) =>
   inspected([change], { ofNodes: chain ? [{ chain }] : [] });
@@ -41,6 +49,16 @@ test.each<[string, Inspection, string[]]>([
     'a changed address',
     onFirst(exits('x', { lostAddresses: { missing: ['10.0.0.11'], unused: [], isListenedOn: true } })),
     ['address-lost member-down'],
+  ],
+  [
+    'an emptied certificate',
+    onFirst(emptied, changed(peerFile)),
+    ['component-down member-down certificate-unreadable'],
+  ],
+  [
+    'an emptied certificate and an edit',
+    onFirst(emptied, changed('/etcd.yaml')),
+    ['component-down member-down', 'certificate-unreadable'],
   ],
   ['a lost CA', onFirst(noCa, lacking(ca)), ['shared-keys-lost member-down component-down']],
   [
