@@ -12,7 +12,7 @@ import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
 import { findExpiredLogin } from './expired-login.ts';
-import { applyRemedies, type DiagnosisResult } from './fix.ts';
+import { type FixContext, type FixResult, applyRemedies, type DiagnosisResult } from './fix.ts';
 import { addNodeBackupsToInspection } from './found-backups.ts';
 import { onceLeasesSettle } from './kubernetes-health.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
@@ -44,7 +44,8 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
     earlier = result.inspection;
     return result;
   };
-  const fixed = flags.fix === true ? await applyRemedies({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
+  const fixed =
+    flags.fix === true ? await fixUntilInterrupted({ ...input, terminal, inspectAndDiagnose: look }) : undefined;
   const lookAndCheck = async () => {
     const seen = await look();
     const isForCaller = fixed !== undefined;
@@ -121,4 +122,12 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
 function isKnown(name: string, inspection: Inspection): boolean {
   const withoutNode = deriveClusterFacts(inspection).members.filter(({ node }) => node === undefined);
   return [...inspection.nodes, ...withoutNode].some((each) => each.name === name);
+}
+
+async function fixUntilInterrupted(fixing: FixContext): Promise<FixResult> {
+  try {
+    return await applyRemedies(fixing);
+  } finally {
+    if (fixing.context.signal.aborted) fixing.terminal.note('More may need repair. To go on, run this command again.');
+  }
 }
