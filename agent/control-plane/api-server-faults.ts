@@ -2,6 +2,7 @@
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { Failure, catchFailure } from '../../core/failure.ts';
+import { defaultPrefix } from '../../core/kubernetes/key-name.ts';
 import type { ComponentFault } from '../../core/protocol/control-plane.ts';
 import { hostAndPort, isLoopback } from '../../core/url.ts';
 import { findApiServer } from '../api-server/api-server.ts';
@@ -36,8 +37,11 @@ export async function findApiServerFaults(
   const local = found instanceof Failure ? [] : [found.etcd.clientUrl, ...found.etcd.advertisedClientUrls];
   const usesLocalEtcd = servers.some((url) => local.map(hostAndPort).includes(hostAndPort(url)));
   // Whatever can't be read here is unknown, not broken.
-  if (state === 'working')
-    return usesLocalEtcd && !hasLeasesElsewhere(component) ? await cacheAhead(host).catch(() => []) : [];
+  if (state === 'working') {
+    if (!usesLocalEtcd) return [];
+    const outdated = hasLeasesElsewhere(component) ? [] : await cacheAhead(host).catch(() => []);
+    return [...(await emptyPrefix(component, host).catch(() => [])), ...outdated];
+  }
   return [...(await portFaults(component, host)), ...(usesLocalEtcd ? [] : await etcdElsewhere(servers, local[0]))];
 }
 
@@ -71,6 +75,19 @@ async function etcdElsewhere(servers: readonly string[], listensAt: string | und
   return attempts.every((each) => each?.result === 'closed')
     ? [{ kind: 'etcd-elsewhere', servers: servers.join(), listensAt }]
     : [];
+}
+
+/** Under a wrong `--etcd-prefix`, the API server sets up an empty cluster, and reports itself ready. */
+async function emptyPrefix({ flags }: ConfiguredComponent, { node, etcd }: ApiServerHost): Promise<ComponentFault[]> {
+  const prefix = posix.resolve('/', flags.get('etcd-prefix') ?? defaultPrefix);
+  if (prefix === defaultPrefix) return [];
+  using client = new MemberClient(await etcd.endpoint());
+  // Several clusters may share one etcd, so the usual prefix counts only if it has this node.
+  if ((await client.keyValue(Buffer.from(`${defaultPrefix}/minions/${node}`), answerWithinMs)) === undefined) return [];
+  const deployments = posix.join(prefix, 'deployments');
+  const range = { from: Buffer.from(`${deployments}/`), end: Buffer.from(`${deployments}0`) };
+  const { kvs } = await client.keys({ ...range, revision: 0, limit: 1, values: false }, answerWithinMs);
+  return kvs.length === 0 ? [{ kind: 'empty-prefix', prefix }] : [];
 }
 
 /**

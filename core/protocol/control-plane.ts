@@ -54,6 +54,7 @@ const fault = v.variant('kind', [
   v.object({ kind: v.literal('etcd-elsewhere'), servers: quotedText, listensAt: v.string() }),
   v.object({ kind: v.literal('port-blocked'), port: nonNegativeInt, why: v.string() }),
   v.object({ kind: v.literal('cache-ahead'), cached: nonNegativeInt, revision: nonNegativeInt }),
+  v.object({ kind: v.literal('empty-prefix'), prefix: v.string() }),
   v.object({ kind: v.literal('second-manifest'), file: absolutePath }),
   v.object({ kind: v.literal('swap-on') }),
   v.object({ kind: v.literal('masked'), unit: v.string() }),

@@ -1,6 +1,6 @@
 /** Plays test/disasters/control-plane.ts on one kubeadm node. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
-import { edit, kill, mishaps, type Mishap } from '../disasters/control-plane.ts';
+import { addFlag, edit, kill, mishaps, type Mishap } from '../disasters/control-plane.ts';
 import { down } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
@@ -107,6 +107,19 @@ describeEach(arrivals, [])('with agents installed %s', (arrival) => {
         expect(await fix(user)).not.toContain('CRITICAL');
         await expectKubectlWorks(user);
       }
+    },
+    storyMs,
+  );
+
+  testAll(
+    'doctor names an API server that serves an empty cluster under another prefix',
+    async () => {
+      user ??= await meetStranger({ ...shape, count: 1 });
+      await prepare(user, arrival);
+      await user.shell('cp1', addFlag('kube-apiserver', '--etcd-prefix=/other'));
+      expect(await untilNamed(user, /serves an empty cluster/)).toMatch(/CRITICAL[^]*remove --etcd-prefix/);
+      await user.shell('cp1', edit('/etc/kubernetes/manifests/kube-apiserver.yaml', '/etcd-prefix/d'));
+      await expectKubectlWorks(user);
     },
     storyMs,
   );

@@ -33,6 +33,8 @@ export function faultText(fault: ComponentFault): string {
       return `it listens on port ${fault.port}, but ${fault.why} even on the node: a firewall blocks the port`;
     case 'cache-ahead':
       return `its cache is at revision ${fault.cached}, but etcd is at ${fault.revision}: etcd's data was replaced while it kept running, so lists are outdated and controllers see no changes`;
+    case 'empty-prefix':
+      return `--etcd-prefix is ${fault.prefix}, which has no workloads; etcd has this node's cluster under /registry`;
     case 'second-manifest':
       return `${fault.file} defines the same pod differently, and the kubelet may run that one`;
     case 'swap-on':

@@ -109,6 +109,7 @@ export function describeComponentState(component: Component): string {
   if (fault?.kind === 'data-not-mounted') return 'does not see its data';
   if (fault?.kind === 'manifests-not-read') return 'runs no static pods';
   if (fault?.kind === 'cache-ahead') return 'serves outdated data';
+  if (fault?.kind === 'empty-prefix') return 'serves an empty cluster';
   if (fault?.kind === 'port-blocked') return 'cannot be reached';
   if (cgroupMismatch !== undefined) return 'cannot stay up: the cgroup drivers differ';
   if (failingProbes !== undefined) return 'fails its probes, so the kubelet kills it';
@@ -140,10 +141,10 @@ function findingFor(component: Component, reached: ReachableNode, inspection: In
   const { name: node, chain } = reached;
   const { role, earlier, isDisabled } = component;
   const isDown = hasNoReadyApiServer(inspection);
-  const isOutdated = component.faults.some(({ kind }) => kind === 'cache-ahead');
+  const servesWrongData = component.faults.some(({ kind }) => kind === 'cache-ahead' || kind === 'empty-prefix');
   const isCritical =
     isDown ||
-    isOutdated ||
+    servesWrongData ||
     role === 'load-balancer' ||
     lacksDataMount(component) ||
     (isUnstable(component) && lacksStandIn(component, inspection));

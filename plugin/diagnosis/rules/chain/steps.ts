@@ -35,7 +35,11 @@ export function componentRepairAdvice(node: string, component: Component): Advic
   const hasCopy = ({ kind }: ComponentFault) => kind === 'manifest-missing' && earlier !== undefined;
   const withoutFault: Advice[] = [
     { args: ['logs', node, state === 'stopped' && runsAs.by === 'static-pod' ? 'kubelet' : name, '--tail', '30'] },
-    { on: node, note: `fix the cause of the error in ${filesToCorrect(component).join(' or ')}` },
+    {
+      ...(state === 'unready' && { when: 'if a setting is to blame' }),
+      on: node,
+      note: `fix the cause of the error in ${filesToCorrect(component).join(' or ')}`,
+    },
     ...(runsAs.by === 'systemd'
       ? [{ on: node, run: quotedCommand`systemctl daemon-reload && systemctl restart ${name}` }]
       : []),
@@ -196,6 +200,8 @@ function stepsForFault(
           run: 'kill -KILL $(pidof kube-apiserver)',
         },
       ];
+    case 'empty-prefix':
+      return [{ on, note: `remove --etcd-prefix from ${source}` }];
     case 'second-manifest':
       return [{ on, note: `keep only ${source} in that folder`, run: quotedCommand`mv ${fault.file} /root/` }];
     case 'swap-on':
