@@ -37,7 +37,10 @@ export interface QuorumView {
   readonly voters: readonly Voter[];
 }
 
-export function buildQuorumView(cluster: MemberGroup, observations: readonly NodeObservation[]): QuorumView {
+export function buildQuorumView(
+  cluster: Pick<MemberGroup, 'members' | 'nodes' | 'holders'>,
+  observations: readonly NodeObservation[],
+): QuorumView {
   const isOutside = (observation: NodeObservation | undefined) =>
     observation?.data?.own?.memberId !== undefined &&
     'holds' in observation.etcd &&
@@ -75,7 +78,7 @@ function stateOf(voters: readonly Voter[], needed: number): QuorumState {
  */
 function observationOf(
   member: KnownMember,
-  cluster: MemberGroup,
+  cluster: Pick<MemberGroup, 'nodes'>,
   observations: readonly NodeObservation[],
 ): NodeObservation | undefined {
   const own = observations.find(

@@ -149,8 +149,8 @@ export function quorumExistsRefusals(
 ): Failure[] {
   const unasked = etcdAuthRefusal(nodeStates);
   if (unasked !== undefined) return [unasked];
-  const group = survivor && (memberGroupOfNode(survivor.node, view) ?? view.likeliest);
-  if (group === undefined) return [];
+  if (survivor === undefined) return [];
+  const group = memberGroupOfNode(survivor.node, view) ?? groupByClusterId(survivor, nodeStates);
   const dropping = nodeStates.flatMap(({ raft, data }) => (data?.writes === 'dropped' ? (raft?.memberId ?? []) : []));
   const members = group.members.map((member) => {
     const { status } =
@@ -174,6 +174,17 @@ export function quorumExistsRefusals(
           : `bring back what is missing (${away.join(', ')}); to see how: kubectl etcd doctor`,
     }),
   ];
+}
+
+/** For a survivor that the view couldn't assign to a group: its own member list, and the nodes with its cluster ID. */
+function groupByClusterId({ raft: { clusterId }, nodeState }: SurvivorCandidate, nodeStates: readonly NodeState[]) {
+  const peers = nodeStates.filter(({ raft, status }) => raft?.clusterId === clusterId && status !== undefined);
+  const nodes = peers.map(({ node }) => node);
+  const members = (nodeState.members ?? []).map((member) => ({
+    ...member,
+    status: peers.find(({ raft }) => raft?.memberId === member.id)?.status,
+  }));
+  return { nodes, holders: nodes, members };
 }
 
 /** Obstacles on the survivor, the one node where nothing may fail. */

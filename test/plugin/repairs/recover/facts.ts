@@ -1,5 +1,6 @@
 /** Builds the input for recovery plans. Two of three members are gone unless a test says otherwise. */
 import type { NodeState } from '../../../../core/operation/messages.ts';
+import type { MemberWithStatus } from '../../../../core/protocol/messages.ts';
 import type { RaftState } from '../../../../plugin/cluster/survivors/rank.ts';
 import { nodeStateOf, without } from '../restore/facts.ts';
 
@@ -57,3 +58,13 @@ export const learner = (node: string) =>
       learner: name === node,
     })),
   });
+
+export const healthy = (node: string) => nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) });
+export const answering = (node: string): MemberWithStatus => ({
+  id: `a00${node.slice(2)}`,
+  name: node,
+  peerUrls: [`https://10.0.0.${node.slice(2)}:2380`],
+  clientUrls: [],
+  learner: false,
+  ...(healthy(node).status === undefined ? {} : { status: healthy(node).status }),
+});

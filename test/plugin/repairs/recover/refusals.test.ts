@@ -11,8 +11,8 @@ import {
   checkRecoverable,
   type RecoveryRequest,
 } from '../../../../plugin/repairs/recover/refusals.ts';
-import { nodeStateOf, without } from '../restore/facts.ts';
-import { known, learner, leftOver, raftOf, unread, wiped } from './facts.ts';
+import { without } from '../restore/facts.ts';
+import { answering, healthy, known, learner, leftOver, raftOf, unread, wiped } from './facts.ts';
 
 const nobody: RecoveryRequest = { from: undefined, dead: [] };
 const dead = (...names: string[]): RecoveryRequest => ({ from: undefined, dead: names });
@@ -20,15 +20,6 @@ const from = (node: string, ...names: string[]): RecoveryRequest => ({ from: nod
 
 const live = (node: string, more: Partial<NodeState> = {}) =>
   leftOver(node, raftOf(node, '5000/7.5000', { source: 'live' }), more);
-const healthy = (node: string) => nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) });
-const answering = (node: string): MemberWithStatus => ({
-  id: `a00${node.slice(2)}`,
-  name: node,
-  peerUrls: [`https://10.0.0.${node.slice(2)}:2380`],
-  clientUrls: [],
-  learner: false,
-  ...(healthy(node).status === undefined ? {} : { status: healthy(node).status }),
-});
 
 function withMountedLog(node: string): NodeState {
   const nodeState = wiped(node);
