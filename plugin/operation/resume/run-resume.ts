@@ -19,6 +19,7 @@ import {
 } from './find-operation.ts';
 import type { MergedOperation } from './gather.ts';
 import { skippableUnreachableNodes, nodesNeededToResume } from './needed-nodes.ts';
+import { assertSafeToContinue } from './review-again.ts';
 import { isSafetySnapshotCurrent } from './unchanged-since-saved.ts';
 import { planWithoutDeadNodes, deadNodeAdvice } from './without-dead.ts';
 
@@ -66,6 +67,7 @@ export async function runResume(
       `${id} continues without ${dead.join(', ')}: fenced, and not in the new cluster. The others: ${plan.nodes.join(', ')}.`,
     );
   }
+  await assertSafeToContinue(reach, found, signal);
   const warning = isPrepared ? undefined : writesWarning(found, plan);
   if (warning !== undefined) terminal.note(warning);
   if (flags.dryRun === true) return printResumable(plan, format, terminal);

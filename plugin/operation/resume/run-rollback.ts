@@ -19,6 +19,7 @@ import {
 import type { MergedOperation } from './gather.ts';
 import { leftStoppedNote, nodesLeftStopped } from './left-stopped.ts';
 import { skippableUnreachableNodes, nodesNeededToRollBack } from './needed-nodes.ts';
+import { assertSafeToContinue } from './review-again.ts';
 import { assertRollbackKeepsQuorum } from './revived.ts';
 import { mayHaveServedNewData, restrictPlanToNodes } from './without-dead.ts';
 
@@ -33,11 +34,12 @@ export async function runRollback(
   const { reach } = before;
   const { plan } = before.found;
   const silent = assertCanRollBack(before.found, flags, dead);
-  const assertKeepsQuorum = async () => {
+  const assertSafe = async () => {
+    if (isPastPreparation(before.found)) await assertSafeToContinue(reach, before.found, signal);
     if (flags.force !== true)
       await assertRollbackKeepsQuorum(before.found, () => inspectForOperation(reach, signal), signal);
   };
-  await assertKeepsQuorum();
+  await assertSafe();
   if (flags.dryRun === true) {
     terminal.print(`${id} can be rolled back.\n`);
     return exitCode.done;
@@ -45,8 +47,8 @@ export async function runRollback(
   // Undoing mere preparation loses nothing, so it needs no confirmation.
   if (isPastPreparation(before.found)) {
     await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
-    // The cluster may have come back during the prompt.
-    await assertKeepsQuorum();
+    // The cluster may have changed during the prompt.
+    await assertSafe();
   }
   if (dead.length > 0) await assertDeadMembersUnreachable(reach, plan, dead, signal);
   // Open the operation on nodes that never received it, so that no other operation can start there meanwhile.

@@ -81,6 +81,7 @@ export class Agents implements AsyncDisposable {
     mkdirSync(join(this.folder, node), { recursive: true });
     const configuration = readConfiguration({
       NODE_NAME: node,
+      KUBECTL_ETCD_HOST_ROOT: this.folder,
       KUBECTL_ETCD_STATE: join(this.folder, node),
       KUBECTL_ETCD_SOCKET: join(this.folder, `${node}.sock`),
     });

@@ -1,0 +1,18 @@
+import { inspectForOperation } from '../../cluster/inspect-for-operation.ts';
+import type { ClusterConnection } from '../../connect/agent/reach.ts';
+import { reviewEffects } from '../../safety/review.ts';
+import type { MergedOperation } from './gather.ts';
+
+/**
+ * Applies the guards that hold for every plan, whatever its effects, before an open operation continues in either
+ * direction. Doesn't wait again for nodes that weren't reached, or that the plan leaves out.
+ * @throws {Failure} `kubeadm-running`, exit code 5.
+ */
+export async function assertSafeToContinue(
+  reach: ClusterConnection,
+  { plan, unreached }: MergedOperation,
+  signal: AbortSignal,
+): Promise<void> {
+  const nodes = reach.nodes.filter(({ name }) => plan.nodes.includes(name) && !unreached.has(name));
+  reviewEffects([], await inspectForOperation({ ...reach, nodes }, signal));
+}
