@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto';
 import { readdir, readFile, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
 import { Failure, systemErrorCode } from '../../core/failure.ts';
 import { previousFileVersion, type PreviousFileVersion } from '../../core/protocol/control-plane.ts';
@@ -42,8 +43,10 @@ export class KnownGoodConfigStore {
 
   /** The version before the newest, if the newest was seen working for less than `trialMs`. */
   async beforeTrial(trialMs: number): ReturnType<KnownGoodConfigStore['newest']> {
-    const [newest, [, previous]] = await Promise.all([this.newest(), this.#all()]);
+    const [newest, [, previous, oldest]] = await Promise.all([this.newest(), this.#all()]);
     if (newest === undefined || previous?.workedAt === undefined) return undefined;
+    // The newest version is no trial if it has undone the previous one.
+    if (isDeepStrictEqual(newest.files, oldest?.files)) return undefined;
     const { workedAt } = previous;
     return Date.parse(newest.workedAt) - Date.parse(workedAt) < trialMs ? { ...previous, workedAt } : undefined;
   }

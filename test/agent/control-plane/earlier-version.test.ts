@@ -251,3 +251,13 @@ test.each([
   );
   expect(found?.changes[0]?.lines).toEqual(lines);
 });
+
+test('a restart loop never brings back an edit that was undone', async () => {
+  for (const text of [manifest(), manifest('--v=9'), manifest()]) {
+    await write(file, text);
+    await remember();
+  }
+  const restartLoop = { restarts: 2, endedBy: 'memory', livedMs: 60_000 } as const;
+  const looping = { ...(await apiServer()), state: 'working', faults: [], restartLoop } as const;
+  expect(await findLastWorkingConfig(looping, host())).toBeUndefined();
+});
