@@ -8,14 +8,15 @@ import type { ControlDependencies } from './workload-control.ts';
 
 /**
  * Keeps etcd's pod from starting when the container runtime comes back. Safe to repeat.
+ * @param pods its manifest and any copies. All are moved first, because restarting the kubelet may start the runtime.
  * @throws {Failure} `data-in-use`, `manifest-came-back`.
  */
 export async function holdPodWithoutRuntime(
-  pod: Extract<Workload, { by: 'static-pod' }>,
+  pods: readonly Extract<Workload, { by: 'static-pod' }>[],
   parts: Omit<ControlDependencies, 'processDirectory'>,
 ): Promise<void> {
   const { root, node, run } = parts;
-  await assertNotDistributionManaged(pod, parts);
+  for (const pod of pods) await assertNotDistributionManaged(pod, parts);
   // Containers outlive their runtime, and a running etcd may have the last copy of deleted files.
   for (const pid of await listAllPids(root)) {
     if ((await root.readTextIfThere(`/proc/${pid}/comm`).catch(() => undefined)) !== 'etcd\n') continue;
@@ -26,8 +27,9 @@ export async function holdPodWithoutRuntime(
       next: `leave the runtime stopped until you have copied the files that etcd has open, or the kubelet may kill it\nto list them on the node: ${quotedCommand`ls -l /proc/${pid}/fd`}`,
     });
   }
-  const [file, aside] = [await root.here(pod.file), await root.here(pod.aside)];
-  if (await pathExists(file)) {
+  for (const pod of pods) {
+    const [file, aside] = [await root.here(pod.file), await root.here(pod.aside)];
+    if (!(await pathExists(file))) continue;
     if (await pathExists(aside))
       throw new Failure({
         reason: 'manifest-came-back',

@@ -212,6 +212,8 @@ export const nodeStateReply = v.object({
   inPod: v.optional(v.string()),
   /** Whether this agent understands `whileArriving` and `shared` in the steps of a restore. */
   sharesBuild: v.optional(v.boolean()),
+  /** Whether this agent understands `withoutRuntime` in a `stop` step. */
+  holdsWithoutRuntime: v.optional(v.boolean()),
   /** The node's Kubernetes CAs, each as its `caIdentityOf`. Agents that omit this lack `publish-control-plane`. */
   kubernetesCas: v.optional(v.array(v.string())),
   /** Whether this agent can reach the other agents. Without a CA, agents don't know about each other. */

@@ -86,7 +86,7 @@ const stop = v.object({
    * or if etcd has --force-new-cluster, because it would expel the other members.
    */
   startsAgain: v.boolean(),
-  /** Set if the container runtime is down, so that only the manifests can be moved. Older agents fail the step. */
+  /** Set if the container runtime is down, so that only the manifests can be moved. */
   withoutRuntime: v.optional(v.boolean()),
   /** As in `start`; used when undo restarts etcd. */
   servesAt: v.optional(v.string()),

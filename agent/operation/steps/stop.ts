@@ -8,7 +8,7 @@ import { waitForHttp } from './until-serves.ts';
 export const stopWorkloadsStep: StepDriver<'stop'> = {
   apply: async ({ workloads, graceSeconds, startsAgain, withoutRuntime }, context) => {
     if (withoutRuntime === true && workloads.every((each) => each.by === 'static-pod')) {
-      for (const pod of workloads) await holdPodWithoutRuntime(pod, context);
+      await holdPodWithoutRuntime(workloads, context);
       return;
     }
     // Moving a manifest away when its containers can't be stopped would leave half a control plane.

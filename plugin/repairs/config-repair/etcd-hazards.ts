@@ -21,26 +21,28 @@ export interface RepairPlanInput extends StartPlanInput {
 
 /** etcd, if the repair may start it. */
 export function etcdToStart(facts: RepairPlanInput): Component | undefined {
-  return etcdToHold(facts) === undefined ? affectedEtcd(facts) : undefined;
+  return etcdToHold(facts).length === 0 ? affectedEtcd(facts) : undefined;
 }
 
 /**
  * etcd's pod, if the repair must keep it stopped because its data is unusable. Refusing would be a dead end: the repairs
- * for data need a working kubelet and manifest.
+ * for data need a working kubelet and manifest. Includes copies of the manifest, which the kubelet would run too.
  */
-export function etcdToHold(facts: RepairPlanInput): Extract<Workload, { by: 'static-pod' }> | undefined {
-  const { own, nodeStates, view } = facts;
+export function etcdToHold(facts: RepairPlanInput): Workload[] {
+  const { own, component, nodeStates, view } = facts;
   const etcd = affectedEtcd(facts);
-  const pod = own.workloads.find((each) => each.component === 'etcd');
-  if (etcd === undefined || pod?.by !== 'static-pod' || own.openOperation !== undefined) return undefined;
-  if (!hasUnusableData(own) || harmlessDamage.has(own.noRaft?.reason ?? '')) return undefined;
+  const pods = own.workloads.filter((each) => each.component === 'etcd' && each.by === 'static-pod');
+  if (etcd === undefined || own.openOperation !== undefined) return [];
+  if (!hasUnusableData(own) || harmlessDamage.has(own.noRaft?.reason ?? '')) return [];
   const hasFault = (wanted: ComponentFault['kind']) => etcd.faults.some(({ kind }) => kind === wanted);
   // A running etcd may have the last copy of deleted files.
   const mayHaveData = etcd.state === 'working' || mayHaveUnmountedData(own.data) || hasFault('data-not-mounted');
-  const canStop = !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
+  const canStop =
+    (component.role !== 'runtime' || own.holdsWithoutRuntime === true) &&
+    !own.obstacles.some(({ reason }) => reason === 'runtime-without-pods');
   // A rejoin writes a new manifest.
   const canRejoin = hasFault('manifest-missing') && hasQuorumNow(view, nodeStates);
-  return canStop && !mayHaveData && !canRejoin ? pod : undefined;
+  return canStop && !mayHaveData && !canRejoin ? pods : [];
 }
 
 /** A kubelet or runtime starts every static pod. */
@@ -57,7 +59,23 @@ function affectedEtcd({ report, component }: RepairPlanInput): Component | undef
 
 export function etcdHazardRefusals(facts: RepairPlanInput): Failure[] {
   const ofData = harmOfStartingEtcd(facts);
-  return ofData.length > 0 ? ofData : [...harmOfApplyingEdit(facts), ...harmOfSecondCluster(facts)];
+  return ofData.length > 0
+    ? ofData
+    : [...harmOfApplyingEdit(facts), ...harmOfEditingProbe(facts), ...harmOfSecondCluster(facts)];
+}
+
+/** A restart loop is still reported for a while after etcd has come up, unless the agent sees its startup probe pass. */
+function harmOfEditingProbe({ own: { node, status }, component }: RepairPlanInput): Failure[] {
+  if (component.proposedEdit === undefined || status === undefined) return [];
+  return [
+    refusalFailure({
+      reason: 'not-repairable',
+      node,
+      what: 'changing the startup probe would restart the running etcd',
+      why: 'it has finished starting, and would need as long again',
+      next: 'if the kubelet kills it again: kubectl etcd doctor --fix',
+    }),
+  ];
 }
 
 /** Containers outlive their kubelet. When it returns, it replaces or stops those whose manifests have changed. */

@@ -76,15 +76,12 @@ export function planRepair(facts: RepairPlanInput): Plan {
       : [refusalFailure({ reason: 'not-repairable', node, what, why, next: 'kubectl etcd doctor' })]),
   ];
   if (reasons.length > 0) throw combineRefusals(what, reasons);
-  const toHold = etcdToHold(facts);
-  const held = toHold && withOperationStashPath(id, toHold);
+  const held = etcdToHold(facts).map((pod) => withOperationStashPath(id, pod));
+  const heldAt = new Map(held.flatMap((pod) => (pod.by === 'static-pod' ? [[pod.file, pod.aside]] : [])));
   const planned = filesToPutBack(component, id);
-  const files = planned.map((file) =>
-    held?.by === 'static-pod' && held.file === file.path ? { ...file, path: held.aside } : file,
-  );
+  const files = planned.map((file) => ({ ...file, path: heldAt.get(file.path) ?? file.path }));
   const staysDown =
-    (component.role === 'etcd' && held !== undefined) ||
-    (files.length > 0 && (facts.isBlocked === true || hasOtherFault));
+    (component.role === 'etcd' && held.length > 0) || (files.length > 0 && (facts.isBlocked === true || hasOtherFault));
   const phase = (called: string, text: string, does: Step) =>
     createPhase(called, text, [{ node, does }], mutatingPhaseOptions);
   const guard = omitUndefined({ startsEtcdOn: etcdToStart(facts) && own.etcd?.dataDir });
@@ -96,12 +93,12 @@ export function planRepair(facts: RepairPlanInput): Plan {
     reloadsUnits: runsAs.by === 'systemd',
   };
   const repair = [
-    ...(held === undefined
+    ...(held.length === 0
       ? []
       : [
           phase('keep-stopped', 'etcd, which has no usable data', {
             kind: 'stop',
-            workloads: [held],
+            workloads: held,
             graceSeconds: stopGracePeriodSeconds,
             startsAgain: false,
             ...(component.role === 'runtime' && { withoutRuntime: true }),
@@ -130,7 +127,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
     { node, assumes: { that: 'fence' } },
     { node, assumes: { that: 'configuration', files: edited.map(({ path, sha256 }) => ({ path, sha256 })) } },
   ];
-  const sameData = (held ?? etcdToStart(facts)) === undefined ? [] : sameMemberAssumptions(own);
+  const sameData = held.length === 0 && etcdToStart(facts) === undefined ? [] : sameMemberAssumptions(own);
   return {
     format: 1,
     id,
@@ -146,11 +143,11 @@ export function planRepair(facts: RepairPlanInput): Plan {
     ...(etcdToStart(facts) === undefined || hasQuorumNow(facts.view, nodeStates) ? {} : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? [...unchanged, ...sameData] : [])),
     aftermath: [
-      ...(held === undefined && !staysDown
+      ...(held.length === 0 && !staysDown
         ? []
         : [
             {
-              what: `${held === undefined ? componentDisplayName(component) : 'etcd'} on ${node} needs another repair before it can run`,
+              what: `${held.length === 0 ? componentDisplayName(component) : 'etcd'} on ${node} needs another repair before it can run`,
               next: 'kubectl etcd doctor --fix',
             },
           ]),

@@ -18,7 +18,8 @@ const pod = {
 let folder: string;
 const run = jest.fn<(argv: readonly string[]) => Promise<string>>(() => Promise.resolve(''));
 const read = (path: string) => readFile(join(folder, path), 'utf8').catch(() => undefined);
-const hold = () => holdPodWithoutRuntime(pod, { root: new HostFilesystem(folder), node: 'cp1', run });
+const copy = { ...pod, file: `${pod.file}.bak`, aside: `${pod.aside}.bak` };
+const hold = () => holdPodWithoutRuntime([pod, copy], { root: new HostFilesystem(folder), node: 'cp1', run });
 
 async function write(path: string, text: string): Promise<void> {
   await mkdir(dirname(join(folder, path)), { recursive: true });
@@ -50,4 +51,15 @@ test('never overwrites the manifest that it has moved aside', async () => {
   await write(pod.file, 'another');
   await expect(hold()).rejects.toMatchObject({ reason: 'manifest-came-back' });
   expect(await read(pod.aside)).toBe('kind: Pod');
+});
+
+test('moves a copy of the manifest too before it restarts the kubelet', async () => {
+  await write(copy.file, 'a copy');
+  let atRestart;
+  run.mockImplementationOnce(async () => {
+    atRestart = [await read(pod.file), await read(copy.file), await read(copy.aside)];
+    return '';
+  });
+  await hold();
+  expect(atRestart).toEqual([undefined, undefined, 'a copy']);
 });

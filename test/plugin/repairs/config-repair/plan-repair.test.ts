@@ -144,16 +144,37 @@ describe.each([
   });
 
   test('etcd is held back before the runtime starts', () => {
-    expect(allSteps(planOf('runtime', down, change, [], { report }))).toMatchObject([
+    expect(allSteps(planOf('runtime', down, { ...change, holdsWithoutRuntime: true }, [], { report }))).toMatchObject([
       { does: { ...hold.does, withoutRuntime: true } },
       { does: { kind: 'start-component' } },
     ]);
   });
 
+  test.each(['runtime', 'kubelet'] as const)(
+    "a copy of etcd's manifest is held back too before the %s starts",
+    (role) => {
+      const files = ['etcd.yaml', 'etcd.yaml.bak'].map((name) => ({ file: `/etc/kubernetes/manifests/${name}` }));
+      const workloads = files.map((file) => ({ ...stopped.workloads[0], ...file }));
+      const [first] = allSteps(planOf(role, down, { ...change, workloads, holdsWithoutRuntime: true }, [], { report }));
+      expect(first?.does).toMatchObject({ kind: 'stop', workloads: files });
+    },
+  );
+
+  test('the runtime is not started by an agent that is too old to hold etcd back', () => {
+    expect(() => planOf('runtime', down, change, [], { report })).toThrow(why);
+  });
+
   test('the repair is refused if etcd still runs', () => {
     expect(() => planOf('kubelet', down, change)).toThrow(why);
-    expect(() => planOf('runtime', down, change)).toThrow(why);
+    expect(() => planOf('runtime', down, { ...change, holdsWithoutRuntime: true })).toThrow(why);
   });
+});
+
+test("lengthens etcd's startup probe only while etcd doesn't answer, because the edit restarts it", () => {
+  const restartLoop = { restarts: 3, endedBy: 'probe', startsSlowly: true } as const;
+  const slow = { restartLoop, proposedEdit: edited.changes[0] };
+  expect(allSteps(planOf('etcd', slow)).map(({ does }) => does.kind)).toEqual(['put-back-files', 'start-component']);
+  expect(() => planOf('etcd', slow, nodeStateOf('cp1'))).toThrow('it has finished starting');
 });
 
 test('only puts the files back while something below the component is down', () => {
