@@ -12,10 +12,11 @@ describe('kept delete', () => {
   let agents: Agents;
   const nodes = ['n1', 'n2'] as const;
   const placesOn = (node: string) => ({
-    dataDir: join(agents.folder, 'host', node),
-    besideData: join(agents.folder, 'host', `${node}-kubectl-etcd/r-7kq2m`),
+    dataDir: join('/host', node),
+    besideData: join('/host', `${node}-kubectl-etcd/r-7kq2m`),
   });
-  const old = (node: string) => join(placesOn(node).besideData, 'old');
+  const onHost = (node: string) => join(placesOn(node).besideData, 'old');
+  const old = (node: string) => join(agents.folder, onHost(node));
 
   beforeEach(async () => {
     agents = await Agents.start(...nodes);
@@ -61,13 +62,16 @@ describe('kept delete', () => {
     expect(code).toBe(3);
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, false]);
     expect(stdout).toContain('Deleted 1 B.');
-    expect(stderr).toContain(`warning: n1: ${old('n1')} is kept`);
-    expect(stderr).toContain(`rm -r ${old('n1')}`);
+    expect(stderr).toContain(`warning: n1: ${onHost('n1')} is kept`);
+    expect(stderr).toContain(`rm -r ${onHost('n1')}`);
   });
 
   test('refuses if nothing can be deleted', async () => {
     await left({ n1: 'abandoned', n2: 'abandoned' });
-    expect(await run()).toMatchObject({ code: 5, stderr: expect.stringContaining(`${old('n1')} is kept`) as unknown });
+    expect(await run()).toMatchObject({
+      code: 5,
+      stderr: expect.stringContaining(`${onHost('n1')} is kept`) as unknown,
+    });
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, true]);
   });
 });
