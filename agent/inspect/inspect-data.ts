@@ -3,6 +3,7 @@ import { stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import { clusterCreationTime, findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
+import { findRecoverySource } from '../../core/operation/plan.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
 import type { MemberDataCopy, NodeData } from '../../core/protocol/node-data.ts';
 import { resolveMemberPaths } from '../data-dir/copy-member.ts';
@@ -35,7 +36,7 @@ export async function inspectMemberData(parts: InspectionDependencies, triesWrit
   const { store } = parts.operations;
   const root = parts.operations.root.cached();
   const { etcd, tls, inEffect } = await parts.etcd.find();
-  const [live, replacedAt] = await Promise.all([askMember(parts.etcd), store.dataReplacedAt()]);
+  const [live, replacement] = await Promise.all([askMember(parts.etcd), store.lastDataReplacement()]);
   const folder = posix.join(etcd.dataDir, 'member');
   const hasData = await hasMemberFolder(await root.here(etcd.dataDir));
   const members = live?.members ?? (hasData ? await readMembersFromDisk(etcd, parts.operations) : []);
@@ -49,7 +50,7 @@ export async function inspectMemberData(parts: InspectionDependencies, triesWrit
     hasData ? inspectDataCopy(folder, files, live !== undefined) : undefined,
     hasData && live?.hasQuorum !== true ? countAlteredValues(files) : undefined,
     readSetupTime(etcd, tls?.certFile, root),
-    copiesSetAside(etcd, replacedAt, root).catch(() => []),
+    copiesSetAside(etcd, replacement?.journal.at(-1)?.at, root).catch(() => []),
     findMissingMount(etcd, parts),
     Promise.all([...urls].filter((url) => /^https?:/.test(url)).map((url) => probePeer(url, credentials))),
   ]);
@@ -57,6 +58,7 @@ export async function inspectMemberData(parts: InspectionDependencies, triesWrit
     ...copy,
     members,
     ...omitUndefined({ uid: live?.uid, createdAt: live?.createdAt, alteredCount }),
+    ...omitUndefined({ recoveredFrom: replacement && findRecoverySource(replacement.plan, copy) }),
   };
   const writes = live?.hasQuorum === true ? await checkWrites(parts.etcd, own, triesWrite) : undefined;
   const listenPeerUrls = inEffect?.get('listen-peer-urls')?.split(',') ?? [];

@@ -46,7 +46,7 @@ const partWithinMs = 1_500;
 interface OperationsOnNode extends HostNode {
   readonly store: {
     readonly open: () => Promise<StoredOperation | undefined>;
-    readonly dataReplacedAt: () => Promise<string | undefined>;
+    readonly lastDataReplacement: () => Promise<StoredOperation | undefined>;
     readonly completedMoves: () => Promise<Plan[]>;
     readonly snapshots: () => Promise<NodeDetails['snapshots']>;
   };

@@ -139,12 +139,10 @@ export class OperationStore {
     return moves.flatMap((each) => (each.closed ? each.plan : []));
   }
 
-  /** When the last operation that built a new cluster ended. The user has accepted what that one lost. */
-  async dataReplacedAt(): Promise<string | undefined> {
-    for await (const { plan, journal, closed } of this.each(
-      ({ outcome, succeeded }) => outcome === 'done' && succeeded?.length !== 0,
-    ))
-      if (closed && allSteps(plan).some(({ does }) => does.kind === 'exchange')) return journal.at(-1)?.at;
+  /** The last operation that built a new cluster. The user has accepted what that one lost. */
+  async lastDataReplacement(): Promise<StoredOperation | undefined> {
+    for await (const operation of this.each(({ outcome, succeeded }) => outcome === 'done' && succeeded?.length !== 0))
+      if (operation.closed && allSteps(operation.plan).some(({ does }) => does.kind === 'exchange')) return operation;
     return undefined;
   }
 

@@ -19,6 +19,7 @@ export function mayShareRaftHistory(one: MemberDataCopy, other: MemberDataCopy):
 export function isDataSubset(copy: MemberDataCopy, kept: MemberDataCopy): boolean {
   if (isEmptyCopy(copy)) return true;
   if (copy.uid !== undefined && (kept.uid ?? copy.uid) !== copy.uid) return false;
+  if (kept.recoveredFrom !== undefined && isDataSubset(copy, kept.recoveredFrom)) return true;
   if ((copy.revision ?? 0) > kept.newestRevision || hasReplacedAppliedEntry(kept, copy)) return false;
   if (copy.lastEntry !== undefined && kept.lastEntry !== undefined && mayShareRaftHistory(copy, kept))
     return isInLog(copy, kept);

@@ -4,6 +4,7 @@
  */
 import * as v from 'valibot';
 import { operationId } from '../protocol/names.ts';
+import type { MemberDataCopy } from '../protocol/node-data.ts';
 import { shortText, isoTimeString } from '../protocol/values.ts';
 import { addressMappings, type AddressMappings } from './address-moves.ts';
 import { nodeAssumption } from './assumptions.ts';
@@ -105,6 +106,16 @@ export function stepsOnNode({ steps }: Phase, node: string): NodeStep[] {
 
 export function allSteps({ phases }: Plan): NodeStep[] {
   return phases.flatMap(({ steps }) => steps);
+}
+
+/** The survivor's data, if this plan is a recovery and `copy` still holds the data that it built. */
+export function findRecoverySource(completed: Plan, copy: MemberDataCopy): MemberDataCopy | undefined {
+  const forced = allSteps(completed)
+    .map(({ does }) => does)
+    .find((does) => does.kind === 'force-new-cluster');
+  if (forced?.raised === undefined || forced.raised.identity.clusterId !== copy.clusterId) return undefined;
+  // A database that was wiped or replaced since then may have kept the cluster's ID, but not the raised revision.
+  return (copy.revision ?? 0) >= forced.revisionAtLeast + forced.raised.by ? forced.source : undefined;
 }
 
 /** The moves that kubeadm's ConfigMaps still lack after these `readdress` plans. Each plan takes over those of the last. */

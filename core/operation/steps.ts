@@ -4,6 +4,7 @@
  */
 import * as v from 'valibot';
 import { previousFileVersion, componentSupervisor } from '../protocol/control-plane.ts';
+import { memberFolder } from '../protocol/node-data.ts';
 import { addressMappings } from './address-moves.ts';
 import { certificateSteps } from './certificate-steps.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
@@ -76,6 +77,8 @@ const forceNewCluster = v.object({
    * the copy into a new cluster. Absent if unnecessary or impossible.
    */
   raised: v.optional(v.object({ by: nonNegativeInt, token: v.string(), identity: clusterIdentity })),
+  /** The survivor's data, if `raised` discards its log. A member that returns later is compared with it. */
+  source: v.optional(memberFolder),
 });
 const stop = v.object({
   kind: v.literal('stop'),

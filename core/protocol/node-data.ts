@@ -33,7 +33,7 @@ const logOutline = v.object({
 export type WalSummary = v.InferOutput<typeof logOutline>;
 
 /** One `member` folder. Whatever can't be read is absent. */
-const dataCopy = v.object({
+export const memberFolder = v.object({
   folder: v.string(),
   clusterId: v.optional(v.string()),
   memberId: v.optional(v.string()),
@@ -62,6 +62,12 @@ const dataCopy = v.object({
   lastEntry: v.optional(position),
   log: v.optional(logOutline),
   writtenAt: v.optional(v.string()),
+});
+
+const dataCopy = v.object({
+  ...memberFolder.entries,
+  /** The survivor's data, if a recovery that raised the revisions founded this cluster, with new IDs and a new log. */
+  recoveredFrom: v.optional(memberFolder),
 });
 export type MemberDataCopy = v.InferOutput<typeof dataCopy>;
 

@@ -178,7 +178,12 @@ function forceNewCluster(facts: RecoverPlanInput): Step {
     clientUrls: [...(etcd.advertisedClientUrls.length > 0 ? etcd.advertisedClientUrls : [etcd.clientUrl])],
     commitAtLeast: lastCommittedEntry(raft),
     revisionAtLeast: raft.revision,
-    ...(raise.by === undefined ? {} : { raised: { by: raise.by, token: id, identity: newIdentity(facts) } }),
+    ...(raise.by === undefined
+      ? {}
+      : {
+          raised: { by: raise.by, token: id, identity: newIdentity(facts) },
+          ...omitUndefined({ source: survivor.nodeState.data?.own }),
+        }),
   };
 }
 

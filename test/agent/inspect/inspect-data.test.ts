@@ -28,7 +28,7 @@ async function inspect(files: Readonly<Record<string, string>>) {
       ...createLocalEtcdAccessor({ node: 'cp1', hostRoot: host.folder, processDirectory: undefined }),
       endpoint: () => Promise.reject(new Error('etcd is stopped')),
     },
-    operations: { root: host.root, node: 'cp1', store: { dataReplacedAt: () => Promise.resolve(undefined) } },
+    operations: { root: host.root, node: 'cp1', store: { lastDataReplacement: () => Promise.resolve(undefined) } },
     memory: { lostMount: () => Promise.resolve(undefined) },
   } as unknown as InspectionDependencies;
   return await inspectDataWithManifest(parts, (await readManifests(host.root, '/root'))?.pods[0]);

@@ -28,7 +28,7 @@ test("inspecting a node's second etcd doesn't report the main etcd's API server 
       fenceKeeper: { fence: { operation: 'r-1' } },
       store: {
         open: () => Promise.resolve(undefined),
-        dataReplacedAt: () => Promise.resolve(undefined),
+        lastDataReplacement: () => Promise.resolve(undefined),
         completedMoves: () => Promise.resolve([]),
         snapshots: () => Promise.resolve([]),
       },
