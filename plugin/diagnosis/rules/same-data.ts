@@ -3,11 +3,13 @@ import type { Advice } from '../../../core/advice.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { findRevisionMismatch } from '../../../core/cluster-view/same-data.ts';
 import { Failure } from '../../../core/failure.ts';
+import { quotedCommand } from '../../../core/shell.ts';
 import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
 import { recoverFromDataCopyCommands } from '../keep-copy.ts';
+import { toFlags } from '../repair.ts';
 
 /** Hashes are comparable only at the same revision and compaction point. */
 export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[] => {
@@ -17,6 +19,7 @@ export const dataHashMismatchRule = (inspection: Inspection): readonly Finding[]
   return [...groups.values()].flatMap((group) =>
     differ(inspection, {
       rule: 'hashes-differ',
+      revision: group[0]?.revision,
       held: group.map(({ name, hash }) => ({ name, value: hash })),
       evidence: group.map(
         ({ name, hash, revision, compactRevision }) =>
@@ -59,11 +62,13 @@ export function wouldCopyDoubtfulData(node: string, inspection: Inspection): boo
 
 interface Held {
   readonly rule: string;
+  /** A revision that all these members have, and at which they differ. */
+  readonly revision?: number | undefined;
   readonly held: readonly { readonly name: string; readonly value: number }[];
   readonly evidence: readonly string[];
 }
 
-function differ(inspection: Inspection, { rule, held, evidence }: Held): Findings {
+function differ(inspection: Inspection, { rule, held, evidence, revision }: Held): Findings {
   const facts = deriveClusterFacts(inspection);
   const alike = [...Map.groupBy(held, ({ value }) => value).values()].sort((one, other) => other.length - one.length);
   if (alike.length < 2) return [];
@@ -78,19 +83,34 @@ function differ(inspection: Inspection, { rule, held, evidence }: Held): Finding
       ? `${odd.join(', ')} ${odd.length === 1 ? 'does' : 'do'} not have the same data as the others`
       : "the members' data differs, and it is unknown which member is right",
     where: sure ? odd : held.map(({ name }) => name),
-    evidence,
+    evidence: sure
+      ? evidence
+      : [
+          ...evidence,
+          'why you must choose: no majority agrees, and a repair would copy one version to all members, even a corrupt one',
+        ],
     commands: [
       ...safetySnapshotAdvice(snapshotSourceNodes(facts)),
       ...(sure
         ? odd.map((node) => ({ args: ['member', 'rejoin', node] }))
         : [
-            { note: 'compare these snapshots', args: ['snapshot', 'diff', 'SNAPSHOT', 'OTHER'] },
+            ...others.map(([other]) => compareValues(most[0]?.name ?? '', other?.name ?? '', revision, inspection)),
             ...chooseData(
               alike.flatMap(([first]) => first?.name ?? []),
               inspection,
             ),
           ]),
     ],
+  };
+}
+
+/** `snapshot diff` would miss a corrupt value, because it compares only keys and revisions. */
+function compareValues(one: string, other: string, revision: number | undefined, { etcd }: Inspection): Advice {
+  const at = toFlags({ revision: revision?.toString(), etcd }, 'revision', 'etcd');
+  const read = (node: string) => quotedCommand`kubectl etcd get / --prefix ${['--node', node, ...at]}`;
+  return {
+    note: 'see what differs, in bash (this may print Secrets)',
+    run: `diff -u <(${read(one)}) <(${read(other)})`,
   };
 }
 
