@@ -1,8 +1,10 @@
 /** Lists the ways to form a new cluster when a quorum can't be restored, and the data that each would lose. Pure. */
+import type { RestorePoint } from '../../core/backup/node-state.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
+import type { MemberDataCopy } from '../../core/protocol/node-data.ts';
 import { quorumSize } from '../../core/quorum.ts';
 import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
 import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
@@ -25,7 +27,7 @@ export function clusterRecreationRemedies(inspection: Inspection, dead: readonly
     if (loses !== undefined) remedies.push(...byNewerFiles(survivor, bestNodeToSalvage(states), inspection, dead));
     remedies.push(...byCorrectingValues(survivor, loses, dead));
     const kept = { keepsRevision: raft.revision, ...omitUndefined({ loses }) };
-    remedies.push({ kind: 'recover', dead, ...kept });
+    if (backupAheadOfSurvivor(inspection) === undefined) remedies.push({ kind: 'recover', dead, ...kept });
     // A database above its quota can't be recovered as it is, but a restore compacts it.
     if (survivor.nodeState.status?.errors.some((error) => error.includes('NOSPACE')) === true)
       remedies.push({ kind: 'recover', method: 'restore', dead, ...kept });
@@ -40,6 +42,18 @@ export function clusterRecreationRemedies(inspection: Inspection, dead: readonly
       keepsRevision: backup.revision,
     });
   return remedies;
+}
+
+/** The newest backup, if it has writes that this copy of the same cluster lacks, even with its whole log applied. */
+export function backupAheadOf(copy: MemberDataCopy | undefined, { nodes }: Inspection): RestorePoint | undefined {
+  const backup = newestVerifiedRestorePoint(nodes.flatMap(({ backups }) => backups ?? []));
+  if (copy?.log === undefined || backup === undefined) return undefined;
+  return backup.etcdClusterId === copy.clusterId && backup.revision > copy.newestRevision ? backup : undefined;
+}
+
+export function backupAheadOfSurvivor(inspection: Inspection): RestorePoint | undefined {
+  const { survivor } = chooseSurvivor(unfencedNodeStates(inspection), undefined);
+  return backupAheadOf(survivor?.nodeState.data?.own, inspection);
 }
 
 /** The writes that a recovery may lose because the members that had them are gone or unreadable. */

@@ -71,10 +71,21 @@ testRows<[string, RegExp]>({
     ['3: change-value n1 + stop n1', /ran: member rejoin n1 \(loses nothing/],
     ['3 late-agents: power-off n2 n3; wipe n1', /cluster-newer-than-nodes[^]*by hand: switch n2 on/],
     ['3 backup idle: change-address n2 n3; restore-alone n1', /ran: readdress \(loses nothing\)\n/],
-    ['3 late-agents: power-off n1 + change-address n2 n3', /n1 is no longer a member[^]*by hand: switch n1 on/],
+    [
+      '3 late-agents: power-off n1 + change-address n2 n3',
+      /^(?![^]*member-ahead)[^]*n1 is no longer a member[^]*by hand: switch n1 on/,
+    ],
     ['3 late-agents idle: force-and-undo n1 + start-anew n2 n3', /^(?![^]*would be left out)/],
     ['3 backup: wipe n1 n2 n3', /restore \S+ --store disk/],
     ['3: change-value n2; remove-member n1', /only the data of n3/],
+    [
+      '3 founded-together late-agents idle etcd-3.4: force-and-undo n1 + change-value n2 + restore-alone n1 n2 n3',
+      /\$ kubectl etcd member .* --drop-cluster/,
+    ],
+    [
+      '1 backup idle etcd-3.4: move-data-away n1; add-voter n1; unknown-cipher n1 > salvage --restore',
+      /why restore, not recover[^]*\$ kubectl etcd restore latest --store disk --dead/,
+    ],
     ['3 etcd-3.4: lose-machine n2 n3 > recover', /Recovered in/],
   ],
 })(

@@ -9,11 +9,11 @@ import {
 } from '../../../core/cluster-view/hazards.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
 import { type ReachableNode, snapshotSourceNodes, reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands, findMovedMemberDirectories } from '../keep-copy.ts';
+import { backupAheadOf } from '../new-cluster.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster } from '../older-cluster.ts';
 import { repairStep } from '../repair.ts';
 import { checkUnknownPeersAdvice } from '../unknown-peers.ts';
@@ -193,10 +193,8 @@ export const movedMemberDirectoryRule: Rule = (inspection) => {
 /** The cluster has gone back in time under its old ID, as when all its disks are reset. */
 export const clusterOlderThanBackupRule: Rule = (inspection) => {
   const [served] = dataOfServingMembers(deriveClusterFacts(inspection).view);
-  const backup = newestVerifiedRestorePoint(inspection.nodes.flatMap(({ backups }) => backups ?? []));
-  if (served?.log === undefined || backup === undefined || findPreviousClusterEvidence(inspection).length > 0)
-    return [];
-  if (backup.etcdClusterId !== served.clusterId || backup.revision <= served.newestRevision) return [];
+  const backup = backupAheadOf(served, inspection);
+  if (served === undefined || backup === undefined || findPreviousClusterEvidence(inspection).length > 0) return [];
   return {
     severity: 'warning',
     rule: 'behind-backup',

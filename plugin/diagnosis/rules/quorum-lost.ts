@@ -6,7 +6,7 @@ import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/ch
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice, deadNodeArguments } from '../first-steps.ts';
 import { recoverFromDataCopyCommands } from '../keep-copy.ts';
-import { unfencedNodeStates } from '../new-cluster.ts';
+import { backupAheadOfSurvivor, unfencedNodeStates } from '../new-cluster.ts';
 import {
   apiServerEvidenceLines,
   describeMembers,
@@ -86,7 +86,7 @@ export const quorumLostRule: Rule = (inspection) => {
         : canMend
           ? 'why no recover or restore: enough members have their data and return once the cause is fixed'
           : hasData
-            ? `why ${corruptSurvivor(inspection) === undefined ? 'recover' : 'salvage'}, not restore: a member has its data, which is newer than any snapshot`
+            ? explainSource(inspection)
             : sound.length > 0
               ? 'no member can start, but a database file is sound'
               : isReadable
@@ -128,12 +128,28 @@ function isUnread({ ailment }: StoppedMember): boolean {
 
 /**
  * Advises `recover` without naming a survivor. The command also reads stopped members' disks to find the best survivor,
- * and would refuse a worse one.
+ * and would refuse a worse one. A backup that is ahead of the survivor comes first.
  */
 function recover(inspection: Inspection, dead: readonly string[]): Advice[] {
   const node = corruptSurvivor(inspection);
   const args = node === undefined ? ['recover'] : ['salvage', '--node', node, '--restore'];
-  return [{ ...off(dead), args: [...args, ...deadNodeArguments(dead)] }];
+  const step = (words: readonly string[]) => ({ ...off(dead), args: [...words, ...deadNodeArguments(dead)] });
+  const backup = backupAheadOfSurvivor(inspection);
+  if (backup === undefined) return [step(args)];
+  return [
+    step(['restore', 'latest', '--store', backup.store]),
+    {
+      when: "if you want the member's older data instead",
+      ...step(node === undefined ? [...args, '--ignore-snapshots'] : args),
+    },
+  ];
+}
+
+function explainSource(inspection: Inspection): string {
+  const backup = backupAheadOfSurvivor(inspection);
+  return backup === undefined
+    ? `why ${corruptSurvivor(inspection) === undefined ? 'recover' : 'salvage'}, not restore: a member has data, and no backup is known to be newer`
+    : `why restore, not recover: the backup of ${backup.time} is at revision ${backup.revision}, ahead of every member that can start`;
 }
 
 /** The survivor's node, if its database has corrupt values. A recovery would keep them, and a salvage corrects them. */

@@ -186,12 +186,17 @@ function addressRefusals(nodes: readonly RestorableNode[]): Failure[] {
  * second cluster.
  */
 function memberRefusals({ elsewhere }: NodeSelection): Failure[] {
-  return elsewhere.map(({ id, name, peerUrls }) =>
+  const dead = elsewhere.map(({ id, name }) => name || id);
+  const when = `if ${dead.join(', ')} ${dead.length === 1 ? 'is gone for good and its machine is' : 'are gone for good and their machines are'} off`;
+  const flags = ['--dead', dead.join()];
+  const offer = `\n${when}, add ${quotedCommand`${flags}`}`;
+  return elsewhere.map(({ id, name, peerUrls }, at) =>
     refusalFailure({
       reason: 'member-elsewhere',
       what: `member ${name === '' ? `${id} (${peerUrls.join(', ')})` : `${name} (${id})`} is on none of the nodes to be restored`,
-      why: 'its etcd would keep running with the old data',
-      next: `if its node has no agent yet, switch ${name || 'it'} on and install one: kubectl etcd install; if the member is gone for good and its machine is off, add ${quotedCommand`--dead ${name || id}`}`,
+      why: `${name === '' ? 'it may never have started, but if it has, ' : ''}its etcd would keep running with the old data`,
+      next: `if its node has no agent yet, switch ${name || 'it'} on and install one: kubectl etcd install${at === dead.length - 1 ? offer : ''}`,
+      overrule: { when, flags },
     }),
   );
 }

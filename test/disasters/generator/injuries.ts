@@ -7,6 +7,7 @@ import { readFile, rename, rm, stat } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import * as v from 'valibot';
 import { withFlags, type EtcdProcessSpec } from '../../../agent/setups/process.ts';
 import { until } from '../../lab/command.ts';
 import { callEtcd } from '../../local/call-etcd.ts';
@@ -248,12 +249,20 @@ async function memberId(world: World, node: string): Promise<string> {
 }
 
 /** Retries, because etcd refuses such changes for five seconds after a member has connected. */
-async function changeMembers(world: World, verb: string, body: object, except?: string): Promise<void> {
+async function changeMembers(world: World, verb: string, body: object, except?: string): Promise<unknown> {
   const through = world.scene.cluster.member(await servingNode(world, except));
-  const isDone = () => callEtcd(through, `cluster/member/${verb}`, body).then(() => true as const, String);
+  let reply: unknown;
+  const isDone = () =>
+    callEtcd(through, `cluster/member/${verb}`, body).then((answer) => {
+      reply = answer;
+      return true as const;
+    }, String);
   await until(`etcd to ${verb} the member`, isDone, { timeoutMs: 8_000, everyMs: 500 });
+  return reply;
 }
 
 async function addNobody(world: World, isLearner: boolean): Promise<void> {
-  await changeMembers(world, 'add', { peerURLs: [`http://127.0.0.1:${await freePort()}`], isLearner });
+  const reply = await changeMembers(world, 'add', { peerURLs: [`http://127.0.0.1:${await freePort()}`], isLearner });
+  const { member } = v.parse(v.object({ member: v.object({ ID: v.string() }) }), reply);
+  world.neverStarted.add(BigInt(member.ID).toString(16));
 }

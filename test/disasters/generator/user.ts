@@ -108,7 +108,7 @@ export class User {
   /** Takes the steps of the first problem that has new ones, until one fails or the cluster is whole. */
   async #followAdvice(report: Report): Promise<boolean> {
     const isNew = (step: Advised) => !this.#tried.has(JSON.stringify(step));
-    const steps = adviceIn(report, this.#world.dead)
+    const steps = adviceIn(report, new Set([...this.#world.dead, ...this.#world.neverStarted]))
       .map((all) => all.filter(isNew))
       .find((all) => all.length > 0);
     if (steps === undefined) return false;

@@ -39,6 +39,8 @@ export class World {
   readonly off = new Set<string>();
   /** The machines that the user declares dead. */
   readonly dead = new Set<string>();
+  /** The IDs of members that were added without a machine. The user declares them dead only if doctor offers it. */
+  readonly neverStarted = new Set<string>();
   /** The nodes whose members the user has removed. doctor may leave them out. */
   readonly removed = new Set<string>();
   readonly chores = new Set<Chore>();

@@ -58,6 +58,15 @@ describe('a listed member without a name', () => {
     ]);
   });
 
+  test('is offered in one --dead with the other members that have no node', () => {
+    const nodeStates = listing([...three, member(4, { name: '' }), member(5)], 'cp1', 'cp2', 'cp3');
+    expect(JSON.parse(refusalOf(nodeStates))).toMatchObject({
+      next: expect.stringMatching(/\nif a004, cp5 are gone .* --dead a004,cp5$/),
+      overrule: { flags: ['--dead', 'a004,cp5'] },
+    });
+    expect(refusalOf(nodeStates, { dead: ['a004', 'cp5'] })).toBe('');
+  });
+
   test("is not mistaken for the member on another port of a node's address", () => {
     const nodeStates = listing(withThird({ peerUrls: ['https://10.0.0.2:2480'] }), 'cp1', 'cp2');
     expect(refusalOf(nodeStates)).toContain('--dead a003');
