@@ -1,4 +1,5 @@
 /** The commands that rebuild the cluster from one copy of the data, whatever runs now. Pure. */
+import type { Advice } from '../../core/advice.ts';
 import { listMemberDataCopies, findNodeObservation } from '../../core/cluster-view/hazards.ts';
 import { hasMajority, type NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
@@ -17,8 +18,9 @@ export function findMovedMemberDirectories({ nodes }: Inspection): NodeDataCopy[
     .sort((one, other) => other.newestRevision - one.newestRevision);
 }
 
-export function recoverFromDataCopyCommands(copy: NodeDataCopy, inspection: Inspection): string[][] {
-  return repairsFromDataCopy(copy, inspection).map(repairArguments);
+export function keepCopyAdvice(copy: NodeDataCopy, inspection: Inspection, when?: string): Advice[] {
+  when ??= `if you want only the data of ${copy.node}`;
+  return repairsFromDataCopy(copy, inspection).map((repair) => ({ when, args: repairArguments(repair) }));
 }
 
 export function repairsFromDataCopy({ node, folder, uid }: NodeDataCopy, inspection: Inspection): Repair[] {

@@ -2,7 +2,7 @@
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
-import type { DataDirectories, EtcdFlags, Phase, NodeStep, Step } from '../../core/operation/plan.ts';
+import type { DataDirectories, EtcdFlags, Phase, Plan, NodeStep, Step } from '../../core/operation/plan.ts';
 import { type Workload, isEtcd } from '../../core/operation/workload.ts';
 
 /**
@@ -14,6 +14,19 @@ export const stopGracePeriodSeconds = 2;
 export const mutatingPhaseOptions = { touches: true };
 
 export type PhaseSteps = readonly { readonly node: string; readonly does: Step }[];
+
+/** Who asks for an operation, when, and on which cluster. */
+export interface PlanOrigin {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly cluster: { readonly name: string; readonly uid?: string | undefined };
+}
+
+export function planHeader(kind: Plan['kind'], title: string, { id, now, by, cluster: { name, uid } }: PlanOrigin) {
+  const cluster = { name, ...omitUndefined({ uid }) };
+  return { format: 1, id, kind, title, cluster, createdAt: now.toISOString(), by } as const;
+}
 
 /** Step IDs are `PHASE.NODE.KIND`, and are unique as long as phase names are. */
 export function createPhase(

@@ -12,7 +12,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { type ReachableNode, snapshotSourceNodes, reachableNodes, deriveClusterFacts } from '../../cluster/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safetySnapshotAdvice, deadNodeArguments } from '../first-steps.ts';
-import { recoverFromDataCopyCommands, findMovedMemberDirectories } from '../keep-copy.ts';
+import { keepCopyAdvice, findMovedMemberDirectories } from '../keep-copy.ts';
 import { backupAheadOf } from '../new-cluster.ts';
 import { findPreviousClusterEvidence, findDataOfNewCluster } from '../older-cluster.ts';
 import { repairStep } from '../repair.ts';
@@ -144,10 +144,7 @@ export const memberAheadOfClusterRule: Rule = (inspection) => {
     ],
     commands: [
       ...safetySnapshotAdvice(snapshotSourceNodes(deriveClusterFacts(inspection)).slice(0, 1)),
-      ...recoverFromDataCopyCommands(best.copy, inspection).map((args) => ({
-        when: `if you want only the data of ${best.copy.node}`,
-        args,
-      })),
+      ...keepCopyAdvice(best.copy, inspection),
       ...where.map((node) => ({
         when: "if you want only the running cluster's data",
         args: ['member', 'rejoin', node, '--allow-data-loss'],

@@ -1,7 +1,7 @@
 /** Checks that the schedules save everything needed to rebuild on new machines. */
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { newestScheduleRecords } from '../../cluster/backup-states.ts';
+import { listBackupRuns, newestScheduleRecords } from '../../cluster/backup-states.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';
@@ -55,10 +55,7 @@ export const pkiNotSavedRule: Rule = (inspection) => {
 function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupState[]): Findings {
   const newest = saving.map(({ name }) => ({
     name,
-    lacks: states
-      .flatMap(({ runs }) => runs)
-      .filter((run) => run.schedule === name && run.lacks !== undefined)
-      .toSorted((one, other) => (one.endedAt < other.endedAt ? 1 : -1))[0]?.lacks,
+    lacks: listBackupRuns(states).find((run) => run.schedule === name && run.lacks !== undefined)?.lacks,
   }));
   const [best] = newest.toSorted((one, other) => (one.lacks?.length ?? 0) - (other.lacks?.length ?? 0));
   if (best?.lacks === undefined || best.lacks.length === 0) return [];

@@ -5,7 +5,7 @@ import type { Inspection } from '../../cluster/inspection.ts';
 import { chooseSurvivor, intactDatabaseAdvice } from '../../cluster/survivors/choose-survivor.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnAdvice, deadNodeArguments } from '../first-steps.ts';
-import { recoverFromDataCopyCommands } from '../keep-copy.ts';
+import { keepCopyAdvice } from '../keep-copy.ts';
 import { backupAheadOfSurvivor, unfencedNodeStates } from '../new-cluster.ts';
 import {
   apiServerEvidenceLines,
@@ -167,7 +167,7 @@ function salvageNewer(inspection: Inspection): Advice[] {
   const newer = findCopyAheadOf(startable, facts);
   if (newer === undefined) return [];
   const when = `if you want the newer data in the damaged files on ${newer.node}`;
-  return recoverFromDataCopyCommands(newer, inspection).map((args) => ({ when, args }));
+  return keepCopyAdvice(newer, inspection, when);
 }
 
 /** Reminds the user to check that nodes are really off before declaring them dead. */

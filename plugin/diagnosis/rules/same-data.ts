@@ -8,7 +8,7 @@ import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../.
 import type { Inspection } from '../../cluster/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safetySnapshotAdvice } from '../first-steps.ts';
-import { recoverFromDataCopyCommands } from '../keep-copy.ts';
+import { keepCopyAdvice } from '../keep-copy.ts';
 import { toFlags } from '../repair.ts';
 
 /** Hashes are comparable only at the same revision and compaction point. */
@@ -118,10 +118,5 @@ function compareValues(one: string, other: string, revision: number | undefined,
 function chooseData(nodes: readonly string[], inspection: Inspection): Advice[] {
   return listMemberDataCopies(deriveClusterFacts(inspection).view)
     .filter(({ node }) => nodes.includes(node))
-    .flatMap((copy) =>
-      recoverFromDataCopyCommands(copy, inspection).map((args) => ({
-        when: `if you want only the data of ${copy.node}`,
-        args,
-      })),
-    );
+    .flatMap((copy) => keepCopyAdvice(copy, inspection));
 }

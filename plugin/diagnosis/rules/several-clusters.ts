@@ -15,7 +15,7 @@ import {
 import type { Inspection } from '../../cluster/inspection.ts';
 import type { Rule } from '../finding.ts';
 import { powerOnOrMarkDeadAdvice, safetySnapshotAdvice } from '../first-steps.ts';
-import { recoverFromDataCopyCommands } from '../keep-copy.ts';
+import { keepCopyAdvice } from '../keep-copy.ts';
 import { diagnoseDownMember } from '../why-down.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
@@ -97,7 +97,7 @@ function describeGroup({ clusterId, holders, members, revision, copies }: Member
 function keepGroup({ holders, copies, nodes }: MemberGroup, inspection: Inspection): Advice[] {
   const best = copies.find(({ node }) => nodes.includes(node)) ?? copies[0];
   const when = `if you want only the data of ${holders.join(', ')}`;
-  return best === undefined ? [] : recoverFromDataCopyCommands(best, inspection).map((args) => ({ when, args }));
+  return best === undefined ? [] : keepCopyAdvice(best, inspection, when);
 }
 
 function whyFounded(inspection: Inspection, nodes: readonly string[]): string[] {

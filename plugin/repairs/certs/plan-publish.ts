@@ -1,18 +1,13 @@
 /** Plans `certs publish`. Pure. */
-import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { PublicationReport } from '../../../core/protocol/certificates.ts';
-import { createPhase } from '../../operation/plan-parts.ts';
+import { createPhase, planHeader, type PlanOrigin } from '../../operation/plan-parts.ts';
 import { combineRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { newTokensEffect, planPublication, publishPhase } from '../restore/new-control-plane.ts';
 
-export interface PublishInput {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
-  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+export interface PublishInput extends PlanOrigin {
   readonly report: PublicationReport;
   readonly nodeStates: readonly NodeState[];
   /** The workers in --ssh. */
@@ -31,7 +26,7 @@ export function lostControlPlaneNodes(report: PublicationReport, nodeStates: rea
 
 /** @returns the plan, and its text. @throws {Failure} a refusal. */
 export function planPublish(facts: PublishInput): { readonly plan: Plan; readonly lines: string } {
-  const { id, now, by, cluster, report, nodeStates, workers } = facts;
+  const { cluster, report, nodeStates, workers } = facts;
   const refusals = nodeStates.flatMap(openOperationRefusals);
   if (refusals.length > 0) throw combineRefusals('the objects cannot be updated now', refusals);
   const lost = lostControlPlaneNodes(report, nodeStates);
@@ -64,13 +59,7 @@ export function planPublish(facts: PublishInput): { readonly plan: Plan; readonl
   return {
     lines: [`Update ${cluster.name} for its new control plane`, ...changes.map((each) => `  ${each}`), ''].join('\n'),
     plan: {
-      format: 1,
-      id,
-      kind: 'certs-publish',
-      title: 'publish the new control plane',
-      cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
-      createdAt: now.toISOString(),
-      by,
+      ...planHeader('certs-publish', 'publish the new control plane', facts),
       nodes: nodeStates.map(({ node }) => node).sort(),
       phases: restarts.length === 0 ? [phase] : [register, phase],
     },

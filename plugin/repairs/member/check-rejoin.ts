@@ -1,13 +1,12 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
-import { exitCode, refusalFailure, type Failure } from '../../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { isEtcd } from '../../../core/operation/workload.ts';
-import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { quorumSize } from '../../../core/quorum.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import { combineRefusals, openOperationRefusals } from '../../safety/refusals.ts';
+import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { shouldJoinAsLearner, learnerRestartBugWarnings } from './by-version.ts';
 import { memberExists, nameTaken, urlTaken } from './check-identity.ts';
 import { additionReasons, quorumReasons } from './check-others.ts';
@@ -70,7 +69,7 @@ export function checkRejoin(
     ...nameTaken(node, others),
     ...urlTaken(node, others, host?.furnishing.draft !== undefined),
     ...inspection.nodeStates.flatMap(openOperationRefusals),
-    ...nodeState.obstacles.map((record) => failureFromRecord({ ...record, exit: exitCode.refused }, target)),
+    ...obstaclesToRefusals(target, nodeState.obstacles),
     ...(hasUneditableFlags(node) ? [uneditableFlagsRefusal(target)] : []),
     ...walMountPointRefusals(nodeState),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),

@@ -9,7 +9,7 @@ import {
   withPreconditions,
   sameMemberAssumptions,
 } from '../../operation/assumptions.ts';
-import { operationDirectories } from '../../operation/plan-parts.ts';
+import { operationDirectories, planHeader, type PlanOrigin } from '../../operation/plan-parts.ts';
 import type { RejoinCheckResult } from './check-rejoin.ts';
 import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
@@ -25,10 +25,9 @@ export interface JoinSpec {
   readonly leaving: LeavingMember | undefined;
 }
 
-export interface JoinPlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
+export interface JoinPlanInput extends PlanOrigin {
   readonly checked: RejoinCheckResult;
   readonly inspection: MembersInspection;
-  readonly now: Date;
   /** Sentences describing writes that only this node has. */
   readonly apart: readonly string[];
 }
@@ -48,13 +47,7 @@ export function planJoin(
   );
   const others = kind !== 'rejoin' ? [told, truth] : isExternal ? [told] : [];
   return {
-    format: 1,
-    id,
-    by,
-    kind,
-    title: titleOf({ kind, leaving }, target),
-    createdAt: now.toISOString(),
-    cluster,
+    ...planHeader(kind, titleOf({ kind, leaving }, target), { id, now, by, cluster }),
     nodes: inspection.nodeStates
       .filter(({ node, fencedBy }) => node === target || fencedBy === undefined)
       .map(({ node }) => node)

@@ -8,6 +8,8 @@ import {
   operationDirectories,
   mutatingPhaseOptions,
   withOperationStashPath,
+  planHeader,
+  type PlanOrigin,
 } from '../../operation/plan-parts.ts';
 import type { RemoveCheckResult } from './check-remove.ts';
 import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
@@ -15,10 +17,9 @@ import { electionWaitPhases } from './settle-first.ts';
 import { planEtcdServersUpdate } from './update-etcd-servers.ts';
 import { initialClusterEntry, planInitialClusterUpdate } from './update-initial-cluster.ts';
 
-export interface RemovePlanInput extends Pick<Plan, 'id' | 'by' | 'cluster'> {
+export interface RemovePlanInput extends PlanOrigin {
   readonly checked: RemoveCheckResult;
   readonly inspection: MembersInspection;
-  readonly now: Date;
 }
 
 /** @param target the node or member ID as the user gave it. @throws {Failure} the errors of planEtcdServersUpdate. */
@@ -38,13 +39,7 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
     leader: members.find((each) => each.id === leader)?.node,
   });
   return {
-    format: 1,
-    id,
-    by,
-    kind: 'member-remove',
-    title: `remove the member on ${own ?? target}`,
-    createdAt: now.toISOString(),
-    cluster,
+    ...planHeader('member-remove', `remove the member on ${own ?? target}`, { id, now, by, cluster }),
     // Fenced nodes take no part, since they are already stopped.
     nodes: inspection.nodeStates
       .filter(({ fencedBy }) => fencedBy === undefined)

@@ -1,7 +1,6 @@
 /** Plans the start of a member that is down but has its data. Pure. */
 import type { Cluster } from '../../cluster/cluster.ts';
 import { hasQuorumNow } from '../../../core/cluster-view/view.ts';
-import { omitUndefined } from '../../../core/defined.ts';
 import { refusalFailure, formatFailureSummary, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan, Step } from '../../../core/operation/plan.ts';
@@ -12,20 +11,19 @@ import {
   createPhase,
   mutatingPhaseOptions,
   withOperationStashPath,
+  planHeader,
+  type PlanOrigin,
 } from '../../operation/plan-parts.ts';
 import { combineRefusals, obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
 import { withApiServerPaused } from '../pause-api-server.ts';
 
-export interface StartPlanInput extends Cluster {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
-  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+export interface StartPlanInput extends Cluster, PlanOrigin {
   readonly own: NodeState;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
-export function planStart({ id, now, by, cluster, own, nodeStates, view }: StartPlanInput): Plan {
+export function planStart(facts: StartPlanInput): Plan {
+  const { id, own, nodeStates, view } = facts;
   const { node, denied, etcd } = own;
   const reasons = [
     ...nodeStates.flatMap(openOperationRefusals),
@@ -62,13 +60,7 @@ export function planStart({ id, now, by, cluster, own, nodeStates, view }: Start
         ]),
   ];
   return {
-    format: 1,
-    id,
-    kind: 'member-start',
-    title: `start the member on ${node}`,
-    cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
-    createdAt: now.toISOString(),
-    by,
+    ...planHeader('member-start', `start the member on ${node}`, facts),
     nodes: nodeStates.flatMap((each) => (each.fencedBy === undefined ? [each.node] : [])).sort(),
     ...(hasQuorumNow(view, nodeStates) ? {} : { beganWithoutQuorum: true }),
     phases: withPreconditions(phases, (_, at) => (at === 0 ? nodeUnchangedAssumptions(own) : [])),

@@ -3,7 +3,7 @@ import { omitUndefined } from '../../../core/defined.ts';
 import { applyAddressMappings, type AddressMappings } from '../../../core/operation/address-moves.ts';
 import type { NodeStep, Plan, Step } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { createPhase, mutatingPhaseOptions, type PhaseSteps } from '../../operation/plan-parts.ts';
+import { createPhase, mutatingPhaseOptions, type PhaseSteps, planHeader } from '../../operation/plan-parts.ts';
 import { planRecover, type RecoverPlanInput } from '../recover/plan-recover.ts';
 import type { RecoveryInput } from '../recover/refusals.ts';
 import type { RestorableNode } from '../restore/ready-node.ts';
@@ -24,7 +24,7 @@ export interface ReaddressPlanInput extends RollingReaddressInput, Pick<RecoverP
 }
 
 export function planReaddress(facts: ReaddressPlanInput): Plan {
-  const { id, now, by, cluster, changes, recovery } = facts;
+  const { changes, recovery } = facts;
   const recovered = recovery && byRecovery(facts, recovery);
   const each = (stepsOf: (change: NodeReaddressPlan) => Step[]) =>
     changes.flatMap((change) => stepsOf(change).map((does) => ({ node: change.node.name, does })));
@@ -47,13 +47,7 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
     createPhase('move-records', "kubeadm's ConfigMaps and kube-proxy", records, final),
   ];
   return {
-    format: 1,
-    id,
-    kind: 'readdress',
-    title: 'move nodes to their new addresses',
-    cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
-    createdAt: now.toISOString(),
-    by,
+    ...planHeader('readdress', 'move nodes to their new addresses', facts),
     // A recovery also rejoins nodes that have nothing to move, such as one that serves a separate cluster.
     nodes: [...new Set([...changes.map(({ node }) => node.name), ...(recovered?.nodes ?? [])])].sort(),
     ...omitUndefined({ leftOut: recovered?.leftOut }),

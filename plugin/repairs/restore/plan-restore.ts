@@ -22,6 +22,8 @@ import {
   operationDirectories,
   mutatingPhaseOptions,
   type PhaseSteps,
+  planHeader,
+  type PlanOrigin,
 } from '../../operation/plan-parts.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases, type ClusterScaleDown } from './api-server-nodes.ts';
 import type { ExcludedNode } from './left-out.ts';
@@ -37,11 +39,7 @@ import {
 import { fencePhase, controlPlaneStopPhases } from './stop-and-fence.ts';
 import { strandedPodAdvice } from './stranded-pods.ts';
 
-export interface RestorePlanInput {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
-  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+export interface RestorePlanInput extends PlanOrigin {
   readonly snapshot: SnapshotFacts;
   readonly nodes: readonly RestorableNode[];
   /** Nodes that run only an API server. */
@@ -72,7 +70,7 @@ const safeguardFile = 'before.db';
 
 /** Assumes that the checks in refusals.ts have passed. */
 export function planRestore(facts: RestorePlanInput): Plan {
-  const { id, now, by, cluster, snapshot, apiServerNodes = [], gone = [] } = facts;
+  const { id, cluster, snapshot, apiServerNodes = [], gone = [] } = facts;
   const nodes = facts.nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1));
   const identity = restoredClusterIdentity(
     nodes.map(({ etcd }) => etcd),
@@ -115,13 +113,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
     ...(facts.publication === undefined ? [] : [publishPhase(facts.publication)]),
   ];
   return {
-    format: 1,
-    id,
-    kind: 'restore',
-    title: `restore ${posix.basename(snapshot.file)}`,
-    cluster: { name: cluster.name, ...omitUndefined({ uid: cluster.uid }) },
-    createdAt: now.toISOString(),
-    by,
+    ...planHeader('restore', `restore ${posix.basename(snapshot.file)}`, facts),
     nodes: all.map(({ node }) => node).sort(),
     ...(facts.leftOut.length === 0 ? {} : { leftOut: [...facts.leftOut] }),
     phases: withPreconditions(
