@@ -14,6 +14,7 @@ export interface KubernetesClient {
     item: Item,
     perPage?: number,
   ) => Promise<v.InferOutput<Item>[]>;
+  readonly create: (path: string, json: unknown) => Promise<unknown>;
   readonly delete: (path: string) => Promise<unknown>;
   /** Sends a JSON merge patch. */
   readonly patch: (path: string, json: unknown) => Promise<unknown>;
@@ -58,6 +59,7 @@ export function createKubernetesClient(
       } while (next !== '');
       return items;
     },
+    create: async (path, json): Promise<unknown> => JSON.parse((await ask('POST', path, json)) ?? 'null'),
     delete: (path) => ask('DELETE', path),
     patch: (path, json) => ask('PATCH', path, json),
   };

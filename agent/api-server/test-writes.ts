@@ -1,11 +1,12 @@
 /** Sends writes through the API server's admission with `dryRun=All`, so nothing is stored. */
+import * as v from 'valibot';
 import { omitUndefined } from '../../core/defined.ts';
-import { messageOf } from '../../core/failure.ts';
+import { catchFailure, messageOf } from '../../core/failure.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { parseWebhookFailure, type TestWrite, type Webhook } from '../../core/protocol/kubernetes-health.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { sendApiServerRequest, type ApiResponse } from './ask-api-server.ts';
-import { statusMessageOf } from './kubernetes-client.ts';
+import { statusMessageOf, type KubernetesClient } from './kubernetes-client.ts';
 import { webhooksFor, type ConfiguredWebhook } from './webhooks.ts';
 
 interface Probe extends Pick<TestWrite, 'verb' | 'resource'> {
@@ -52,12 +53,33 @@ function probesOn(node: string): Probe[] {
 
 /** One more write for each webhook that skips the `default` namespace. */
 function probesElsewhere(usual: readonly Probe[], webhooks: readonly ConfiguredWebhook[]): Probe[] {
-  const probes = webhooks.flatMap((webhook) => {
+  return webhooks.flatMap((webhook) => {
     const { namespace = create.namespace } = webhook;
     const probe = usual.find((each) => each.namespace === create.namespace && webhooksFor(each, [webhook]).length > 0);
     return probe === undefined || namespace === create.namespace ? [] : { ...probe, namespace };
   });
-  return [...new Map(probes.map((probe) => [requestOf(probe).path, probe])).values()];
+}
+
+const objectList = v.object({
+  items: v.array(v.object({ metadata: v.object({ name: v.string(), namespace: v.string() }) })),
+});
+
+/** An update of an existing object, for a webhook that none of the usual writes reaches. Never reads a Secret. */
+async function updateProbeFor(webhook: ConfiguredWebhook, api: KubernetesClient): Promise<Probe[]> {
+  const { namespace = create.namespace } = webhook;
+  const updates = ['configmaps', 'pods', 'services', 'deployments']
+    .map((resource) => ({ verb: 'update', group: resource === 'deployments' ? 'apps' : '', resource }) as const)
+    .filter((each) => webhooksFor(each, [webhook]).length > 0);
+  for (const update of updates) {
+    // Every namespace has this one, and it is small.
+    if (update.resource === 'configmaps') return [{ ...update, namespace, name: 'kube-root-ca.crt' }];
+    for (const where of [{ namespace }, {}]) {
+      const list = await catchFailure(api.get(`${pathOf({ ...update, ...where })}?limit=1`));
+      const [found] = v.is(objectList, list) ? list.items : [];
+      if (found !== undefined) return [{ ...update, name: found.metadata.name, namespace: found.metadata.namespace }];
+    }
+  }
+  return [];
 }
 
 /** The controller-manager and the scheduler give up on a renewal after this long. */
@@ -70,16 +92,25 @@ const defaultWebhookSeconds = 10;
  */
 export async function sendTestWrites(
   place: ApiServerEndpoint,
-  { webhooks, withLeases }: { readonly webhooks: readonly ConfiguredWebhook[]; readonly withLeases: boolean },
+  {
+    api,
+    webhooks,
+    withLeases,
+  }: { readonly api: KubernetesClient; readonly webhooks: readonly ConfiguredWebhook[]; readonly withLeases: boolean },
   context: HostNode & { readonly signal: AbortSignal },
 ): Promise<TestWrite[]> {
   const probes = probesOn(context.node).filter(
     (each) =>
       each === plainProbe || (withLeases && each.resource === 'leases') || webhooksFor(each, webhooks).length > 0,
   );
+  const unreached = webhooks.filter((each) => probes.every((probe) => webhooksFor(probe, [each]).length === 0));
+  const updates = await Promise.all(unreached.map((each) => updateProbeFor(each, api)));
+  const byPath = new Map(
+    [...probes, ...probesElsewhere(probes, webhooks), ...updates.flat()].map((each) => [pathOf(each), each]),
+  );
   const all = webhooks.map(({ webhook }) => webhook);
   return await Promise.all(
-    [...probes, ...probesElsewhere(probes, webhooks)].map(async (probe) => {
+    [...byPath.values()].map(async (probe) => {
       const matching = webhooksFor(probe, webhooks);
       // Only the API server can tell which of several webhooks hangs, and it does so after that webhook's timeout.
       const timeouts = matching.length > 1 ? matching.map(({ timeoutSeconds }) => timeoutSeconds) : [];
@@ -100,9 +131,14 @@ export async function sendTestWrites(
   );
 }
 
-function requestOf({ group, namespace, resource, name, spec }: Probe) {
+function pathOf({ group, namespace, resource, name }: Probe): string {
   const parts = [group === '' ? 'api' : `apis/${group}`, 'v1', namespace && `namespaces/${namespace}`, resource, name];
-  const path = `/${parts.filter(Boolean).join('/')}?dryRun=All`;
+  return `/${parts.filter(Boolean).join('/')}`;
+}
+
+function requestOf(probe: Probe) {
+  const { name, spec } = probe;
+  const path = `${pathOf(probe)}?dryRun=All`;
   return name === undefined
     ? { path, method: 'POST', json: { metadata: { generateName: `${labels.app}-` }, spec } }
     : { path, method: 'PATCH', json: {}, contentType: 'application/merge-patch+json' };

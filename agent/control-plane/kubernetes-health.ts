@@ -13,6 +13,7 @@ import { listWebhooks } from '../api-server/webhooks.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findComponents, type ComponentDiscoveryContext, type ConfiguredComponent } from './components.ts';
+import { findLostBindings } from './lost-bindings.ts';
 
 /** Changes nothing. */
 export async function inspectKubernetes(
@@ -31,14 +32,15 @@ export async function inspectKubernetes(
     unchecked ??= result.what;
     return undefined;
   };
-  const [webhooks = [], leaders = [], silentKubelets] = await Promise.all([
+  const [webhooks = [], leaders = [], silentKubelets, lostBindings] = await Promise.all([
     ifReadable(listWebhooks(api)),
     ifReadable(findLeaders(api, host)),
     ifReadable(findSilentKubelets(api)),
+    ifReadable(findLostBindings(api)),
   ]);
   const withLeases = leaders.some(({ state }) => state === 'expired') || (silentKubelets ?? []).length > 0;
-  const writes = await sendTestWrites(server.place, { webhooks, withLeases }, { root, node, signal });
-  return { writes, leaders, ...omitUndefined({ silentKubelets, unchecked }) };
+  const writes = await sendTestWrites(server.place, { api, webhooks, withLeases }, { root, node, signal });
+  return { writes, leaders, ...omitUndefined({ silentKubelets, lostBindings, unchecked }) };
 }
 
 async function findLeaders(api: KubernetesClient, host: ComponentDiscoveryContext): Promise<Leader[]> {

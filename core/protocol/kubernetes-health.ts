@@ -51,6 +51,8 @@ export const kubernetesHealth = v.object({
   leaders: v.array(leader),
   /** Absent if the nodes' leases could not be read. */
   silentKubelets: v.optional(v.array(silentKubelet)),
+  /** The components that lack their permissions, because their ClusterRoleBinding is gone. */
+  lostBindings: v.optional(v.array(v.picklist(leaderRoles))),
   /** Why some of the checks were not possible. */
   unchecked: v.optional(v.string()),
 });

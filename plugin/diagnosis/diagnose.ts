@@ -28,6 +28,7 @@ import { formerControlPlaneRule } from './rules/former-control-plane.ts';
 import { backupsFoundRule, hasNoUsableData } from './rules/found-backups.ts';
 import { isCausedByKubeadm, kubeadmRunningRule } from './rules/kubeadm.ts';
 import { kubeconfigExpiredRule } from './rules/kubeconfig.ts';
+import { roleBindingMissingRule } from './rules/kubernetes/bindings.ts';
 import { leasesRule } from './rules/kubernetes/leases.ts';
 import {
   isCausedByBlockedExec,
@@ -176,6 +177,7 @@ const rules: readonly Rule[] = [
   formerControlPlaneRule,
   workersDisconnectedRule,
   kubernetesWritesRule,
+  roleBindingMissingRule,
   leasesRule,
   kubernetesUncheckedRule,
   objectsUnreadableRule,
@@ -202,7 +204,13 @@ const rules: readonly Rule[] = [
 ];
 
 /** With these findings, every program may be running although the control plane doesn't do its work. */
-const notWorking = new Set(['kubeadm-running', 'webhook-down', 'kubernetes-writes-fail', 'lease-expired']);
+const notWorking = new Set([
+  'kubeadm-running',
+  'webhook-down',
+  'kubernetes-writes-fail',
+  'lease-expired',
+  'role-binding-missing',
+]);
 
 /** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {

@@ -95,6 +95,35 @@ testAll(
 );
 
 testAll(
+  'a dead webhook for updates only is named',
+  async () => {
+    for (const resources of [['pods', 'configmaps', 'secrets'], ['pods']]) {
+      const rules = [{ apiGroups: [''], apiVersions: ['v1'], operations: ['UPDATE', 'DELETE'], resources }];
+      await using _webhook = await create('ValidatingWebhookConfiguration', {
+        webhooks: [{ ...common, clientConfig: { url: 'https://127.0.0.1:9443' }, rules }],
+      });
+      await follow(await untilNamed(user, /CRITICAL .*webhook guard.example.com/), 'kubectl patch');
+      await untilNamed(user, /no problems found/);
+      await expectKubectlWorks(user);
+    }
+  },
+  storyMs,
+);
+
+testAll(
+  'a deleted role binding is named, and the printed command brings it back',
+  async () => {
+    for (const name of ['system:kube-scheduler', 'system:kube-controller-manager']) {
+      await user.kubectlOnNode(`delete clusterrolebinding ${name}`);
+      await follow(await untilNamed(user, /has lost its permissions/), 'kubectl create clusterrolebinding');
+      await untilNamed(user, /no problems found/);
+      expect(await user.kubectlOnNode(`auth can-i watch pods --as ${name}`)).toContain('yes');
+    }
+  },
+  storyMs,
+);
+
+testAll(
   'a policy that denies the test write is no problem',
   async () => {
     // Pod Security and admission policies are too new for some of the lab's versions.

@@ -39,6 +39,12 @@ function cluster(seen: readonly Seen[], troubles: Troubles = {}) {
 }
 
 test.each<[string, Seen[], Troubles, string[]]>([
+  [
+    'a deleted binding',
+    [{ lostBindings: ['kube-scheduler'] }, { lostBindings: ['kube-scheduler'] }],
+    {},
+    ['warning role-binding-missing'],
+  ],
   ['a denied write', [write('denied')], {}, []],
   ['a webhook that one API server cannot reach', [{}, write('failed', webhook)], {}, ['critical webhook-down cp2']],
   [
