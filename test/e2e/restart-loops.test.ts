@@ -86,12 +86,15 @@ testAll(
 testAll(
   'gives a slow etcd the time that its startup probe denies',
   async () => {
-    // Holds each new etcd for 12 s, in place of a large database.
+    // Holds each new etcd server once for 12 s, in place of a large database.
     await shell(`cat > /root/hold <<'END'
 seen=$(pidof etcd)
 while sleep 0.03; do
-  pid=$(pidof etcd) && [ "$pid" != "$seen" ] || continue
-  seen=$pid; kill -STOP $pid; { sleep 12; kill -CONT $pid; } &
+  for pid in $(pidof etcd); do
+    case " $seen " in *" $pid "*) continue;; esac
+    grep -q data-dir /proc/$pid/cmdline || continue
+    seen="$seen $pid"; kill -STOP $pid; { sleep 12; kill -CONT $pid; } &
+  done
 done
 END
 systemd-run --unit hold sh /root/hold`);
@@ -121,7 +124,8 @@ testAll(
       );
       await untilNamed({ rescue: () => user.rescue(['status']) }, /keeps restarting[^]*exit code 3/);
     } finally {
-      await shell(`mv /root/right ${etcd}`);
+      // The kubelet takes a moment to stop the pod with the wrong probe.
+      await shell(`old=$(pidof -s etcd); mv /root/right ${etcd}; while kill -0 $old; do sleep 0.2; done`);
     }
     await expectStaysUp();
   },
