@@ -39,7 +39,7 @@ function createWebhook(kind: 'Validating' | 'Mutating', resource: string, url: s
 
 /** Runs the first printed command that starts with these words. */
 async function follow(report: string, start: string): Promise<void> {
-  const command = report.split('\n').find((line) => line.trim().startsWith(start)) ?? 'false';
+  const command = report.split(/\n *(?:-> )?/).find((line) => line.startsWith(start)) ?? 'false';
   await user.shell('cp1', `export KUBECONFIG=/etc/kubernetes/admin.conf; ${command}`);
 }
 
