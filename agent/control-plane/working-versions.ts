@@ -7,6 +7,7 @@ import * as v from 'valibot';
 import { Failure, systemErrorCode } from '../../core/failure.ts';
 import { previousFileVersion, type PreviousFileVersion } from '../../core/protocol/control-plane.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
+import { withLongerStartupProbe } from '../config-files/edit-probe.ts';
 import { writeDurably } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 
@@ -137,11 +138,24 @@ export async function readPreviousFileVersion(
   component: string,
   { sha256, copy }: PreviousFileVersion,
   { root, stateDirectory }: { readonly root: HostFilesystem; readonly stateDirectory: string },
+  now?: HostFile,
 ): Promise<Buffer> {
   const versions = new KnownGoodConfigStore(stateDirectory, component);
   const bytes = copy === undefined ? await versions.read(sha256) : (await readHostFile(copy, root))?.bytes;
   if (bytes !== undefined && hashOf(bytes) === sha256) return bytes;
+  // A temporary agent may have proposed the edit, and its store is gone. The hash proves that this is the same text.
+  const edited = now && withLongerStart(now);
+  if (edited !== undefined && hashOf(edited) === sha256) return edited;
   throw fileChangedFailure(copy ?? versions.pathOf(sha256));
+}
+
+function withLongerStart({ bytes, path }: HostFile): Buffer | undefined {
+  try {
+    return Buffer.from(withLongerStartupProbe(bytes.toString(), path));
+  } catch {
+    // Not a manifest with a startup probe.
+    return undefined;
+  }
 }
 
 export function fileChangedFailure(path: string): Failure {

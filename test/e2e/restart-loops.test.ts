@@ -103,7 +103,7 @@ systemd-run --unit hold sh /root/hold`);
     await shell(edit(etcd, `/startupProbe:/,/timeoutSeconds/{${impatient}}`));
     try {
       expect(await untilNamed(user, /before it has finished starting, when its startup probe/)).not.toMatch(useless);
-      expect(await fix(user)).toContain('+ failureThreshold: 8640');
+      expect(await fix(user)).toMatch(/\+ failureThreshold: 8640[^]*Applied the repair/);
     } finally {
       await shell('systemctl stop hold; kill -CONT $(pidof etcd) || true');
     }

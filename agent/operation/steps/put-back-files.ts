@@ -21,7 +21,7 @@ export const revertFilesStep = {
         if (now?.content.sha256 === file.before?.sha256) return [];
         if (now?.content.sha256 !== file.sha256) throw fileChangedFailure(file.path);
         return [
-          { ...file, now, bytes: file.before && (await readPreviousFileVersion(component, file.before, context)) },
+          { ...file, now, bytes: file.before && (await readPreviousFileVersion(component, file.before, context, now)) },
         ];
       }),
     );
