@@ -2,6 +2,7 @@
 import { expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { edit, kill } from '../disasters/control-plane.ts';
+import { until } from '../lab/command.ts';
 import { testAll } from '../local/tier.ts';
 import { prepare } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
@@ -102,6 +103,11 @@ systemd-run --unit hold sh /root/hold`);
       's/Threshold: 24/Threshold: 2\\n      terminationGracePeriodSeconds: 1/; s/DelaySeconds: 10/DelaySeconds: 0/; s/periodSeconds: 10/periodSeconds: 2/; s/timeoutSeconds: 15/timeoutSeconds: 1/';
     await shell(edit(etcd, `/startupProbe:/,/timeoutSeconds/{${impatient}}`));
     try {
+      // An API server that hangs can delay the new pod by a minute.
+      await shell(`sleep 1; ${kill('kube-apiserver')}`);
+      const hasLooped = async () =>
+        (await shell('ls /var/log/pods/kube-system_etcd-*/etcd')).includes('2.log') || 'no second restart';
+      await until('etcd to be killed twice', hasLooped, { timeoutMs: 180_000, everyMs: 1_000 });
       expect(await untilNamed(user, /before it has finished starting, when its startup probe/)).not.toMatch(useless);
       expect(await fix(user)).toMatch(/\+ failureThreshold: 8640[^]*Applied the repair/);
     } finally {
