@@ -3,6 +3,7 @@ import type { ApiServerRecord } from '../../core/access/register.ts';
 import { Failure } from '../../core/failure.ts';
 import { hasSameCa } from '../connect/agent/access-directory.ts';
 import type { CommandContext, ConnectionFlags } from '../connect/context.ts';
+import { apiServerFromUrl } from '../connect/kubeconfig/api-server.ts';
 import { apiServerOf, parseKubeConfig, loadKubeConfig } from '../connect/kubeconfig/connection.ts';
 import type { SshLogin } from '../connect/ssh/agent-behind.ts';
 
@@ -16,14 +17,19 @@ const readKubeletConfig = `for file in \
   /var/lib/k0s/pki/admin.conf
 do [ ! -r "$file" ] || exec sed /client-key-data/d "$file"; done`;
 
+/** Prints only the certificates, in case the file holds a key too. */
+const readCertificates = `[ ! -r "$1" ] || sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$1"`;
+
 /** The API server in a kubelet's kubeconfig. Its CA is the cluster's, but its address may work only on that node. */
 export async function readKubeletApiServer(root: SshLogin['root']): Promise<ApiServerRecord | undefined> {
   const { stdout } = await root.run(['/bin/sh', '-c', readKubeletConfig]);
-  try {
-    return apiServerOf(await parseKubeConfig(stdout));
-  } catch {
-    return undefined;
-  }
+  const cluster = (await parseKubeConfig(stdout).catch(() => undefined))?.getCurrentCluster();
+  if (cluster === undefined || cluster === null) return undefined;
+  const { server, caData = '', caFile = '' } = cluster;
+  if (caData !== '' || !caFile.startsWith('/'))
+    return apiServerFromUrl(server, Buffer.from(caData, 'base64').toString());
+  // k3s and RKE2 name a file on the node instead of embedding the CA.
+  return apiServerFromUrl(server, (await root.run(['/bin/sh', '-c', readCertificates, 'kubectl-etcd', caFile])).stdout);
 }
 
 /** Whether two API servers are known to belong to different clusters. */
