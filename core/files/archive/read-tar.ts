@@ -10,6 +10,8 @@ export interface TarEntry {
   readonly sizeBytes: number;
   /** The permission bits. */
   readonly mode: number;
+  readonly uid?: number | undefined;
+  readonly gid?: number | undefined;
   readonly modifiedAt?: Date | undefined;
   /** The entry's content. Read it before requesting the next entry; unread bytes are skipped. */
   readonly bytes: AsyncIterable<Buffer>;
@@ -92,6 +94,8 @@ function entryOf(entry: ReadEntry, state: { readonly failure?: Error }): TarEntr
     kind: kinds[entry.type] ?? 'other',
     sizeBytes: entry.size,
     mode: (entry.mode ?? 0) & 0o7777,
+    uid: entry.uid,
+    gid: entry.gid,
     modifiedAt: entry.mtime,
     bytes: piecesOf(entry, state),
   };

@@ -6,6 +6,7 @@ import { accessState, type AccessState } from '../../../core/access/messages.ts'
 import { accessApiPaths } from '../../../core/access/paths.ts';
 import { activeNodeRecords } from '../../../core/access/register.ts';
 import { Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { readTar } from '../../../core/files/archive/read-tar.ts';
 import type { MemberTemplateRequest } from '../../../core/operation/member-host.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import { keepPolling, pollUntil } from '../../../core/poll.ts';
@@ -19,6 +20,7 @@ import { withResumeHintOnInterrupt } from '../../connect/ssh/resumable.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
 import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
+import { withFiles } from '../../deliver/send-files.ts';
 import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { inspectMembers, filterMembersByNode, readMembership } from '../../repairs/member/membership.ts';
 import { assertCanConfirm } from '../../report/ask.ts';
@@ -77,9 +79,8 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
     using session = await openSession(reach, getNodeByName(reach, through.node), signal);
     const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
     const sent = runRemoteScript(machine, {
-      script,
+      ...withFiles(script, readTar(bytes)),
       argv: [],
-      input: bytes,
       what: 'etcd could not be set up on this machine',
     });
     await withResumeHintOnInterrupt(sent, signal);

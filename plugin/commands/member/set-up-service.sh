@@ -1,4 +1,4 @@
-# Installs the other nodes' etcd service on a reinstalled machine, without starting it. Standard input: the tar from
+# Installs the other nodes' etcd service on a reinstalled machine, without starting it. Standard input: the files from
 # agent/inspect/service-template.ts. Keeps existing files, and renames each new file into place once it is complete.
 # Safe to run again after an interruption.
 set -eu
@@ -7,7 +7,7 @@ umask 077
 new=/var/lib/kubectl-etcd/service.arriving
 rm -rf $new
 mkdir -p $new
-tar -xpf - -C $new --numeric-owner --same-owner
+receive_files $new
 unit=$(cat $new/unit)
 # This includes another cluster's etcd: the user may have named the wrong machine.
 if systemctl is-active --quiet "$unit" || pidof etcd > /dev/null; then

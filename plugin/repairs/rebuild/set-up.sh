@@ -1,5 +1,5 @@
 # Turns a bare machine into a control-plane node whose etcd and API server wait for the data. Safe to run again at any point.
-# Standard input: a tar of its files. Arguments: the digest of those files, `kubeadm` if that issues the certificates,
+# Standard input: its files (send-files.ts). Arguments: the digest of those files, `kubeadm` if that issues the certificates,
 # etcd's data directory, the kubelet's kubeconfig if there is a kubelet, the PKI folder, and the units to enable.
 set -eu
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/bin LC_ALL=C
@@ -25,11 +25,9 @@ if ls "$pki"/*.key > /dev/null 2>&1; then
 fi
 ls $parked/kube-apiserver.* > /dev/null 2>&1 || ln -sfn "$kept" $parked/earlier-pki
 ! systemctl cat kubelet > /dev/null 2>&1 || systemctl stop kubelet
-rm -f $parked/ready $parked/whole /etc/kubernetes/admin.conf /etc/kubernetes/super-admin.conf /etc/kubernetes/kubelet.conf \
+rm -f $parked/ready /etc/kubernetes/admin.conf /etc/kubernetes/super-admin.conf /etc/kubernetes/kubelet.conf \
   /etc/kubernetes/controller-manager.conf /etc/kubernetes/scheduler.conf
-tar -xpf - -C / --no-same-owner
-# tar accepts an archive that was cut off between two files.
-[ -e $parked/whole ]
+receive_files /
 chmod 755 /etc/kubernetes
 [ ! -e $parked/accounts ] || while read -r user group; do
   getent group "$group" > /dev/null || groupadd --system "$group"

@@ -1,9 +1,8 @@
 import { createHash } from 'node:crypto';
 import type { BundleFile } from '../../../core/bundle/bundle.ts';
-import { writeTar } from '../../../core/files/archive/write-tar.ts';
-import { stagedManifestsFolder } from '../../../core/operation/paths.ts';
 import type { SshLogin } from '../../connect/ssh/agent-behind.ts';
 import { runRemoteScript } from '../../connect/ssh/send-script.ts';
+import { withFiles } from '../../deliver/send-files.ts';
 import type { BackedUpNode } from './old-node.ts';
 import script from './set-up.sh';
 
@@ -31,14 +30,14 @@ export async function setUpMachine(
 ): Promise<void> {
   // Include the script, so that a changed script runs again.
   const mark = createHash('sha256').update(`${digest} ${script}`).digest('hex');
-  async function* all() {
-    for (const { path, ...file } of [...files, ...issued])
-      yield await Promise.resolve({ path: path.slice(1), ...file });
-    yield { path: `${stagedManifestsFolder.slice(1)}/whole`, mode: 0o600, bytes: Buffer.alloc(0) };
-  }
-  const input = writeTar(all(), { modifiedAt: new Date() });
+  const sent = [...files, ...issued].map(({ path, mode, bytes }) => ({
+    path: path.slice(1),
+    mode,
+    sizeBytes: bytes.length,
+    bytes: [bytes],
+  }));
   await runRemoteScript(machine, {
-    script,
+    ...withFiles(script, sent),
     argv: [
       mark,
       withKubeadm ? 'kubeadm' : '',
@@ -47,7 +46,6 @@ export async function setUpMachine(
       old.pki,
       ...old.units.map(({ name }) => name),
     ],
-    input,
     what: 'the machine could not be set up',
   });
 }

@@ -1,0 +1,29 @@
+/** Sends files to a script on a freshly installed machine. Needs only coreutils there, because minimal RHEL has no tar. */
+import receiver from './receive-files.sh';
+
+export interface FileToSend {
+  /** Relative to the folder that the script chooses. */
+  readonly path: string;
+  readonly mode: number;
+  /** Defaults to root. */
+  readonly uid?: number | undefined;
+  readonly gid?: number | undefined;
+  readonly sizeBytes: number;
+  readonly bytes: Iterable<Buffer> | AsyncIterable<Buffer>;
+}
+type Files = Iterable<FileToSend> | AsyncIterable<FileToSend>;
+
+/** Gives the script the function `receive_files FOLDER`, and the standard input that this function reads. */
+export function withFiles(script: string, files: Files): { script: string; input: AsyncIterable<Buffer> } {
+  return { script: receiver + script, input: encode(files) };
+}
+
+async function* encode(files: Files): AsyncGenerator<Buffer, void, undefined> {
+  for await (const { path, mode, uid = 0, gid = 0, sizeBytes, bytes } of files) {
+    if (/[\n\0]|:$/.test(path) || path.split('/').includes('..'))
+      throw new Error(`cannot copy a file with the name ${JSON.stringify(path)}`);
+    yield Buffer.from(`${mode.toString(8)}:${uid}:${gid}:${sizeBytes}:${path}\n`);
+    for await (const piece of bytes) if (piece.length > 0) yield piece;
+  }
+  yield Buffer.from('end\n');
+}
