@@ -66,3 +66,13 @@ test('advises salvage and no restore if the damaged files are readable, even wit
   const { commands } = found(onAll({ kubelet: { state: 'stopped' } }, damaged), 'quorum-lost');
   expect(commands).toEqual([expect.stringContaining('kubectl etcd salvage'), expect.stringContaining('/s.db, taken')]);
 });
+
+test('an etcd that runs between two kills without answering is one finding, and is not offered a start', () => {
+  const inspection = onAll(
+    { etcd: { restartLoop: { ...loop, endedBy: 'probe', probe } } },
+    exits('', { process: { state: 'running' } }),
+  );
+  const { findings } = diagnose(inspection).diagnosis;
+  expect(findings.filter(({ causedBy, rule }) => causedBy === undefined && rule !== 'component-unstable')).toEqual([]);
+  expect(findings.flatMap((each) => withRemedies(each, inspection).remedies)).toEqual([]);
+});

@@ -65,8 +65,10 @@ function hasOtherCause(component: Component, node: ReachableNode, inspection: In
 /** The link that keeps this node's etcd from starting. */
 export function findBrokenEtcdDependency(node: ReachableNode, inspection: Inspection): Component | undefined {
   const needed = node.details.etcd?.host === 'systemd' ? ['etcd'] : ['runtime', 'kubelet', 'etcd'];
+  // An etcd in a restart loop may run without ever answering.
+  const isUp = (each: Component) => isComponentUp(each) && (each.role !== 'etcd' || node.details.member !== undefined);
   return findBrokenComponents(node, inspection).find(
-    (each) => needed.includes(each.role) && !isStarting(each) && !isComponentUp(each),
+    (each) => needed.includes(each.role) && !isStarting(each) && !isUp(each),
   );
 }
 
