@@ -119,3 +119,13 @@ test("puts the API server's lost certificate back even while etcd is down, becau
   const chain = chainOf({ etcd: exiting, 'kube-apiserver': { ...exiting, faults, earlier: edited } });
   expect(found(onFirst(chain, exits('killed')), 'api-server-not-ready').remedies).toHaveLength(1);
 });
+
+test.each([
+  ['data-directory', /if the change is right.*mv \/root\/etcd.yaml \/etcd.yaml,or, only if.*cp /],
+  ['members', /^(?!.*mv ).*only if the change was a mistake/],
+] as const)('offers the safe versions of a moved manifest whose %s changed', (barrier, advice) => {
+  const earlier = { ...edited, workedAt: '2026-11-21T08:00:00Z', movedTo: '/root/etcd.yaml', barriers: [barrier] };
+  const faults = [{ kind: 'manifest-missing', file: '/etcd.yaml' } as const];
+  const chain = chainOf({ etcd: { state: 'stopped', source: '/etcd.yaml', faults, earlier } });
+  expect(found(onFirst(chain, exits('x')), 'component-down').commands.join()).toMatch(advice);
+});

@@ -47,7 +47,9 @@ export function componentRepairAdvice(node: string, component: Component): Advic
   return [
     ...(faults.length === 0
       ? withoutFault
-      : faults.flatMap((fault) => (hasCopy(fault) ? [] : stepsForFault(fault, node, component)))),
+      : faults.flatMap((fault) =>
+          hasCopy(fault) ? keepMovedManifest(node, component) : stepsForFault(fault, node, component),
+        )),
     ...goBackByHand(node, component),
     { note: 'then start whatever is still down', args: ['doctor', '--fix'] },
   ];
@@ -64,6 +66,14 @@ function stepsForDisk(on: string, { error = '', faults, earlier, runsAs }: Compo
   const { cause, path = '/var/lib' } = diskTroubleInMessage(error) ?? {};
   if (cause === undefined || faults.length > 0 || earlier !== undefined) return [];
   return cause === 'read-only' && runsAs.by === 'static-pod' ? [] : diskAdvice(cause, path, on);
+}
+
+function keepMovedManifest(on: string, { role, earlier, source }: Component): Advice[] {
+  if (earlier?.movedTo === undefined || earlier.workedAt === undefined || source === undefined) return [];
+  // Such a manifest may have --force-new-cluster.
+  if (earlier.barriers.includes('members')) return [];
+  const when = `if the change is right${role === 'etcd' ? ", and that manifest mounts this member's current data" : ''}`;
+  return [{ when, on, run: quotedCommand`mv ${earlier.movedTo} ${source}` }];
 }
 
 function goBackByHand(on: string, { earlier }: Component): Advice[] {

@@ -69,6 +69,7 @@ export async function playPair({ hasLateAgents, injuries }: Pair): Promise<Outco
 /** Runs doctor again after each chore that it asks for, and with consent if it stops before a loss. */
 async function repair(user: Stranger, injuries: readonly LabInjury[], say: Say): Promise<Visit[]> {
   const chores = new Set(injuries.map((name) => (isOutage(name) ? undefined : (mishaps[name] as Mishap).byHand)));
+  const done = new Set<string>();
   const visits: Visit[] = [];
   const fix = async (before: Observation, ...more: string[]) => {
     say(`serving: ${listed(before)}\n$ ${['kubectl-etcd doctor --fix', ...more].join(' ')}`);
@@ -86,10 +87,12 @@ async function repair(user: Stranger, injuries: readonly LabInjury[], say: Say):
     const first = await fix(await observe(user));
     const { code, stdout } = first.code === 5 ? await fix(first.after, '--allow-data-loss') : first;
     const chore = [...chores].find((each) => each?.[0].test(stdout));
-    if (code === 0 || chore === undefined) return visits;
+    const script = chore?.[1] ?? /only if the change was a mistake.*:\n +(.+)/.exec(stdout)?.[1];
+    if (code === 0 || script === undefined || done.has(script)) return visits;
     chores.delete(chore);
-    say(`by hand: ${chore[1]}`);
-    await user.shell('cp1', chore[1]).catch((thrown: unknown) => say(`not possible: ${messageOf(thrown)}`));
+    done.add(script);
+    say(`by hand: ${script}`);
+    await user.shell('cp1', script).catch((thrown: unknown) => say(`not possible: ${messageOf(thrown)}`));
     await sleep(takesEffectMs);
   }
 }
