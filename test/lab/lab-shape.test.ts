@@ -9,6 +9,7 @@ test.each([
   { line: '--kubernetes 1.20', means: '3 nodes, Kubernetes 1.20, etcd 3.5' },
   { line: '--probes health', means: '3 nodes, etcd 3.5' },
   { line: '1 --probes livez --etcd 3.5', means: '1 node, etcd 3.5, probes livez' },
+  { line: '--containerd-2', means: '3 nodes, etcd 3.5, containerd 2' },
   { line: '1 --only-etcd', means: '1 node, etcd 3.5, no etcd tools' },
   { line: '--external-etcd systemd', means: '1 node, etcd 3.5, external etcd (systemd)' },
   { line: '1 --worker --virtual-ip', means: '1 node, a worker, a virtual IP, etcd 3.5' },

@@ -20,6 +20,8 @@ export interface LabShape {
   readonly kubernetes?: KubernetesRelease | undefined;
   /** A directory with binaries of other versions; see given-binaries.ts. */
   readonly binaries?: string | undefined;
+  /** Replaces Debian 12's containerd 1.6. */
+  readonly containerd2?: boolean | undefined;
   /** Leaves etcdctl and etcdutl out of etcd's image, like RKE2's. */
   readonly onlyEtcd?: boolean | undefined;
   /** Set if etcd runs on three machines of its own. */
@@ -50,8 +52,21 @@ export function labShapeOf(argv: readonly string[]): LabShape {
   if (virtualIp && !worker) throw usage('--virtual-ip needs --worker');
   if (worker && (externalEtcd !== undefined || kubernetes === '1.20'))
     throw usage('--worker needs stacked etcd and Kubernetes 1.31 or later');
+  const containerd2 = values['containerd-2'];
+  if (containerd2 && kubernetes === '1.20') throw usage('--containerd-2 does not work with Kubernetes 1.20');
   const binaries = values.binaries && resolve(values.binaries);
-  return { count: Number(count), etcd, probes, kubernetes, binaries, onlyEtcd, externalEtcd, worker, virtualIp };
+  return {
+    count: Number(count),
+    containerd2,
+    etcd,
+    probes,
+    kubernetes,
+    binaries,
+    onlyEtcd,
+    externalEtcd,
+    worker,
+    virtualIp,
+  };
 }
 
 export function describeShape(shape: LabShape): string {
@@ -64,6 +79,7 @@ export function describeShape(shape: LabShape): string {
     virtualIp && 'a virtual IP',
     kubernetes && `Kubernetes ${kubernetes}`,
     !bringsEtcd && `etcd ${etcd}`,
+    shape.containerd2 && 'containerd 2',
     onlyEtcd && 'no etcd tools',
     externalEtcd && `external etcd (${externalEtcd})`,
     probes !== 'health' && `probes ${probes}`,
@@ -82,7 +98,7 @@ function parsed(argv: readonly string[]) {
     const text = { type: 'string' } as const;
     const options = { kubernetes: text, etcd: text, probes: text, binaries: text, 'external-etcd': text };
     const flag = { type: 'boolean' } as const;
-    const switches = { worker: flag, 'virtual-ip': flag, 'only-etcd': flag };
+    const switches = { worker: flag, 'virtual-ip': flag, 'only-etcd': flag, 'containerd-2': flag };
     return parseArgs({ args: [...argv], options: { ...options, ...switches }, allowPositionals: true });
   } catch (thrown) {
     throw usage(`up: ${messageOf(thrown)}`);

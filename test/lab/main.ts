@@ -18,6 +18,8 @@ const help = `hack/lab: a real Kubernetes cluster on this machine. Needs root.
   hack/lab up [COUNT] [--kubernetes 1.20|1.33|1.34] [--etcd 3.4|3.5|testing] [--probes health|livez] [--binaries DIR]
                                  COUNT control-plane nodes (3); at once when they are up already; DIR has Kubernetes'
                                  programs of another version, and may have etcd's and containerd's
+  hack/lab up [COUNT] --containerd-2
+                                 containerd 2 from Debian unstable
   hack/lab up [COUNT] --only-etcd
                                  etcd's image has neither etcdctl nor etcdutl
   hack/lab up --external-etcd systemd|static-pod

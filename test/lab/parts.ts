@@ -1,5 +1,6 @@
 /** Gets the lab's building blocks from the cache, building any that are missing. */
 import { baseSystem } from './base-system.ts';
+import { withContainerd2 } from './containerd-2.ts';
 import { containerdSeed } from './containerd-seed.ts';
 import { etcdBinaries, withoutTools } from './etcd-packages.ts';
 import type { EtcdBinaries } from './etcd-packages.ts';
@@ -21,14 +22,15 @@ export interface Parts {
 
 /** Returns all parts for a lab of this shape. Takes minutes on a new machine, and no time once cached. */
 export async function parts(
-  shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries' | 'onlyEtcd' | 'worker'>,
+  shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries' | 'onlyEtcd' | 'containerd2' | 'worker'>,
 ): Promise<Parts> {
   await installPackages(labPackages);
   // Get etcd first: it takes seconds, so a machine that can't download packages fails early.
   const complete = await etcdOf(shape);
   const etcd = shape.onlyEtcd === true ? await withoutTools(complete) : complete;
   const base = await baseSystem();
-  const kubernetes = await kubernetesOf(shape);
+  const programs = await kubernetesOf(shape);
+  const kubernetes = shape.containerd2 === true ? await withContainerd2(programs) : programs;
   const plain = { base, kubernetes, etcd, containerdSeed: await containerdSeed({ base, kubernetes, etcd }) };
   return shape.worker === true ? await withWorkerPrograms(plain) : plain;
 }

@@ -16,6 +16,7 @@ const schema = object({
   probes: optional(picklist(probeStyles), 'health'),
   kubernetes: optional(picklist(kubernetesReleases)),
   binaries: optional(string()),
+  containerd2: optional(boolean()),
   onlyEtcd: optional(boolean()),
   externalEtcd: optional(picklist(externalSetups)),
   worker: optional(boolean()),
