@@ -16,6 +16,7 @@ const slowFiles = [
   /^test\/crash\/(?!restore\.|rejoin\.)/,
   /^test\/stores\/(?!backups-sftp\.)/,
   /^test\/integration\/(access|backups?|enrol|fallback|from-node|sealed|snapshot-diff|tls-attacks)\.test/,
+  /^test\/packaging\/windows\./,
   /^test\/core\/wal\/read-wal\./,
 ];
 
