@@ -13,6 +13,8 @@ import { sharedLibraries } from './shared-libraries.ts';
 import { labDirectory } from './where.ts';
 
 const registry = 'k8s.gcr.io';
+/** As for `kubeadm init`, the skipped phases would pull images. */
+export const labUpgradeFlags = ['--yes', '--skip-phases=preflight,addon'];
 
 /**
  * Gives every node the programs and images of `release`, and the etcd of Debian testing. Restarts etcd once. The new
@@ -24,6 +26,9 @@ export async function prepareUpgrade(lab: Lab, release: KubernetesRelease): Prom
   const { binaries } = await etcdBinaries('testing');
   const etcdTag = `${/etcd Version: (\S+)/.exec(await run([binaries[0] ?? '', '--version']))?.[1] ?? ''}-0`;
   await setConfiguredEtcdTag(lab, etcdTag);
+  // kubeadm waits for each new mirror pod, which the kubelet may not create until its next sync, a minute later.
+  const syncOften = "sed -i 's/^syncFrequency:.*/syncFrequency: 5s/' /var/lib/kubelet/config.yaml";
+  for (const node of lab.nodes) await runOnNode(node, ['sh', '-c', `${syncOften} && systemctl restart kubelet`]);
   const loadImages = async () => {
     await loadImage(lab, `etcd:${etcdTag}`, binaries);
     for (const name of controlPlaneBinaries)
@@ -31,8 +36,7 @@ export async function prepareUpgrade(lab: Lab, release: KubernetesRelease): Prom
   };
   await Promise.all([tagRunningEtcd(lab), loadImages()]);
   for (const { root } of lab.nodes) await cp(kubernetes.nodeLayer, root, { recursive: true });
-  // As for `kubeadm init`: these phases would pull images.
-  return ['kubeadm', 'upgrade', 'apply', kubernetes.version, '--yes', '--skip-phases=preflight,addon'];
+  return ['kubeadm', 'upgrade', 'apply', kubernetes.version, ...labUpgradeFlags];
 }
 
 async function setConfiguredEtcdTag({ kubectlPath, kubeconfig }: Lab, tag: string): Promise<void> {
