@@ -1,6 +1,7 @@
 import { posix } from 'node:path';
 import { omitUndefined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
+import { kubernetesVersionOfImage } from '../../core/kubernetes/release.ts';
 import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { findFlags, type EtcdOptions } from '../config-files/flags.ts';
 import type { ApiServerTls } from '../config-files/read-certificates.ts';
@@ -15,6 +16,8 @@ export const apiServerUnit = `${program}.service`;
 
 /** A node's API server, as configured in its manifest or unit. */
 export interface DetectedApiServerConfig {
+  /** Known only for a static pod, from its image tag. */
+  readonly version?: string | undefined;
   /** Where it listens. */
   readonly place: ApiServerEndpoint;
   /** Its serving certificate, its client certificates for etcd and kubelets, and the CAs. */
@@ -48,7 +51,11 @@ export async function findApiServer(
   for (const { pod, file } of manifests?.pods ?? []) {
     const container = findContainerByProgram(pod, program, node);
     if (container !== undefined)
-      return { ...readApiServer(apiServerFlagsOf(container.argv), container.hostPath), source: file };
+      return {
+        ...readApiServer(apiServerFlagsOf(container.argv), container.hostPath),
+        source: file,
+        version: kubernetesVersionOfImage(container.image),
+      };
   }
   const unit = await findSystemdUnitFile(root, apiServerUnit);
   const service = unit === undefined ? undefined : await readSystemdService(unit, { root, node }).catch(ignoreFailure);

@@ -64,7 +64,7 @@ export async function inspectNodeState(parts: NodeStateDependencies): Promise<No
     node,
     ...omitUndefined({ openOperation, kubeadm }),
     ...(apiServer === undefined ? {} : { apiServer: apiServer.place, ...(await encryptionOf(parts)) }),
-    ...omitUndefined({ etcdServers }),
+    ...omitUndefined({ etcdServers, kubernetesVersion: apiServer?.version }),
   };
   try {
     const { etcd, tls, obstacles = [] } = await findEtcdIncludingStopped(manifests, parts);

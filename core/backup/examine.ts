@@ -9,6 +9,7 @@ import { measureLiveDataSize } from '../keyspace/live-bytes.ts';
 import { createLeafRevisionScanner } from '../keyspace/newest-first.ts';
 import type { SortedKeys } from '../keyspace/sorted-keys.ts';
 import { EncryptionCounter, type EncryptionKeyUsage } from '../keyspace/stored-encryption.ts';
+import { kubeadmConfigKey, kubernetesVersionInEtcdValue, newestVersion } from '../kubernetes/release.ts';
 import type { DatabaseContents } from '../protocol/found-backups.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
@@ -50,6 +51,9 @@ export interface SnapshotFacts {
   readonly authorities?: readonly string[];
   /** Absent if an older agent examined the snapshot. */
   readonly contents?: DatabaseContents;
+  /** Such as `1.34.3`; undefined if the objects don't show it, or an older agent examined the snapshot. */
+  readonly kubernetesVersion?: string | undefined;
+  readonly hasKubeadmConfig?: boolean | undefined;
   /** When its leases were last renewed. */
   readonly takenAt?: string | undefined;
 }
@@ -139,6 +143,8 @@ class ObjectFacts {
   readonly #tokenHashes: string[] = [];
   readonly #authorities: string[] = [];
   #hasAgents = false;
+  #hasKubeadmConfig = false;
+  #kubernetesVersion: string | undefined;
   #liveKeys = 0;
   #contents: DatabaseContents = 'nothing';
   #clusterUid: string | undefined;
@@ -150,6 +156,9 @@ class ObjectFacts {
     if (key === kubeSystemKey) this.#clusterUid = uidOf(value);
     this.#authorities.push(...caIdentitiesInEtcdValue(key, value));
     this.#hasAgents ||= key.startsWith(agentDaemonSetKeyPrefix);
+    this.#hasKubeadmConfig ||= key === kubeadmConfigKey;
+    const version = kubernetesVersionInEtcdValue(key, value);
+    if (version !== undefined) this.#kubernetesVersion = newestVersion([this.#kubernetesVersion, version]);
     if (key.startsWith(bootstrapKey) && this.#tokenHashes.length < mostNames)
       this.#tokenHashes.push(key.slice(bootstrapKey.length));
     const name = webhookKey.exec(key)?.[1];
@@ -164,6 +173,8 @@ class ObjectFacts {
       clusterUid: this.#clusterUid,
       authorities: this.#authorities,
       hasAgents: this.#hasAgents,
+      hasKubeadmConfig: this.#hasKubeadmConfig,
+      kubernetesVersion: this.#kubernetesVersion,
       webhooks: this.#webhooks.toSorted(),
       tokenHashes: this.#tokenHashes.toSorted(),
     };

@@ -91,6 +91,8 @@ const facts = v.object({
   tokenHashes: texts,
   clusterUid: maybeText,
   authorities: texts,
+  kubernetesVersion: v.optional(v.string()),
+  hasKubeadmConfig: v.optional(v.boolean()),
   contents: v.exactOptional(v.picklist(databaseContents)),
 });
 

@@ -214,6 +214,8 @@ export const nodeStateReply = v.object({
   sharesBuild: v.optional(v.boolean()),
   /** Whether this agent understands `withoutRuntime` in a `stop` step. */
   holdsWithoutRuntime: v.optional(v.boolean()),
+  /** The version in the image tag of the API server's manifest, such as `1.34.3`. */
+  kubernetesVersion: v.optional(v.string()),
   /** The node's Kubernetes CAs, each as its `caIdentityOf`. Agents that omit this lack `publish-control-plane`. */
   kubernetesCas: v.optional(v.array(v.string())),
   /** Whether this agent can reach the other agents. Without a CA, agents don't know about each other. */

@@ -76,7 +76,16 @@ export const plan = v.object({
   /** The participating nodes, sorted by name, which is also the locking order. */
   nodes: v.pipe(v.array(shortText), v.minLength(1)),
   /** The cluster's nodes that don't participate, if any. */
-  leftOut: v.optional(v.array(v.object({ node: shortText, declaredDead: v.boolean() }))),
+  leftOut: v.optional(
+    v.array(
+      v.object({
+        node: shortText,
+        declaredDead: v.boolean(),
+        /** Set if `node` is only a member's ID. No agent has that name, so the fence has no effect. */
+        isMemberId: v.optional(v.literal(true)),
+      }),
+    ),
+  ),
   /**
    * Set if the plan revives a cluster that has no quorum, on the data that it has. A rollback restores the cause of the
    * outage, so it is refused once there is a quorum again.

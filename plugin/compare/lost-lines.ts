@@ -20,8 +20,9 @@ const labelColumns = labels.lost.length + 3;
 /**
  * Summarizes a restore before confirmation, with one line each for the objects that it removes, brings back and
  * reverts. Important resources come first, whole namespaces are named, and events and leases come last.
+ * @param builtInRoles roles that differ because the snapshot is from another Kubernetes version.
  */
-export function dataLossLines(document: DataLossDocument): string[] {
+export function dataLossLines(document: DataLossDocument, builtInRoles: readonly string[] = []): string[] {
   if (document.live === null) {
     const { node, what, why } = document.unreadable;
     const reason = [node, what, why].filter(Boolean).join(': ');
@@ -32,7 +33,8 @@ export function dataLossLines(document: DataLossDocument): string[] {
     line('lost', itemsOf(lost, 'wholeNamespaces').join(', ')),
     line('broughtBack', itemsOf(broughtBack, 'wholeNamespaces').join(', ')),
     line('setBack', setBack === null ? `unknown: ${setBackUnknown}` : itemsOf(setBack).join(', ')),
-    ...permissionLines(document),
+    ...permissionLines(labels.permissions, listRbacRevivedByRestore(document)),
+    ...permissionLines('Built-in roles that differ, as is usual between Kubernetes versions:', builtInRoles),
   ];
 }
 
@@ -48,11 +50,10 @@ export function listRbacRevivedByRestore(document: DataLossDocument): readonly s
   return [...found.filter((name) => !isOfKubernetes(name)), ...found.filter(isOfKubernetes)];
 }
 
-function permissionLines(document: DataLossDocument): string[] {
-  const names = listRbacRevivedByRestore(document);
+function permissionLines(label: string, names: readonly string[]): string[] {
   if (names.length === 0) return [];
   const words = names.map((name, at) => `${toSingleLine(name)}${at < names.length - 1 ? ',' : ''}`);
-  return [labels.permissions, ...wrapLines(words, permissionColumns).map((text) => `  ${text}`)];
+  return [label, ...wrapLines(words, permissionColumns).map((text) => `  ${text}`)];
 }
 
 function line(label: Exclude<keyof typeof labels, 'permissions'>, text: string): string {

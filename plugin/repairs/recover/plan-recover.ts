@@ -25,6 +25,7 @@ import { wantedPeerUrls } from '../readdress/moves.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases } from '../restore/api-server-nodes.ts';
 import { workloadsWithStashPaths, type RestorableNode } from '../restore/ready-node.ts';
 import { fencePhase, controlPlaneStopPhases } from '../restore/stop-and-fence.ts';
+import { leftOutFollowUp } from '../restore/left-out.ts';
 import { strandedPodAdvice } from '../restore/stranded-pods.ts';
 import type { RecoveryInput } from './refusals.ts';
 
@@ -247,10 +248,7 @@ function bringBack(facts: RecoverPlanInput): Phase[] {
 
 function aftermathOf({ leftOut, held, elsewhere = [] }: RecoverPlanInput): NonNullable<Plan['aftermath']> {
   return [
-    ...leftOut.map(({ node }) => ({
-      what: `${node} was left out, and is fenced. When it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
-      next: `once it is back: kubectl etcd member rejoin ${node}`,
-    })),
+    ...leftOut.map(leftOutFollowUp),
     ...elsewhere.map((name) => ({
       what: `${name} is no longer a member, because no agent was found on its machine`,
       next: `if you still need it, switch ${name} on and install its agent: kubectl etcd install; then: kubectl etcd doctor`,

@@ -7,6 +7,7 @@ import { renderTable } from '../../report/table.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
 import { imageEvictionWarnings } from '../image-risk.ts';
+import { describeLeftOut } from '../restore/left-out.ts';
 import { recoveryLossWarnings } from './losses.ts';
 import type { RecoveryInput } from './refusals.ts';
 
@@ -19,7 +20,7 @@ export function formatRecoveryPlan(plan: Plan, recovery: RecoveryInput): string 
     `Recover ${plan.cluster.name} from ${name}: start a one-member cluster with its data (revision ${raft.revision})` +
       (back.length === 0 ? '' : `, then bring back ${back.join(', ')}`),
     '  etcd and the API servers stop on all available nodes; no snapshot is needed',
-    ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
+    ...(leftOut.length === 0 ? [] : [`  ${describeLeftOut(leftOut)}`]),
     '',
     ...candidateTable(candidates, name).map((line) => `  ${line}`),
     '',
@@ -65,7 +66,7 @@ export function formatRestorePreview(recovery: RecoveryInput, { cluster, file, o
   const { name, raft, places } = survivor;
   return joinWithNewlines([
     `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and higher revisions than clients have seen`,
-    ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
+    ...(leftOut.length === 0 ? [] : [`  ${describeLeftOut(leftOut)}`]),
     '',
     ...candidateTable(candidates, name).map((line) => `  ${line}`),
     '',
@@ -106,10 +107,6 @@ function warningLines(recovery: RecoveryInput): string[] {
     ...recoveryLossWarnings(recovery),
     ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
   ].map((warning) => `  warning: ${warning}`);
-}
-
-function nameOf({ node, declaredDead }: RecoveryInput['leftOut'][number]): string {
-  return declaredDead ? `${node} (declared dead)` : node;
 }
 
 function candidateTable(candidates: readonly SurvivorCandidate[], chosen: string): string[] {

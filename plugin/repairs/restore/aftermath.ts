@@ -78,7 +78,9 @@ export function restoreFollowUps(
     });
   if (hasNewCa) return found;
   if (!losesNothing) found.push(...permissionsOf(snapshot, lost));
-  const credentials = groups.filter(({ resource }) => credentialKinds.has(resource));
+  const credentials = groups.filter(
+    (group) => credentialKinds.has(group.resource) && !areControllerAccounts(group, lost),
+  );
   if (credentials.length > 0)
     found.push({
       what: `credentials issued since the snapshot are no longer valid: ${namesIn(credentials)}`,
@@ -91,6 +93,14 @@ export function restoreFollowUps(
       next: 'kubectl get pods -A -w',
     });
   return found;
+}
+
+/** Whether these are the service accounts of controllers that an upgrade added. Kubernetes recreates them. */
+function areControllerAccounts({ resource, namespace, keys, examples }: KeyDiffGroup, lost: DataLossDocument): boolean {
+  if (lost.live === null || resource !== 'serviceaccounts' || namespace !== 'kube-system') return false;
+  const prefix = 'clusterrolebindings/system:controller:';
+  const bindings = lost.lost.permissions.filter((name) => name.startsWith(prefix));
+  return keys <= bindings.length && examples.every((name) => bindings.includes(`${prefix}${name}`));
 }
 
 /** Keeps the text within the plan's length limit. */

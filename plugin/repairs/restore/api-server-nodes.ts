@@ -117,7 +117,7 @@ export function excludedMachines(
 ): NodeAddresses[] {
   const members = nodeStates.flatMap((each) => each.members ?? []);
   return leftOut.map(({ node: name }) => {
-    const own = members.filter((member) => member.name === name || nodeByAddress(member, known) === name);
+    const own = members.filter((member) => [member.name, member.id, nodeByAddress(member, known)].includes(name));
     const listed = own.flatMap(({ peerUrls }) => peerUrls.filter((url) => URL.canParse(url)).map(hostOf));
     return { name, addresses: [...(known.find((each) => each.name === name)?.addresses ?? []), ...listed] };
   });

@@ -77,7 +77,13 @@ export function selectNodes(
   return {
     nodes,
     // Include dead nodes without an agent, so that one installed later keeps their etcd stopped.
-    leftOut: [...new Set([...left, ...dead])].map((node) => ({ node, declaredDead: dead.has(node) })),
+    leftOut: [...new Set([...left, ...dead])].map((node) => ({
+      node,
+      declaredDead: dead.has(node),
+      ...(listed.some(({ id, isOnNode }) => id === node && !isOnNode) && !names.includes(node)
+        ? { isMemberId: true }
+        : {}),
+    })),
     elsewhere: membersElsewhere(views, { names, dead }),
     silent: silentNodes(
       [...left, ...dead].filter((name) => !answering.has(name)),
@@ -93,6 +99,24 @@ export function selectNodes(
         .map(({ member, on }) => etcdAnswersRefusal(member, on, dead.has(on))),
     ],
   };
+}
+
+/** For the plan, as in `left out and fenced: cp3 (declared dead)`. */
+export function describeLeftOut(leftOut: readonly ExcludedNode[]): string {
+  const names = leftOut.map(({ node, declaredDead }) => (declaredDead ? `${node} (declared dead)` : node));
+  return `left out${leftOut.some(({ isMemberId }) => isMemberId) ? '' : ' and fenced'}: ${names.join(', ')}`;
+}
+
+export function leftOutFollowUp({ node, isMemberId }: ExcludedNode): NonNullable<Plan['aftermath']>[number] {
+  return isMemberId === true
+    ? {
+        what: `member ${node} was left out. Its node is unknown, so nothing stops it from starting with the old data`,
+        next: 'keep that machine off; to use it again, wipe it and add it as a new node',
+      }
+    : {
+        what: `${node} was left out, and is fenced. When it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
+        next: `once it is back: kubectl etcd member rejoin ${node}`,
+      };
 }
 
 function silentNodes(names: readonly string[], members: readonly OldMember[]): PresumedDeadNode[] {

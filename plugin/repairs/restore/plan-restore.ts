@@ -26,7 +26,7 @@ import {
   type PlanOrigin,
 } from '../../operation/plan-parts.ts';
 import { excludedMachineAdvice, controlPlaneStartPhases, type ClusterScaleDown } from './api-server-nodes.ts';
-import type { ExcludedNode } from './left-out.ts';
+import { type ExcludedNode, leftOutFollowUp } from './left-out.ts';
 import { publishPhase, type Publication } from './new-control-plane.ts';
 import { safetySnapshotNodes } from './nodes-to-save.ts';
 import {
@@ -121,7 +121,7 @@ export function planRestore(facts: RestorePlanInput): Plan {
       ({ name }) => assumedBy(name, facts, nodes),
     ),
     aftermath: [
-      ...facts.leftOut.map(aftermathOfFence),
+      ...facts.leftOut.map(leftOutFollowUp),
       ...strandedPodAdvice(facts.leftOut, nodes),
       ...excludedMachineAdvice(apiServerNodes, shrinking),
       ...facts.aftermath,
@@ -244,13 +244,6 @@ function liftFences({ by }: RestorePlanInput, nodes: readonly RestorableNode[]):
   return stepsOnEachNode(nodes, ({ nodeState }) =>
     nodeState.fencedBy === undefined ? [] : [{ kind: 'lift-fence', by }],
   );
-}
-
-function aftermathOfFence({ node }: ExcludedNode) {
-  return {
-    what: `${node} was left out, and is fenced. When it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
-    next: `kubectl etcd member rejoin ${node}`,
-  };
 }
 
 /** Warns about units that set the initial cluster on their command line, which we don't change. */

@@ -29,6 +29,7 @@ import { chooseRestoreRevisionBump } from './bump.ts';
 import { selectNodes, parseNodeSelection } from './left-out.ts';
 import { newCaFollowUp, publicationAfterRestore, publicationWarnings } from './new-control-plane.ts';
 import { missingApiServerWarnings } from './no-api-server.ts';
+import { kubernetesVersionGap, separateBuiltInRoles } from './other-kubernetes.ts';
 import { planRestore } from './plan-restore.ts';
 import type { RestorableNode } from './ready-node.ts';
 import { assertSameCluster, requireRestorableNodes } from './refusals.ts';
@@ -199,10 +200,13 @@ async function inspectAndPlan({
   progress.wait('comparing with the current data');
   const lost = await computeDataLoss(checked, { reach, nodes, keys, signal });
   const replaced = nodes.map(({ name }) => name).filter((name) => name !== salvagedNode);
+  const restored = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes];
+  const gap = kubernetesVersionGap(snapshot, restored);
+  const { rest, builtInRoles } = separateBuiltInRoles(lost, gap);
   const publication = publicationAfterRestore({
     snapshot,
     isOurs: verdict.whose === 'ours',
-    nodeStates: [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes],
+    nodeStates: restored,
     keep: [...reach.nodes.map(({ name }) => name), ...leftOut.map(({ node }) => node)],
   });
   const warnings = [
@@ -211,6 +215,7 @@ async function inspectAndPlan({
       (reach.ssh?.workers ?? []).map(({ machine }) => machine),
     ),
     ...(doubt === undefined ? [] : [doubt]),
+    ...(gap === undefined ? [] : [gap.warning]),
     ...(losesNothing ? [] : ofBump),
     ...missing.map(({ what, next }) => `${what}; ${next}`),
     ...restoreWarnings(nodes, snapshot),
@@ -238,7 +243,8 @@ async function inspectAndPlan({
     aftermath: [
       ...(publication?.hasNewCa === true ? [newCaFollowUp(reach.ssh?.nodes[0])] : []),
       ...missing,
-      ...restoreFollowUps(snapshot, lost, {
+      ...(gap === undefined ? [] : [gap.followUp]),
+      ...restoreFollowUps(snapshot, rest, {
         bumped: bump !== undefined,
         losesNothing,
         installedAt,
@@ -251,7 +257,7 @@ async function inspectAndPlan({
   });
   const plan = salvagedNode === undefined ? restore : { ...restore, salvagedFrom: salvagedNode };
   const planned = { plan, reach, snapshot, nodes, warnings, lost, losesNothing, verdict, doubt, publication };
-  return { ...planned, cluster: seen, lines: renderRestorePlan(planned) };
+  return { ...planned, cluster: seen, lines: renderRestorePlan({ ...planned, lost: rest, builtInRoles }) };
 }
 
 /** The node that gets the snapshot first: the one where it already is, or else the first by name. */

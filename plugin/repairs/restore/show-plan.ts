@@ -6,6 +6,7 @@ import { renderPhaseTable } from '../../operation/phase-table.ts';
 import { formatCount } from '../../report/counted.ts';
 import { joinWithNewlines } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
+import { describeLeftOut } from './left-out.ts';
 import type { RestorableNode } from './ready-node.ts';
 import type { SnapshotClusterMatch } from './whose-snapshot.ts';
 
@@ -18,6 +19,7 @@ export function renderRestorePlan(shown: {
   readonly nodes: readonly RestorableNode[];
   readonly warnings: readonly string[];
   readonly lost: DataLossDocument;
+  readonly builtInRoles: readonly string[];
   readonly losesNothing: boolean;
   readonly verdict: SnapshotClusterMatch;
 }): string {
@@ -44,7 +46,7 @@ export function renderRestorePlan(shown: {
     '',
     `  The restored revision is at least ${atLeast}. The old data (${formatSize(used)}) stays on the nodes until you delete it.`,
     '',
-    ...(losesNothing ? [nothingLost] : dataLossLines(lost)).map((line) => `  ${line}`),
+    ...(losesNothing ? [nothingLost] : dataLossLines(lost, shown.builtInRoles)).map((line) => `  ${line}`),
     ...snapshot.alarms.map(({ alarm }) => `  The snapshot has alarm ${alarm}: ${alarmRemedy(alarm)}.`),
     ...warnings.map((warning) => `  warning: ${warning}`),
     '',
@@ -53,8 +55,7 @@ export function renderRestorePlan(shown: {
 
 function leftOutLines({ leftOut = [], nodes }: Plan): string[] {
   if (leftOut.length === 0) return [];
-  const names = leftOut.map(({ node, declaredDead }) => (declaredDead ? `${node} (declared dead)` : node)).join(', ');
-  return [`  left out and fenced: ${names}; the new cluster has ${formatCount(nodes.length, 'member')}`];
+  return [`  ${describeLeftOut(leftOut)}; the new cluster has ${formatCount(nodes.length, 'member')}`];
 }
 
 function alarmRemedy(alarm: string): string {

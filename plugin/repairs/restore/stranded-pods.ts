@@ -12,7 +12,9 @@ export function strandedPodAdvice(
   staying: readonly RestorableNode[],
 ): NonNullable<Plan['aftermath']> {
   if (leftOut.length === 0 || !staying.some(({ nodeState }) => nodeState.workloads.some(isApiServer))) return [];
-  const names = leftOut.map(({ node }) => node).join(', ');
+  const names = leftOut
+    .map(({ node, isMemberId }) => (isMemberId === true ? `the node of member ${node}` : node))
+    .join(', ');
   return [
     {
       what: `pods on ${names} move to other nodes only after five minutes, and cluster DNS may be among them`,

@@ -109,6 +109,14 @@ test('a restore stops the API servers first, and starts them last', () => {
   expect(newServers(plan)).toEqual([]);
 });
 
+test('finds the address of a member that is left out by its ID', () => {
+  const third = { id: 'a003', name: '', peerUrls: ['https://10.0.0.77:2380'], learner: false };
+  const nodeStates = [nodeStateOf('cp1', { members: [third] })];
+  expect(excludedMachines([{ node: 'a003' }], { known, nodeStates })).toEqual([
+    { name: 'a003', addresses: ['10.0.0.77'] },
+  ]);
+});
+
 test('a partial restore says which machines to remove from a load balancer', () => {
   const gone = excludedMachines([{ node: 'cp3' }], { known, nodeStates: members });
   const plan = planRestore({

@@ -4,6 +4,7 @@ import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import {
+  describeLeftOut,
   selectNodes,
   parseNodeSelection,
   type NodeSelectionFlags,
@@ -156,6 +157,16 @@ describe('restoring on only some nodes', () => {
     const part = selectNodes({ nodes: undefined, dead: ['cp3'] }, { known: two, nodeStates });
     expect(part.elsewhere).toEqual([]);
     expect(part.leftOut).toEqual([{ node: 'cp3', declaredDead: true }]);
+  });
+
+  test('promises neither a fence nor a rejoin for a member that is known only by its ID', () => {
+    const members = listOf(names(3)).map((member) => (member.name === 'cp3' ? { ...member, name: '' } : member));
+    const nodeStates = names(2).map((name) => nodeStateOf(name, { members }));
+    const { leftOut } = selectNodes({ nodes: undefined, dead: ['a003'] }, { known: knownNodes(names(2)), nodeStates });
+    const advice = JSON.stringify(planRestore(factsOf(nodeStates, { leftOut })).aftermath);
+    expect(advice).toMatch(/member a003 was left out.*keep that machine off/);
+    expect(advice).not.toMatch(/rejoin|fenced/);
+    expect(describeLeftOut(leftOut)).toBe('left out: a003 (declared dead)');
   });
 
   test("doesn't require an already fenced node to be declared dead", () => {
