@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
-import { SshDialer } from '../../plugin/connect/ssh/connection.ts';
+import { SshDialer } from '../../plugin/connect/ssh/dialer.ts';
 import { Prompter } from '../../plugin/connect/ssh/prompter.ts';
 import { RootShell } from '../../plugin/connect/ssh/root-shell.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
@@ -176,12 +176,20 @@ test('reports an unreachable host', async () => {
   await expect(whoIsThere()).rejects.toMatchObject({ reason: 'ssh-unreachable' });
 });
 
-test.each(['', '-oProxyCommand=x', 'a b', 'root@cp1/x', 'root@cp1:x'])(
-  'rejects the destination %j',
-  async (destination) => {
-    await expect(whoIsThere(destination)).rejects.toMatchObject({ reason: 'bad-ssh-destination', exit: 2 });
-  },
-);
+test.each([
+  '',
+  '-oProxyCommand=x',
+  'root@-oProxyCommand=x',
+  '-F@cp1',
+  '%2DF@cp1',
+  'root@$(id)@cp1',
+  'a%3Bb@cp1',
+  'a b',
+  'root@cp1/x',
+  'root@cp1:x',
+])('rejects the destination %j', async (destination) => {
+  await expect(whoIsThere(destination)).rejects.toMatchObject({ reason: 'bad-ssh-destination', exit: 2 });
+});
 
 test('fails if ssh cannot parse its configuration', async () => {
   writeFileSync(join(work, 'config'), 'Nonsense yes\n');

@@ -1,5 +1,5 @@
 import type { Terminal } from '../../report/terminal.ts';
-import { SshDialer } from './connection.ts';
+import { SshDialer } from './dialer.ts';
 import { Prompter } from './prompter.ts';
 import { RootShell } from './root-shell.ts';
 

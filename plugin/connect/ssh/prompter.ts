@@ -10,39 +10,65 @@ import type { Terminal } from '../../report/terminal.ts';
 export class Prompter {
   readonly #terminal: Terminal;
   readonly #signal: AbortSignal;
-  readonly #mayAsk: boolean;
+  readonly mayAsk: boolean;
   readonly #answers = new Map<string, string[]>();
-  #questions = new SerialQueue();
+  readonly #agreed = new Set<string>();
+  readonly #questions = new SerialQueue();
+  #waiting = 0;
 
   /** @param mayAsk false to leave every question unanswered, as without a terminal. */
   constructor(terminal: Terminal, signal: AbortSignal, mayAsk = true) {
-    this.#mayAsk = mayAsk;
+    this.mayAsk = mayAsk;
     this.#terminal = terminal;
     this.#signal = signal;
+  }
+
+  get canAsk(): boolean {
+    return this.mayAsk && this.#terminal.canAsk;
+  }
+
+  get isAsking(): boolean {
+    return this.#waiting > 0;
+  }
+
+  withoutQuestions(): Prompter {
+    return new Prompter(this.#terminal, this.#signal, false);
   }
 
   note(text: string): void {
     this.#terminal.note(text);
   }
 
+  /** Remembers a yes, because every login through a jump host asks about the same key. */
   async agreeTo(question: string): Promise<boolean> {
-    if (!this.#mayAsk) return false;
+    if (!this.mayAsk) return false;
     const asked = { terminal: this.#terminal, signal: this.#signal };
-    return (await this.#questions.run(() => askLine(question, asked)))?.toLowerCase() === 'yes';
+    return await this.#inTurn(async () => {
+      if (!this.#agreed.has(question) && (await askLine(question, asked))?.toLowerCase() === 'yes')
+        this.#agreed.add(question);
+      return this.#agreed.has(question);
+    });
+  }
+
+  /** Prompts for a secret that can't be used again, such as a one-time code. */
+  async secretOnce(question: string): Promise<string | undefined> {
+    if (!this.mayAsk) return undefined;
+    return await this.#inTurn(() => askSecret(question, { terminal: this.#terminal, signal: this.#signal }));
   }
 
   /**
    * Yields the known answers, then prompts up to three times.
    * @param about the cache key, such as `password of root`.
+   * @param likeliest the answer to try first.
    */
-  async *secrets(about: string, question: string): AsyncGenerator<string> {
+  async *secrets(about: string, question: string, likeliest?: string): AsyncGenerator<string> {
     const tried = new Set<string>();
     const known = this.#answers.get(about) ?? [];
     this.#answers.set(about, known);
     for (let asked = 0; ;) {
-      const secret = await this.#questions.run(async () => {
-        const next = known.find((answer) => !tried.has(answer));
-        if (next !== undefined || asked === 3 || !this.#mayAsk) return next;
+      const secret = await this.#inTurn(async () => {
+        const next = [likeliest, ...known].find((answer) => answer !== undefined && !tried.has(answer));
+        if (next !== undefined || asked === 3 || !this.mayAsk) return next;
         asked += 1;
         const typed = await askSecret(question, { terminal: this.#terminal, signal: this.#signal });
         if (typed !== undefined && !known.includes(typed)) known.push(typed);
@@ -52,5 +78,10 @@ export class Prompter {
       tried.add(secret);
       yield secret;
     }
+  }
+
+  #inTurn<Answer>(ask: () => Promise<Answer>): Promise<Answer> {
+    this.#waiting += 1;
+    return this.#questions.run(ask).finally(() => (this.#waiting -= 1));
   }
 }

@@ -1,29 +1,48 @@
 import type { Duplex } from 'node:stream';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandResult, SshConnection } from './connection.ts';
+import { sshTo } from './failures.ts';
 import type { Prompter } from './prompter.ts';
+import type { SshSettings } from './settings.ts';
+import { skippingGreeting, type CommandRunner } from './skip-greeting.ts';
+
+const commandNotFound = 127;
 
 /** Runs commands as root over SSH, either directly or through sudo (with or without a password). */
 export class RootShell {
-  readonly #connection: SshConnection;
+  readonly #connection: CommandRunner;
   readonly #before: string;
   /** The password line that sudo reads before the command's own input. */
   readonly #firstLine: string;
 
-  private constructor(connection: SshConnection, before: string, firstLine: string) {
+  private constructor(connection: CommandRunner, before: string, firstLine: string) {
     this.#connection = connection;
     this.#before = before;
     this.#firstLine = firstLine;
   }
 
   /** @throws {Failure} `no-root`, exit code 5. */
-  static async on(connection: SshConnection, people: Prompter): Promise<RootShell> {
-    const { user, host } = connection.settings;
-    const asked = await connection.run('id -u');
+  static async on(login: SshConnection, people: Prompter): Promise<RootShell> {
+    const { user, host } = login.settings;
+    let connection: CommandRunner = login;
+    let asked = await connection.run('id -u');
+    if (asked.code === 0 && !/^\d+\n$/.test(asked.stdout)) {
+      connection = skippingGreeting(connection);
+      asked = await connection.run('id -u');
+    }
     if (asked.stdout.trim() === '0') return new RootShell(connection, '', '');
-    if (asked.code !== 0) throw noCommands(user, host, asked);
-    const without = await connection.run('sudo -n true');
+    if (asked.code !== 0) throw noCommands(login.settings, asked);
+    let without = await connection.run('sudo -n true');
+    if (without.code !== 0 && /^sudo\b.*\btty\b/im.test(without.stderr)) {
+      connection = withTerminal(connection);
+      without = await connection.run('sudo -n true');
+      if (without.code === commandNotFound)
+        throw refusalFailure({
+          reason: 'no-root',
+          what: `sudo on ${host} requires a terminal, and the program "script" is not there to provide one`,
+          next: `install it (util-linux), or add this line with visudo: Defaults:${user} !requiretty`,
+        });
+    }
     if (without.code === 0) return new RootShell(connection, 'sudo -n ', '');
     // -k makes sudo always read the password, so that it never reaches the command's input.
     const before = "sudo -S -k -p '' ";
@@ -52,13 +71,26 @@ export class RootShell {
   }
 }
 
+/**
+ * Gives commands a controlling terminal, for sudo's `requiretty`. Their data bypasses it: with `ssh -t`, errors would
+ * be mixed into the output, and the input could never end.
+ */
+function withTerminal(connection: CommandRunner): CommandRunner {
+  const script = 'SHELL=/bin/sh script -qec "exec $1 <&7 >&8 2>&9" /dev/null 7<&0 8>&1 9>&2 </dev/null >/dev/null';
+  const wrapped = (command: string) => quoted(['/bin/sh', '-c', script, 'sh', command]);
+  return {
+    open: (command) => connection.open(wrapped(command)),
+    run: (command, input) => connection.run(wrapped(command), input),
+  };
+}
+
 /** The failure for a restricted shell, or one that exits immediately. */
-function noCommands(user: string, host: string, { stdout, stderr }: CommandResult): Failure {
+function noCommands({ user, host, destination }: SshSettings, { stdout, stderr }: CommandResult): Failure {
   return refusalFailure({
     reason: 'no-root',
     what: `${host} does not run commands for ${user}`,
     why: (stderr.trim() || stdout.trim()).split('\n').at(-1) || 'its shell ended at once',
-    next: quotedCommand`see what this prints: ssh ${`${user}@${host}`} id -u`,
+    next: `see what this prints: ${sshTo(destination)} id -u`,
   });
 }
 

@@ -1,13 +1,23 @@
 import { execFile } from 'node:child_process';
 import { homedir, userInfo } from 'node:os';
 import { join } from 'node:path';
+import { unescape } from 'node:querystring';
 import { messageOf, systemErrorCode, wrongUsageFailure } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import type { LocalUser } from './local-user.ts';
 
 /** The settings that ssh itself would use for a destination. */
 export interface SshSettings {
   /** As the user typed it: `root@cp1`. */
   readonly destination: string;
+  /** The destination as ssh's last arguments. */
+  readonly target: readonly string[];
+  readonly localUser: LocalUser;
+  /** Whether ssh is installed. */
+  readonly hasProgram: boolean;
+  /** The options that have a value, by their names in lower case. */
+  readonly options: ReadonlyMap<string, string>;
+  readonly isProxied: boolean;
   readonly host: string;
   readonly port: number;
   readonly user: string;
@@ -28,26 +38,54 @@ export interface SshSettings {
  * Reads the settings with `ssh -G`, or uses defaults if ssh isn't installed.
  * @throws {Failure} `bad-ssh-destination`, `ssh-config-unreadable`; exit code 2.
  */
-export async function resolveSshSettings(destination: string, signal: AbortSignal): Promise<SshSettings> {
-  if (!/^(?:[^\s@:/-][^\s@:/]*@)?(?:[\w.][\w.-]*(?::\d+)?|\[[0-9a-fA-F:.]+\](?::\d+)?)$/.test(destination))
+export async function resolveSshSettings(
+  destination: string,
+  signal: AbortSignal,
+  localUser: LocalUser = { env: process.env },
+): Promise<SshSettings> {
+  const parts = parseDestination(destination);
+  const { user, host, port } = parts;
+  const target = [...(user === undefined ? [] : ['-l', user]), ...(port === undefined ? [] : ['-p', port]), '--', host];
+  const text = await configurationOf(target, localUser, signal);
+  return settingsFrom({ destination, target, localUser, hasProgram: text !== undefined }, text ?? plain(parts));
+}
+
+interface Destination {
+  readonly user: string | undefined;
+  readonly host: string;
+  readonly port: string | undefined;
+}
+
+/**
+ * A destination may come from etcd's member list. So no part may look like an option, or mean something to the shell
+ * that runs a ProxyCommand with %r or %h.
+ */
+function parseDestination(destination: string): Destination {
+  const [, login, name, address, port] =
+    /^(?:(.+)@)?(?:([\w.][\w.-]*)|\[([0-9a-fA-F:.]+)\])(?::(\d+))?$/.exec(destination) ?? [];
+  const [user, host] = [login && unescape(login), name ?? address];
+  if (host === undefined || (user !== undefined && !/^(?!-)[\p{L}\p{N}_.@\\+=#%^~-]+\$?(?<!\\)$/u.test(user)))
     throw wrongUsageFailure({
       reason: 'bad-ssh-destination',
       what: `${JSON.stringify(destination)} is not an SSH destination`,
       next: 'use the form --ssh root@cp1,root@cp2,root@cp3; for another port, write root@cp1:2222',
     });
-  const text = await configurationOf(`ssh://${destination}`, signal);
-  return settingsFrom(destination, text ?? plain(destination), process.env);
+  return { user, host, port };
 }
 
 /** @param text the output of `ssh -G`: one lower-case option per line. */
-function settingsFrom(destination: string, text: string, environment: NodeJS.ProcessEnv): SshSettings {
+function settingsFrom(
+  given: Pick<SshSettings, 'destination' | 'target' | 'localUser' | 'hasProgram'>,
+  text: string,
+): SshSettings {
+  const environment = given.localUser.env;
   const options = new Map<string, string[]>();
   for (const line of text.split(/\r?\n/)) {
     const [, name = '', value = ''] = /^(\S+) (.*)$/.exec(line) ?? [];
     options.set(name, [...(options.get(name) ?? []), value]);
   }
   const one = (name: string) => options.get(name)?.find((value) => value !== 'none' && value !== '');
-  const host = one('hostname') ?? destination;
+  const host = one('hostname') ?? given.destination;
   const port = Number(one('port') ?? 22);
   const user = one('user') ?? userInfo().username;
   const expanded = (value: string) =>
@@ -64,7 +102,11 @@ function settingsFrom(destination: string, text: string, environment: NodeJS.Pro
   const agent = one('identityagent') ?? 'SSH_AUTH_SOCK';
   const strict = one('stricthostkeychecking');
   return {
-    destination,
+    ...given,
+    options: new Map(
+      [...options.keys()].map((name) => [name, one(name) ?? ''] as const).filter(([, value]) => value !== ''),
+    ),
+    isProxied: (one('proxyjump') ?? one('proxycommand')) !== undefined,
     host,
     port,
     user,
@@ -90,9 +132,13 @@ function settingsFrom(destination: string, text: string, environment: NodeJS.Pro
 const usualAgent = process.platform === 'win32' ? '\\\\.\\pipe\\openssh-ssh-agent' : undefined;
 
 /** Returns undefined if ssh isn't installed. */
-function configurationOf(destination: string, signal: AbortSignal): Promise<string | undefined> {
+function configurationOf(
+  target: readonly string[],
+  localUser: LocalUser,
+  signal: AbortSignal,
+): Promise<string | undefined> {
   return new Promise((resolve, reject) => {
-    execFile('ssh', ['-G', '--', destination], { signal, env: process.env }, (failed, stdout, stderr) => {
+    execFile('ssh', ['-G', ...target], { ...localUser, signal }, (failed, stdout, stderr) => {
       if (failed === null) return resolve(stdout);
       if (systemErrorCode(failed) === 'ENOENT') return resolve(undefined);
       if (signal.aborted) return reject(signal.reason as Error);
@@ -101,7 +147,7 @@ function configurationOf(destination: string, signal: AbortSignal): Promise<stri
           reason: 'ssh-config-unreadable',
           what: 'ssh rejects its own configuration',
           why: stderr.trim() || messageOf(failed),
-          next: quotedCommand`ssh -G ${destination}`,
+          next: quotedCommand`ssh -G ${target}`,
           cause: failed,
         }),
       );
@@ -110,13 +156,12 @@ function configurationOf(destination: string, signal: AbortSignal): Promise<stri
 }
 
 /** Imitates the output of `ssh -G` without a configuration file. */
-function plain(destination: string): string {
-  const { hostname, port, username } = new URL(`ssh://${destination}`);
+function plain({ user, host, port }: Destination): string {
   const keys = ['id_ed25519', 'id_ecdsa', 'id_rsa'].map((name) => `identityfile ${join(homedir(), '.ssh', name)}`);
   return [
-    `hostname ${hostname.replace(/^\[|\]$/g, '')}`,
-    `port ${port || '22'}`,
-    ...(username === '' ? [] : [`user ${username}`]),
+    `hostname ${host}`,
+    `port ${port ?? 22}`,
+    ...(user === undefined ? [] : [`user ${user}`]),
     `userknownhostsfile ${join(homedir(), '.ssh', 'known_hosts')}`,
     ...keys,
   ].join('\n');

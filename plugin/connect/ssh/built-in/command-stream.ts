@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { Duplex, Readable, Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import type { ClientChannel } from 'ssh2';
-import { Failure } from '../../../core/failure.ts';
+import { commandFailed } from '../failures.ts';
 
 /** A remote command's standard input and output. If it exits non-zero, reading fails with its standard error. */
 export function sshChannelToDuplex(channel: ClientChannel, host: string): Duplex {
@@ -43,10 +43,5 @@ async function* outputOf(channel: ClientChannel, host: string): AsyncGenerator<B
   yield* channel as AsyncIterable<Buffer>;
   const [code, signal] = await closed;
   if (code === 0) return;
-  throw new Failure({
-    reason: 'ssh-command-failed',
-    what: `the command on ${host} failed`,
-    node: host,
-    why: (await complaints).trim() || `it exited with ${signal ?? `code ${code ?? 'unknown'}`}`,
-  });
+  throw commandFailed(host, (await complaints).trim() || `it exited with ${signal ?? `code ${code ?? 'unknown'}`}`);
 }

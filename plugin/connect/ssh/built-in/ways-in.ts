@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises';
 import ssh2 from 'ssh2';
 import type { AnyAuthMethod, BaseAgent, ParsedKey } from 'ssh2';
-import { findPrivateKeyProblem } from '../../../core/store/sftp/private-key.ts';
-import type { Prompter } from './prompter.ts';
-import type { SshSettings } from './settings.ts';
+import { findPrivateKeyProblem } from '../../../../core/store/sftp/private-key.ts';
+import type { Prompter } from '../prompter.ts';
+import type { SshSettings } from '../settings.ts';
 
 /** Yields login methods in ssh's order: the SSH agent, the identity files, then password prompts. */
 export async function* loginMethods(settings: SshSettings, people: Prompter): AsyncGenerator<AnyAuthMethod> {

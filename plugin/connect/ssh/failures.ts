@@ -1,0 +1,74 @@
+import { Failure, refusalFailure } from '../../../core/failure.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { SshSettings } from './settings.ts';
+
+const notKnown = 'is not known yet';
+
+/** ssh exits with 255 whatever went wrong, so only its messages tell the causes apart. They are never translated. */
+export function loginFailure(settings: SshSettings, stderr: string): Failure {
+  const lines = stderr.split(/[\r\n]+/).filter((line) => line.trim() !== '');
+  const matching = (pattern: RegExp) => lines.filter((line) => pattern.test(line)).join('\n');
+  if (stderr.includes('Host key verification failed')) {
+    const state = /revoked/i.test(stderr) ? 'revoked' : stderr.includes('HAS CHANGED') ? 'changed' : 'unknown';
+    const why = matching(/^SHA256:|^Offending|^Certificate invalid|host key (?:for|is known|verification)/i);
+    // The key may be a jump host's.
+    const changed = /host key for (\S+) has changed/i.exec(stderr)?.[1];
+    if (changed !== undefined) return hostKeyFailure({ ...settings, host: changed, knownAs: changed }, state, why);
+    const host = settings.jumps.length > 0 ? `${settings.host} or of its jump host` : settings.host;
+    return hostKeyFailure({ ...settings, host }, state, why);
+  }
+  const denied = matching(/Permission denied \(|Too many authentication failures/);
+  if (denied !== '') return loginRefused(settings, `${matching(/^Load key|signing failed/)}\n${denied}`.trim());
+  return unreachable(settings.destination, lines.slice(-4).join('\n') || 'it closed the connection');
+}
+
+export function hostKeyFailure(
+  { destination, host, knownAs }: SshSettings,
+  state: 'revoked' | 'changed' | 'unknown',
+  why: string,
+): Failure {
+  const [problem, next] = {
+    revoked: ['was revoked', 'find out why before you log in'],
+    changed: [
+      'has changed: a different machine, or someone is intercepting the connection',
+      `if it was reinstalled: ${quotedCommand`ssh-keygen -R ${knownAs}`}, then ${sshTo(destination)}`,
+    ],
+    unknown: [notKnown, `compare it, then answer yes: ${sshTo(destination)}`],
+  }[state];
+  return refusalFailure({ reason: 'ssh-host-key', what: `the host key of ${host} ${problem}`, why, next });
+}
+
+/** Whether the host key has changed or was revoked. */
+export function isDistrusted({ reason, what }: Failure): boolean {
+  return reason === 'ssh-host-key' && !what.endsWith(notKnown);
+}
+
+export function loginRefused({ host, user, destination }: SshSettings, why: string, cause?: unknown): Failure {
+  return refusalFailure({
+    reason: 'ssh-refused',
+    what: `${host} refuses the login of ${user}`,
+    why,
+    next: `try it yourself: ${sshTo(destination)}`,
+    cause,
+  });
+}
+
+export function unreachable(destination: string, why: string, cause?: unknown): Failure {
+  return new Failure({
+    reason: 'ssh-unreachable',
+    what: `cannot reach ${destination} by SSH`,
+    why,
+    next: `try it yourself: ${sshTo(destination)}`,
+    cause,
+  });
+}
+
+export function commandFailed(host: string, why: string): Failure {
+  return new Failure({ reason: 'ssh-command-failed', what: `the command on ${host} failed`, node: host, why });
+}
+
+/** The ssh command for one of our destinations. ssh itself accepts neither HOST:PORT nor brackets. */
+export function sshTo(destination: string): string {
+  const port = /:(\d+)$/.exec(destination)?.[1];
+  return quotedCommand`ssh ${[...(port === undefined ? [] : ['-p', port]), destination.replace(/:\d+$|[[\]]/g, '')]}`;
+}
