@@ -1,5 +1,5 @@
 /** What to do next, as data. It becomes text only when it is printed, so rewording it never changes what is run. */
-import { quotedCommand } from './shell.ts';
+import { nodeCommand, userCommand } from './shell.ts';
 
 export interface AdviceStep {
   /** A condition that we can't check, or that doesn't hold yet: `if it is gone for good`. */
@@ -35,7 +35,8 @@ export function withCondition(condition: string, advice: Advice): AdviceStep {
 /** The explanation, then the command on a line of its own. Either may be missing. */
 export function adviceLines(advice: Advice): string[] {
   const { when, on, note, args, run } = toAdviceStep(advice);
-  const command = args === undefined ? run : quotedCommand`kubectl etcd ${args}`;
+  const quoted = on === undefined ? userCommand : nodeCommand;
+  const command = args === undefined ? run : quoted`kubectl etcd ${args}`;
   const parts = [when, on && `on ${on}`, note].filter((part) => part !== undefined);
   if (command !== undefined) return parts.length === 0 ? [command] : [`${parts.join(', ')}:`, command];
   return [[parts.slice(0, -1).join(', '), parts.at(-1)].filter(Boolean).join(': ')];

@@ -1,19 +1,66 @@
+type Value = string | number | readonly string[];
+type Shell = 'posix' | 'cmd' | 'powershell';
+
+/** What users type on their own machine: these programs, and flags to add to one of our commands. */
+const typedByUser = /^(?:[^']*: )?(?:kubectl|ssh|ssh-keygen|aws|gcloud) |^--/;
+
 /**
  * Builds a command for the user to paste. Every inserted value becomes one quoted word, because names from other
- * machines may contain spaces or semicolons.
+ * machines may contain spaces or semicolons. kubectl and other clients are quoted for the user's shell, and all other
+ * commands for a node's.
  */
-export function quotedCommand(
-  texts: TemplateStringsArray,
-  ...values: readonly (string | number | readonly string[])[]
-): string {
-  const words = values.map((value) => (typeof value === 'object' ? value.map(shellWord).join(' ') : shellWord(value)));
+export function quotedCommand(texts: TemplateStringsArray, ...values: readonly Value[]): string {
+  const forNode = nodeCommand(texts, ...values);
+  return typedByUser.test(forNode) ? userCommand(texts, ...values) : forNode;
+}
+
+/** Like `quotedCommand`, but always for a node's shell. */
+export function nodeCommand(texts: TemplateStringsArray, ...values: readonly Value[]): string {
+  return fillIn('posix', texts, values);
+}
+
+/** Like `quotedCommand`, but always for the user's shell. */
+export function userCommand(texts: TemplateStringsArray, ...values: readonly Value[]): string {
+  return fillIn(userShell(), texts, values);
+}
+
+/** The command that sets an environment variable in the user's shell. */
+export function setVariableCommand(name: string, value: string): string {
+  return {
+    posix: nodeCommand`export ${name}=${value}`,
+    cmd: `set "${name}=${value}"`,
+    powershell: `$env:${name} = ${powerShellString(value)}`,
+  }[userShell()];
+}
+
+/** Git Bash and Cygwin set SHELL. PowerShell adds a folder in the user's profile to PSModulePath. */
+function userShell(): Shell {
+  const { SHELL: shell = '', PSModulePath: modules = '' } = process.env;
+  if (process.platform !== 'win32' || /\b(?:ba|z)?sh(?:\.exe)?$/.test(shell)) return 'posix';
+  return /\\(?:Users\\[^;]*|Documents\\\w*)PowerShell\\Modules/i.test(modules) ? 'powershell' : 'cmd';
+}
+
+function fillIn(shell: Shell, texts: TemplateStringsArray, values: readonly Value[]): string {
+  const quote = (word: string) => (shell === 'posix' ? posixWord(word) : windowsWord(word, shell));
+  const words = values.map((value) => (typeof value === 'object' ? value.map(quote).join(' ') : quote(String(value))));
   return String.raw({ raw: texts }, ...words);
 }
 
-const plain = /^[\w./:@,+-][\w./:@,+=-]*$/;
+function posixWord(text: string): string {
+  return /^[\w./:@,+-][\w./:@,+=-]*$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`;
+}
 
-/** Single-quotes a word if needed. That is safe in every shell except cmd.exe. */
-function shellWord(value: string | number): string {
-  const text = String(value);
-  return plain.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`;
+/** Prefers forms that both shells read alike, because either may have been started from the other. */
+function windowsWord(text: string, shell: Shell): string {
+  if (/^[\w./\\:+-][\w./\\:@,+=-]*$/.test(text)) return text;
+  if (shell === 'powershell' && /["$`\u201c-\u201e]|\\$/.test(text)) return powerShellString(text);
+  // Programs split their own command line, where a backslash is special only before a quote.
+  const quoted = `"${text.replace(/(\\*)"/g, '$1$1\\"').replace(/\\+$/, '$&$&')}"`;
+  // cmd.exe expands %NAME% even inside quotes, and takes an escaped quote for a closing one.
+  return shell === 'cmd' && /["%]/.test(text) ? quoted.replace(/["%^&|<>()]/g, '^$&') : quoted;
+}
+
+/** PowerShell takes curly quotes for quotes too. */
+function powerShellString(text: string): string {
+  return `'${text.replace(/['\u2018-\u201b]/g, '$&$&')}'`;
 }

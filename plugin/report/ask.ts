@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline/promises';
 import { exitCode, Failure, refusalFailure, wrongUsageFailure } from '../../core/failure.ts';
-import { quotedCommand } from '../../core/shell.ts';
+import { quotedCommand, userCommand } from '../../core/shell.ts';
 import type { Terminal } from './terminal.ts';
 
 /** Flags that confirm a destructive command instead of the prompt. */
@@ -18,7 +18,7 @@ export function validateConfirmationFlags({ yes, clusterName }: ConfirmationFlag
   throw wrongUsageFailure({
     reason: 'wrong-usage',
     what: '--yes and --cluster-name must be used together',
-    next: quotedCommand`to confirm without a prompt, use --yes --cluster-name ${cluster}`,
+    next: userCommand`to confirm without a prompt, use --yes --cluster-name ${cluster}`,
   });
 }
 

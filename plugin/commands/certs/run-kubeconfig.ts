@@ -4,7 +4,7 @@ import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { exitCode, Failure, messageOf, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import type { ClientCertificateReply } from '../../../core/protocol/certificates.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { setVariableCommand } from '../../../core/shell.ts';
 import { accessDirectory, hasSameCa } from '../../connect/agent/access-directory.ts';
 import { createSecretFile, replaceSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, CommandInput, ConnectionFlags } from '../../connect/context.ts';
@@ -40,7 +40,7 @@ export async function runKubeconfig({
     terminal.print(formatValue({ file: path, user, server, expiresAt, oldFile: kept ?? null }, format));
   else terminal.print(`${path}: ${user} at ${server}, valid until ${expiresAt.slice(0, 10)}\n`);
   if (kept !== undefined) terminal.note(`The old file is kept as ${kept}`);
-  terminal.note(quotedCommand`To use it: export KUBECONFIG=${path}`);
+  terminal.note(`To use it: ${setVariableCommand('KUBECONFIG', path)}`);
   return exitCode.done;
 }
 

@@ -1,7 +1,7 @@
 import { exitCode, wrongUsageFailure, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { agentReport } from '../../../core/protocol/messages.ts';
 import { agentApiPath } from '../../../core/protocol/paths.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
@@ -113,7 +113,7 @@ async function installOn(options: Parts & ReturnType<typeof toAgentDeployTargets
       `warning: ${destination}: no agent: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
     );
   terminal.note(
-    `Next: kubectl etcd doctor${apiServer?.isOfKubeconfig === true ? '' : quotedCommand` --access ${access.file.path}`}`,
+    `Next: kubectl etcd doctor${apiServer?.isOfKubeconfig === true ? '' : userCommand` --access ${access.file.path}`}`,
   );
   return complete && refused.length === 0 ? exitCode.done : exitCode.degraded;
 }

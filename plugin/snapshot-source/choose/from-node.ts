@@ -9,7 +9,7 @@ import {
   pathQueryParam,
   type FoundBackupsReply,
 } from '../../../core/protocol/found-backups.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { userCommand } from '../../../core/shell.ts';
 import { chooseBackup } from '../../../core/survey/choose.ts';
 import { backupName } from '../../../core/survey/describe.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';
@@ -32,7 +32,7 @@ export async function openOnNode(place: NodeLocation, opening: ConnectedOpening)
   const { file: path, entry } = splitEntry(await chooseOnNode(place, opening));
   const { writtenAt, notApplied, ...input } = await openNodeSnapshotStream({ ...place, path }, parts);
   const { title, manifest, bytes } = input;
-  refuseDelta(title, quotedCommand`${formatNodeFileUrl(place.node, posix.dirname(path))}`);
+  refuseDelta(title, userCommand`${formatNodeFileUrl(place.node, posix.dirname(path))}`);
   if (notApplied !== undefined) opening.warn(`${title}: ${notApplied}`);
   const verdict = manifest && (await checkFileSignature(title, manifest, { parts, refused }));
   const open = async (chosen?: string) => {

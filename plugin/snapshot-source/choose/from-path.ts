@@ -2,7 +2,7 @@
 import { readdir, stat } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import { refusalFailure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { findMemberDatabase } from '../../../core/survey/data-directory.ts';
@@ -28,7 +28,7 @@ export async function openPath(given: string, opening: Opening): Promise<LocalSn
   const found = await stat(file).catch(() => undefined);
   if (found?.isDirectory() === true) return await openFolder(file, opening);
   if (found?.isFile() !== true) return await openOneFile(file, undefined, opening);
-  refuseDelta(file, quotedCommand`${dirname(file)}`);
+  refuseDelta(file, userCommand`${dirname(file)}`);
   const notApplied = describeDeltasAfter(basename(file), await namesIn(dirname(file)));
   if (notApplied !== undefined) opening.warn(`${file}: ${notApplied}`);
   const open = (chosen?: string) => openOneFile(file, chosen, opening);

@@ -1,5 +1,5 @@
 import { Failure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { userCommand } from '../../../core/shell.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import type { UnreadableChainFileFailure } from '../../../core/unpack/unreadable-link.ts';
@@ -31,7 +31,7 @@ export async function withFallbackBackupHint(
       { entries: entries.filter(({ entry }) => entry.name !== file), unreached },
       { cluster: wanted.cluster, beforeMs: Date.parse(wanted.time), trust, terminal: { note: () => undefined } },
     );
-    const next = `use the newest backup that does not need this file: ${quotedCommand`${name}`}, from ${manifest?.time}`;
+    const next = `use the newest backup that does not need this file: ${userCommand`${name}`}, from ${manifest?.time}`;
     return new Failure({ reason, what, node, why, next, exit, cause: failure });
   } catch (thrown) {
     signal.throwIfAborted();

@@ -1,6 +1,6 @@
 /** Resolves `latest`, and explains any newer snapshots that are skipped. */
 import { refusalFailure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { sanitizeClusterName, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
@@ -98,7 +98,7 @@ export function latestSnapshotOf(
         ...(newest === undefined ? [] : [`${newest.name}: ${newest.why}`]),
         `the oldest that can be restored is from ${oldest.manifest.time}`,
       ].join('\n'),
-      next: `use the oldest snapshot: ${quotedCommand`${oldest.name}`}`,
+      next: `use the oldest snapshot: ${userCommand`${oldest.name}`}`,
     });
   // Suggest only a backup with a complete chain. Choosing one by name overrides doubts about its origin, but can't
   // repair its chain.

@@ -1,6 +1,6 @@
 /** Finds the chain needed to restore an increment. */
 import { refusalFailure } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { userCommand } from '../../../core/shell.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot } from './catalog.ts';
@@ -44,7 +44,7 @@ export function findBackupWithChain({ entries }: Catalog, name: string): StoredS
     next:
       earlier === undefined
         ? 'list the snapshots: kubectl etcd snapshot list STORE'
-        : `the newest earlier one that can be restored: ${quotedCommand`${earlier.name}`}, from ${earlier.manifest.time}`,
+        : `the newest earlier one that can be restored: ${userCommand`${earlier.name}`}, from ${earlier.manifest.time}`,
   });
 }
 

@@ -8,7 +8,7 @@ import { exitCode, Failure, messageOf, wrongUsageFailure, type ExitCode } from '
 import { once as onlyOnce } from '../../../../core/once.ts';
 import { failureFromRecord } from '../../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../../core/protocol/json-lines.ts';
-import { quotedCommand } from '../../../../core/shell.ts';
+import { setVariableCommand } from '../../../../core/shell.ts';
 import { resolveSnapshotSourceNode } from '../../../cluster/choose-member.ts';
 import {
   nodesWithAgent,
@@ -100,7 +100,7 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
   }
   const opened = { snapshot: title, node: node.name, kubeconfig, server };
   terminal.print(
-    format === 'table' ? `${quotedCommand`export KUBECONFIG=${kubeconfig}`}\n` : formatValue(opened, format),
+    format === 'table' ? `${setVariableCommand('KUBECONFIG', kubeconfig)}\n` : formatValue(opened, format),
   );
   await terminal.flush();
   terminal.note(`${title} is open on ${node.name}, read-only. Use it from another terminal; Ctrl-C closes it.`);
