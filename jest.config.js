@@ -2,6 +2,8 @@ import { filesOf } from './test/environment/projects.ts';
 
 // Otherwise the AWS SDK would query the cloud's metadata service for any setting that a test's store omits.
 process.env['AWS_EC2_METADATA_DISABLED'] = 'true';
+// Under sudo, the plugin would log in as the developer, and name them in its advice.
+delete process.env['SUDO_USER'];
 
 /** test/environment/projects.ts decides which project a file belongs to. */
 const project = (name, settings) => ({

@@ -42,6 +42,6 @@ export function etcdEmptyFailure(server: string): Failure {
     reason: 'etcd-behind-api-empty',
     what: `API server ${server} answers, but its etcd is empty`,
     why: 'the namespace kube-system does not exist',
-    next: "don't restart anything yet; run on a control-plane node:\nsudo kubectl-etcd doctor",
+    next: "don't restart anything yet; run on a control-plane node:\nsudo /usr/local/bin/kubectl-etcd doctor",
   });
 }

@@ -8,7 +8,7 @@ import { askEachAgent } from '../connect/agent/ask-agents.ts';
 import { nodesWithAgent, type ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
 import { connectToCluster } from '../connect/reach.ts';
-import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
+import { guessSshDestination, guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
 
 /**
  * Finds the installation that these etcd machines must join. That is the installation in the kubeconfig's cluster, but
@@ -60,7 +60,7 @@ export async function findInstallationToJoin(
   if (!served.some((each) => used.includes(hostAndPort(each)))) return undefined;
   if (reach.access === undefined) return reach;
   const other = reach.nodes.find(({ name }) => name === details[0]?.node);
-  const all = [`root@${other?.addresses[0] ?? 'NODE'}`, ...destinations].join();
+  const all = [guessSshDestination(other?.addresses[0] ?? 'NODE'), ...destinations].join();
   throw refusalFailure({
     reason: 'other-agents',
     what: `this etcd belongs to ${reach.cluster.name}, and its machines must be enrolled with that cluster's agents`,

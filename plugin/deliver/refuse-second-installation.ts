@@ -5,6 +5,7 @@ import { fetchAgentReports } from '../cluster/ask-agent.ts';
 import { isAgentReport } from '../cluster/inspect-cluster.ts';
 import { accessDirectory, loadAccessFiles } from '../connect/agent/access-directory.ts';
 import { connectDirectly } from '../connect/agent/reach-directly.ts';
+import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 
 /**
  * Refuses to create a second CA if agents of the same cluster already answer elsewhere. @param apiServer its CA identifies the cluster. @throws
@@ -29,7 +30,7 @@ export async function assertNoOtherInstallation(
       reason: 'other-agents',
       what: `this cluster already has an agent on ${other.name}, and ${machines.join(', ')} must be enrolled through that agent`,
       why: `the access file ${path} lists that agent`,
-      next: `add that node to --ssh: ${quotedCommand`kubectl etcd install --ssh root@${other.addresses[0] ?? other.name},${machines.join(',')}`}`,
+      next: `add that node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${[guessSshDestination(other.addresses[0] ?? other.name), ...machines].join()}`}`,
     });
   }
 }

@@ -2,6 +2,7 @@
 import type { Advice } from '../../core/advice.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../cluster/facts.ts';
+import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
 export function safetySnapshotAdvice(nodes: readonly string[]): Advice[] {
@@ -42,7 +43,7 @@ export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed 
 export function powerOnAdvice(nodes: readonly string[]): Advice[] {
   return [
     `switch ${nodes.join(', ')} back on, or reconnect, if possible: etcd then rejoins by itself`,
-    { when: 'if an address has changed', args: ['doctor', '--ssh', 'root@NEW_ADDRESS'] },
+    { when: 'if an address has changed', args: ['doctor', '--ssh', guessSshDestination('NEW_ADDRESS')] },
   ];
 }
 

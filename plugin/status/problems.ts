@@ -10,6 +10,7 @@ import type {
 import { etcdAuthHint, authRequiredText } from '../../core/protocol/wants-user.ts';
 import { quotedCommand } from '../../core/shell.ts';
 import { hostOf } from '../../core/url.ts';
+import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { formatPercent, formatSize } from '../report/units.ts';
 import type { MemberRow, StatusDocument } from './document.ts';
@@ -175,7 +176,9 @@ function withoutAgents(members: readonly MemberRow[]): Problem[] {
     .filter(({ node, started }) => node === null && started)
     .toSorted((one, other) => one.name.localeCompare(other.name));
   if (found.length === 0) return [];
-  const hosts = found.flatMap(({ peerUrls: [url = ''] }) => (URL.canParse(url) ? [`root@${hostOf(url)}`] : []));
+  const hosts = found.flatMap(({ peerUrls: [url = ''] }) =>
+    URL.canParse(url) ? [guessSshDestination(hostOf(url))] : [],
+  );
   const what = `etcd is external, and ${found.map(nameOf).join(', ')} have no agent that this machine knows. Backups work, but restores and repairs do not`;
   return [{ node: null, what, next: quotedCommand`kubectl etcd install --ssh ${hosts.join()}` }];
 }

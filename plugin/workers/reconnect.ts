@@ -5,6 +5,7 @@ import { certificatesPath, publicationReport, type PublicationReport } from '../
 import { quotedCommand } from '../../core/shell.ts';
 import type { ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext } from '../connect/context.ts';
+import { guessSshDestination, loginOf } from '../connect/ssh/guess-destinations.ts';
 import { Progress } from '../report/progress.ts';
 import { askFirstCapableNode } from './issue-client.ts';
 import { renewWorkerCertificates } from './workers.ts';
@@ -26,7 +27,7 @@ export function cutOffWorkers({ cutOff }: PublicationReport): PublicationReport[
 /** Machines for --ssh: one control-plane node if known, and the workers with the same login name. */
 export function guessWorkerLogins(workers: PublicationReport['cutOff'], controlPlane: readonly string[]): string[] {
   const [first] = controlPlane;
-  const user = first === undefined ? 'root@' : (/^.*@/.exec(first)?.[0] ?? '');
+  const user = first === undefined ? guessSshDestination('') : loginOf(first);
   const hosts = workers.map(({ name, address = name }) => (address.includes(':') ? `[${address}]` : address));
   return [...controlPlane.slice(0, 1), ...hosts.map((host) => `${user}${host}`)];
 }

@@ -6,6 +6,7 @@ import { certificatesPath, kubeletLeasesReply } from '../../core/protocol/certif
 import { quotedCommand } from '../../core/shell.ts';
 import { inspectWorker } from '../cluster/inspect-workers.ts';
 import type { ClusterConnection, WorkerSshLogin } from '../connect/agent/reach.ts';
+import { guessSshAsRoot } from '../connect/ssh/guess-destinations.ts';
 import { runRemoteScript } from '../connect/ssh/send-script.ts';
 import { askFirstCapableNode, issueClientCertificate } from './issue-client.ts';
 import { kubeletRenewalScript } from './worker-script.ts';
@@ -37,7 +38,7 @@ export async function listWorkers(reach: ClusterConnection, signal: AbortSignal)
       command:
         silentSeconds < silentAfterSeconds
           ? null
-          : quotedCommand`kubectl etcd certs workers --script ${node} | ssh ${`root@${node}`} sh`,
+          : quotedCommand`kubectl etcd certs workers --script ${node} | ssh ${guessSshAsRoot(node)}`,
     }));
 }
 
@@ -87,6 +88,6 @@ function nameless(host: string): Failure {
     what: 'cannot tell which node this is',
     node: host,
     why: "the node's name comes from the kubelet's client certificate, which cannot be read",
-    next: `if it is a worker of this cluster: kubectl etcd certs workers --script NODE | ${quotedCommand`ssh ${`root@${host}`}`} sh`,
+    next: `if it is a worker of this cluster: kubectl etcd certs workers --script NODE | ${quotedCommand`ssh ${guessSshAsRoot(host)}`}`,
   });
 }

@@ -132,7 +132,7 @@ describe('without a kubeconfig or access file', () => {
     const environment = onNode('n2', { KUBECTL_ETCD_SOCKET: join(shut, 'agent.sock') });
     const ran = await runPlugin(['status', '-v'], { environment, through: program });
     expect(ran).toMatchObject({ code: 2, stdout: '' });
-    expect(ran.stderr).toMatch(/there is no kubeconfig[^]*only root can use[^]*sudo kubectl-etcd/);
+    expect(ran.stderr).toMatch(/there is no kubeconfig[^]*only root can use[^]*sudo \/usr\/local\/bin\/kubectl-etcd/);
   });
 
   test('treats a node without an agent like any other machine', async () => {

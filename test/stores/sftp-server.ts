@@ -45,6 +45,8 @@ export async function startSftp(
     readonly passwordUser?: PasswordUser;
     /** A command that runs in place of every requested command. The requested one is in SSH_ORIGINAL_COMMAND. */
     readonly forceCommand?: string;
+    /** Lines of sshd_config that override the usual ones. */
+    readonly settings?: readonly string[];
   } = {},
 ): Promise<SftpServer> {
   const { address = '127.0.0.1' } = options;
@@ -62,6 +64,7 @@ export async function startSftp(
   await writeFile(
     join(directory, 'sshd_config'),
     [
+      ...(options.settings ?? []),
       `ListenAddress ${address}`,
       `Port ${port}`,
       `HostKey ${join(directory, 'host')}`,

@@ -98,7 +98,7 @@ function notRoot(socketPath: string, cause: Failure): Failure {
     reason: 'not-root',
     what: `only root can use this node's agent, on ${socketPath}`,
     why: cause.why,
-    next: 'run it again as root: sudo kubectl-etcd ...',
+    next: 'run it again as root: sudo /usr/local/bin/kubectl-etcd ...',
     cause,
   });
 }

@@ -23,6 +23,6 @@ export async function stillStartingFailure(config: KubeConfig, signal: AbortSign
     reason: 'api-starting',
     what: `API server ${config.getCurrentCluster()?.server ?? ''} is still starting`,
     why: 'it denies requests until it has read the RBAC roles from etcd',
-    next: 'try again in a few seconds; if it stays like this, run on a control-plane node:\nsudo kubectl-etcd doctor',
+    next: 'try again in a few seconds; if it stays like this, run on a control-plane node:\nsudo /usr/local/bin/kubectl-etcd doctor',
   });
 }

@@ -1,7 +1,41 @@
+import { nodeCommand } from '../../../core/shell.ts';
 import type { ClusterNodeInfo } from '../agent/reach.ts';
-/** A guess at the value of --ssh for these nodes, to show in suggested commands. */
+import { sudoCallerName } from './local-user.ts';
+
+let workingLogin: string | undefined;
+
+/** Makes later advice use the first user that got a root shell. */
+export function rememberWorkingLogin(user: string): void {
+  workingLogin ??= `${user}@`;
+}
+
+/** `USER@`, or nothing if the destination leaves the user to ssh. */
+export function loginOf(destination: string): string {
+  return /^.*@/.exec(destination)?.[0] ?? '';
+}
+
+/** The logins to try from a node to its peers. Cloud images turn root away, so the user who ran sudo comes first. */
+export function loginsFromThisMachine(): string[] {
+  return [sudoCallerName(), 'root'].flatMap((user) => (user === undefined ? [] : [`${user}@`]));
+}
+
+/** `USER@HOST` with the likeliest user, to show in suggested commands. */
+export function guessSshDestination(host: string): string {
+  return `${workingLogin ?? loginsFromThisMachine()[0]}${host}`;
+}
+
+/** A guess at the value of --ssh for these nodes. */
 export function guessSshDestinations(nodes: readonly Pick<ClusterNodeInfo, 'name' | 'addresses'>[]): string {
   return nodes
-    .map(({ name, addresses: [address = name] }) => `root@${address.includes(':') ? `[${address}]` : address}`)
+    .map(({ name, addresses: [address = name] }) =>
+      guessSshDestination(address.includes(':') ? `[${address}]` : address),
+    )
     .join(',');
+}
+
+/** The arguments of ssh that run a shell command, or else a script from standard input, as root on a host. */
+export function guessSshAsRoot(host: string, command?: string): string[] {
+  const destination = guessSshDestination(host);
+  if (loginOf(destination) === 'root@') return [destination, command ?? 'sh'];
+  return command === undefined ? [destination, 'sudo', 'sh'] : ['-t', destination, nodeCommand`sudo sh -c ${command}`];
 }

@@ -1,5 +1,6 @@
 import type { Terminal } from '../../report/terminal.ts';
 import { SshDialer } from './dialer.ts';
+import { rememberWorkingLogin } from './guess-destinations.ts';
 import { Prompter } from './prompter.ts';
 import { RootShell } from './root-shell.ts';
 
@@ -34,6 +35,8 @@ export class SshLoginPool implements Disposable {
 
   async #logIn(destination: string): Promise<SshLogin> {
     const connection = await this.#dialer.connect(destination);
-    return { host: connection.settings.host, root: await RootShell.on(connection, this.#people) };
+    const root = await RootShell.on(connection, this.#people);
+    rememberWorkingLogin(connection.settings.user);
+    return { host: connection.settings.host, root };
   }
 }

@@ -29,7 +29,9 @@ export async function startSupervisor(
   const started = Promise.withResolvers<string | undefined>();
   for (const event of ['error', 'exit']) shell.on(event, () => started.resolve(undefined));
   for (const stream of [shell.stdin, shell.stdout]) stream.on('error', () => undefined);
-  const send = (line: string) => void (shell.stdin.writable && shell.stdin.write(`${line.replaceAll('\n', '')}\n`));
+  const send = (line: string) => {
+    if (shell.stdin.writable) shell.stdin.write(`${line.replaceAll('\n', '')}\n`);
+  };
   let unread = '';
   shell.stdout.setEncoding('utf8').on('data', (chunk: string) => {
     const records = (unread + chunk).split('\0');

@@ -5,17 +5,21 @@ import { agentApiPath } from '../../../core/protocol/paths.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import type { ClusterNodeInfo } from '../../connect/agent/reach.ts';
 import type { SshLogin } from '../../connect/ssh/agent-behind.ts';
+import { loginOf, loginsFromThisMachine } from '../../connect/ssh/guess-destinations.ts';
 import { readKubeletApiServer, haveDifferentCaCertificates } from '../node-api-server.ts';
 import type { Machine } from './machine.ts';
 import type { MachineConnections } from './machines.ts';
 
 const answersWithinMs = 20_000;
+const turnedAway: readonly string[] = ['ssh-host-key', 'ssh-refused', 'no-root'];
 
 /** A node that has a member, but that we could not log in to. Nothing is known about its state. */
 export interface UnknownNode extends Pick<ClusterNodeInfo, 'name' | 'addresses'> {
   /** Our best guess for --ssh. */
   readonly destination: string;
   readonly why: string;
+  /** Its SSH server answered, but the login needs another user, a password or a confirmed host key. */
+  readonly needsLogin?: boolean;
 }
 
 interface FoundPeer {
@@ -67,21 +71,30 @@ export async function findPeers(
 async function reachPeer(peer: Peer, by: Machine, search: PeerSearch): Promise<UnknownNode | FoundPeer> {
   const { machines, failed } = search;
   const addresses = hostsOf(peer);
-  const user = by.login.isLocal === true ? 'root@' : (/^.*@/.exec(by.destination)?.[0] ?? '');
+  const users = by.login.isLocal === true ? loginsFromThisMachine() : [loginOf(by.destination)];
   const hosts = [...addresses.map((each) => (each.includes(':') ? `[${each}]` : each)), peer.name].filter(Boolean);
   const name = peer.name || (addresses[0] ?? 'unnamed');
   const named = [...failed].find(([destination]) => hosts.includes(destination.replace(/^.*@|:\d+$/g, '')));
   if (named !== undefined) return { name, addresses, destination: named[0], why: formatFailureSummary(named[1]) };
-  const destinations = hosts.map((host) => `${user}${host}`);
-  const logins = await Promise.all(destinations.map((each) => machines.tryLogIn(each)));
-  const reasons: string[] = [];
-  for (const [at, destination] of destinations.entries()) {
-    const outcome = await openIfMachineOf(peer, { by, destination, login: logins[at] }, search);
-    if (typeof outcome !== 'string') return outcome;
-    reasons.push(outcome);
+  const failures: UnknownNode[] = [];
+  for (const user of users) {
+    const destinations = hosts.map((host) => `${user}${host}`);
+    const logins = await Promise.all(destinations.map((each) => machines.tryLogIn(each)));
+    for (const [at, destination] of destinations.entries()) {
+      const login = logins[at];
+      const outcome = await openIfMachineOf(peer, { by, destination, login }, search);
+      if (typeof outcome !== 'string') return outcome;
+      const needsLogin = login instanceof Failure && turnedAway.includes(login.reason);
+      failures.push({ name, addresses, destination, why: outcome, needsLogin });
+    }
+    // Another user would only wait for the same timeout.
+    if (logins.every((login) => login instanceof Failure && login.reason === 'ssh-unreachable')) break;
   }
   search.signal.throwIfAborted();
-  return { name, addresses, destination: destinations[0] ?? `${user}HOST`, why: reasons[0] ?? 'it has no address' };
+  return (
+    failures.find(({ needsLogin }) => needsLogin) ??
+    failures[0] ?? { name, addresses, destination: `${users[0]}HOST`, why: 'it has no address' }
+  );
 }
 
 /** @returns the machine, or why it can't be used. */

@@ -1,7 +1,7 @@
 /** Advice on how to reach a cluster that has no agents, for where the user is. */
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { quotedCommand } from '../../../core/shell.ts';
+import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { pluginFolder } from '../program/node-program.ts';
@@ -13,7 +13,7 @@ export function suggestedSshFlag(
   { nodes, unknown }: Pick<FoundMachines, 'nodes' | 'unknown'>,
   ...words: string[]
 ): string {
-  return quotedCommand`${[...words, '--ssh']} ${[...nodes, ...unknown].map(({ destination }) => destination).join(',')}`;
+  return userCommand`${[...words, '--ssh']} ${[...nodes, ...unknown].map(({ destination }) => destination).join(',')}`;
 }
 
 /** What the user has to change in a command that we advise, as long as no agent is installed. */
@@ -46,7 +46,7 @@ export async function connectionAdvice(apiServer: string | undefined, command = 
 async function ownCommand(): Promise<string> {
   const folder = await pluginFolder();
   const beside = join(folder, '..', 'kubectl-etcd');
-  return quotedCommand`${existsSync(beside) ? beside : join(folder, 'kubectl-etcd')}`;
+  return userCommand`${existsSync(beside) ? beside : join(folder, 'kubectl-etcd')}`;
 }
 
 function isOnPath(program: string): boolean {

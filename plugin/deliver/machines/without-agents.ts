@@ -10,6 +10,7 @@ import { isCertificateExpiredFailure, isNoResponseFailure } from '../../connect/
 import { apiServerOf } from '../../connect/kubeconfig/connection.ts';
 import { tryLoadKubeConfig } from '../../connect/kubeconfig/without-kubeconfig.ts';
 import { agentBinaryPath } from '../../connect/ssh/agent-behind.ts';
+import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
 import { readKubeletApiServer } from '../node-api-server.ts';
 import { isControlPlaneNode, isRoot, createLocalShell } from './this-machine.ts';
 import { connectionAdvice } from './ways-in.ts';
@@ -38,7 +39,8 @@ export async function findLocalFallbackDestination(
   const isUsable = isControlPlaneNode() && isRoot() && parts.context.environment['KUBECTL_ETCD_SOCKET'] === undefined;
   // A temporary agent would know nothing of the installed one's open operations and fences.
   const isStopped = isUsable && existsSync(agentBinaryPath) && !existsSync(defaultSocketPath);
-  if (isUsable && !isStopped && (wanted === undefined || (await isNodeOf(wanted)))) return `root@${hostname()}`;
+  if (isUsable && !isStopped && (wanted === undefined || (await isNodeOf(wanted))))
+    return guessSshDestination(hostname());
   if (failure === undefined) return undefined;
   const advice = isStopped
     ? "this node's agent is installed, but not running; start it:\nsystemctl start kubectl-etcd-agent"

@@ -13,6 +13,7 @@ import {
   type MemberObservation,
 } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
+import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice } from '../first-steps.ts';
@@ -194,7 +195,7 @@ export const evenVoterCountRule: Rule = (inspection) => {
     where: [],
     evidence: [`quorum needs ${quorumSize(voters)} of ${voters}`],
     commands: isExternal
-      ? [{ note: 'add an etcd machine', args: ['member', 'add', 'NAME', '--ssh', 'root@NAME'] }]
+      ? [{ note: 'add an etcd machine', args: ['member', 'add', 'NAME', '--ssh', guessSshDestination('NAME')] }]
       : [
           { note: 'add a control-plane node, and install its agent', args: ['install'] },
           { args: ['member', 'add', 'NODE'] },

@@ -6,7 +6,7 @@ import { Failure } from '../../../core/failure.ts';
 import { deriveClusterFacts, memberDisplayName, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { InspectedNode, Inspection } from '../../cluster/inspection.ts';
 import { isAgentMissing } from '../../connect/agent/link-failure.ts';
-import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
+import { guessSshDestination, guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { findNoAgentRunningProblems } from '../access.ts';
 import type { Rule } from '../finding.ts';
 import { safetySnapshotAdvice, powerOnOrMarkDeadAdvice } from '../first-steps.ts';
@@ -98,7 +98,7 @@ export const quorumUnknownRule: Rule = (inspection) => {
           { args: ['status'] },
           {
             note: 'install agents on the etcd machines that status lists',
-            args: ['install', '--ssh', 'root@HOST,...'],
+            args: ['install', '--ssh', guessSshDestination('HOST,...')],
           },
         ]
       : (whenAllAreGone(inspection) ?? inspectAgain(unknown)),

@@ -3,6 +3,7 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { allCertificates, isCaRole, isEtcdCertificate, certificateProblems } from '../../cluster/judge-certificates.ts';
 import { isFixedByRenewal, renewCommand } from '../../cluster/renew-command.ts';
+import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
 import type { NodeRenewal, RenewPlanInput } from './renewed-nodes.ts';
 
 type Aftermath = NonNullable<Plan['aftermath']>;
@@ -53,7 +54,7 @@ function outOfScope({ all, inspection }: RenewPlanInput, nodes: readonly NodeRen
 function clients({ sshMachine }: RenewPlanInput, nodes: readonly NodeRenewal[]): Aftermath {
   if (!nodes.some(({ controlPlane }) => (controlPlane?.kubeconfigs.length ?? 0) > 0)) return [];
   const ssh = sshMachine === undefined ? [] : ['--ssh', sshMachine];
-  const workers = quotedCommand`kubectl etcd certs workers --ssh ${[...ssh.slice(1), 'root@WORKER'].join()}`;
+  const workers = quotedCommand`kubectl etcd certs workers --ssh ${[...ssh.slice(1), guessSshDestination('WORKER')].join()}`;
   const kubeconfig = {
     what: 'copies of admin.conf are not renewed; to get a new kubeconfig',
     next: quotedCommand`kubectl etcd ${['certs', 'kubeconfig', ...ssh]}`,

@@ -9,6 +9,7 @@ import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
+import { guessSshAsRoot } from '../../connect/ssh/guess-destinations.ts';
 import { Progress } from '../../report/progress.ts';
 import { reconnectWorkers } from '../../workers/reconnect.ts';
 import type { RebuildInputs } from './rebuild.ts';
@@ -61,7 +62,7 @@ export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, con
   if (left.length > 0)
     terminal.note(`The workers still look for the API servers at ${old.endpoint}. Run this for each:`);
   for (const { name, addresses } of left)
-    terminal.note(`  ${quotedCommand`ssh ${`root@${addresses[0] ?? name}`} ${line}`}`);
+    terminal.note(`  ${quotedCommand`ssh ${guessSshAsRoot(addresses[0] ?? name, line)}`}`);
   return moved.length === workers.length;
 }
 
