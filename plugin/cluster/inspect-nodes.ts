@@ -147,6 +147,7 @@ async function inspectNode(
     return {
       name,
       addresses,
+      sshToTry: node.sshToTry,
       details: noAnswerFailure(thrown, name, reachWithinMs),
       agentVersion: node.agent?.version,
     };

@@ -22,6 +22,8 @@ export interface ClockOffset {
 
 export interface InspectedNode {
   readonly name: string;
+  /** As in `ClusterNodeInfo`. */
+  readonly sshToTry?: string | undefined;
   /** IP addresses and host names, as the cluster knows them. */
   readonly addresses: readonly string[];
   /** The agent's report on its node, or why it is missing. */

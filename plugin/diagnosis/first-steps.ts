@@ -2,6 +2,7 @@
 import type { Advice } from '../../core/advice.ts';
 import type { MemberGroup } from '../../core/cluster-view/member-groups.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../cluster/facts.ts';
+import type { Inspection } from '../cluster/inspection.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 
 /** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
@@ -40,9 +41,16 @@ export function rejoinIfStuckAdvice(nodes: readonly string[], { members, needed 
   }));
 }
 
-export function powerOnAdvice(nodes: readonly string[]): Advice[] {
+export function powerOnAdvice(nodes: readonly string[], inspection: Inspection): Advice[] {
+  const up = inspection.nodes.filter(({ name, sshToTry }) => nodes.includes(name) && sshToTry !== undefined);
+  const off = nodes.filter((node) => !up.some(({ name }) => name === node));
+  const ssh = up[0]?.sshToTry;
+  const note = `SSH answers on ${up.map(({ name }) => name).join(', ')}, so name a user who can log in and use sudo`;
+  const logIn = ssh === undefined ? [] : [{ note, args: ['doctor', '--ssh', ssh] }];
+  if (off.length === 0) return logIn;
   return [
-    `switch ${nodes.join(', ')} back on, or reconnect, if possible: etcd then rejoins by itself`,
+    ...logIn,
+    `switch ${off.join(', ')} back on, or reconnect, if possible: etcd then rejoins by itself`,
     { when: 'if an address has changed', args: ['doctor', '--ssh', guessSshDestination('NEW_ADDRESS')] },
   ];
 }
@@ -51,7 +59,7 @@ export function deadNodeArguments(dead: readonly string[]): string[] {
   return dead.flatMap((node) => ['--dead', node]);
 }
 
-export function powerOnOrMarkDeadAdvice(nodes: readonly string[]): Advice[] {
+export function powerOnOrMarkDeadAdvice(nodes: readonly string[], inspection: Inspection): Advice[] {
   const when = 'only if they are off for good, which cannot be seen from here';
-  return [...powerOnAdvice(nodes), { when, args: ['doctor', '--fix', '--dead', nodes.join(',')] }];
+  return [...powerOnAdvice(nodes, inspection), { when, args: ['doctor', '--fix', '--dead', nodes.join(',')] }];
 }

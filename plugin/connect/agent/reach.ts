@@ -12,6 +12,8 @@ export interface ClusterNodeInfo {
   readonly addresses: readonly string[];
   /** Set for an etcd machine that isn't a Kubernetes node, when connected through the API server. */
   readonly isOutside?: boolean;
+  /** Set if the node's SSH server answered but didn't let us in: the value of --ssh to try next. */
+  readonly sshToTry?: string | undefined;
   readonly agent?: {
     readonly pod: string;
     readonly ready: boolean;

@@ -70,10 +70,13 @@ export async function connectToMachines(destinations: readonly string[], parts: 
 function nodesOf({ nodes, unknown }: FoundMachines, enrolled: readonly ClusterNodeInfo[]): ClusterNodeInfo[] {
   const viewOf = (name: string, addresses: readonly string[], ready: boolean) =>
     enrolled.some((each) => each.name === name) ? [] : [{ name, addresses, agent: { pod: '', ready } }];
+  const sshToTry = [...nodes, ...unknown].map(({ destination }) => destination).join();
   return [
     ...enrolled,
     ...nodes.flatMap(({ node, login }) => viewOf(node, login.isLocal === true ? [] : [login.host], true)),
-    ...unknown.flatMap(({ name, addresses }) => viewOf(name, addresses, false)),
+    ...unknown.flatMap(({ name, addresses, needsLogin }) =>
+      viewOf(name, addresses, false).map((node) => (needsLogin === true ? { ...node, sshToTry } : node)),
+    ),
   ];
 }
 

@@ -64,7 +64,7 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
       evidence: [node.details.message, quorum],
       commands: [
         ...first,
-        ...powerOnAdvice([name]),
+        ...powerOnAdvice([name], inspection),
         // Perhaps only the agent is down. Suggest replacement only if other nodes can't reach its etcd either.
         ...(wasAsked(member, inspection)
           ? [

@@ -44,7 +44,7 @@ export const noLeaderRule: Rule = (inspection) => {
       { note: 'a leader election may be in progress, so check again in a few seconds', args: ['doctor'] },
       `on each control-plane node: can the others be reached? ${peers}`,
       ...facts.answering.slice(0, 1).map(({ name }) => ({ args: ['logs', name] })),
-      ...inspectAgain(silent),
+      ...inspectAgain(silent, inspection),
       ...(isNetworkSound ? [{ when: 'if they still elect no leader after a minute', args: ['recover'] }] : []),
     ],
   };
@@ -72,7 +72,7 @@ export const noReachableQuorumRule: Rule = (inspection) => {
       ...others.map(({ node, text }) => `${node}: ${text}`),
       ...apiServerEvidenceLines(inspection),
     ],
-    commands: [...safetySnapshotAdvice(snapshotSourceNodes(facts)), ...inspectAgain(others)],
+    commands: [...safetySnapshotAdvice(snapshotSourceNodes(facts)), ...inspectAgain(others, inspection)],
   };
 };
 
@@ -101,7 +101,7 @@ export const quorumUnknownRule: Rule = (inspection) => {
             args: ['install', '--ssh', guessSshDestination('HOST,...')],
           },
         ]
-      : (whenAllAreGone(inspection) ?? inspectAgain(unknown)),
+      : (whenAllAreGone(inspection) ?? inspectAgain(unknown, inspection)),
   };
 };
 
@@ -138,13 +138,13 @@ function whenAllAreGone({ nodes }: Inspection): Advice[] | undefined {
 }
 
 /** Advice that gathers more information without risking data. */
-function inspectAgain(nodes: readonly UnresponsiveVoter[]): Advice[] {
+function inspectAgain(nodes: readonly UnresponsiveVoter[], inspection: Inspection): Advice[] {
   const silent = nodes.filter(({ mayBeOff }) => mayBeOff).map(({ node }) => node);
   return [
     // Skip repairs that would set a member's data aside.
     ...nodes
       .filter(({ stopped }) => stopped === undefined || canRestartWithData(stopped.ailment))
       .flatMap(({ repairs }) => repairs),
-    ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent)),
+    ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, inspection)),
   ];
 }

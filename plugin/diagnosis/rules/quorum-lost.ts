@@ -97,7 +97,7 @@ export const quorumLostRule: Rule = (inspection) => {
       ...safetySnapshotAdvice(survivors),
       ...(isExplained ? ['repair the causes shown above, and the members return by themselves'] : []),
       ...(canMend || unread.length > 0 ? combineRepairs(mendable) : []),
-      ...(dead.length > 0 && !canMend ? powerOnAdvice(dead) : []),
+      ...(dead.length > 0 && !canMend ? powerOnAdvice(dead, inspection) : []),
       ...(facts.main === undefined && !hasData ? checkUnknownPeersAdvice(inspection) : []),
       ...open.flatMap(resumeOrRollbackAdvice),
       ...lastResort.map((command) => (mayHelp ? withCondition('if that does not help', command) : command)),

@@ -75,7 +75,7 @@ export const ambiguousClusterRule: Rule = (inspection) => {
       ...(unknown.length > silent.length
         ? [`${unknown.join(', ')}: bring the agents back, or change etcd's configuration to a form they can read`]
         : []),
-      ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent)),
+      ...(silent.length === 0 ? [] : powerOnOrMarkDeadAdvice(silent, inspection)),
       { note: 'see which snapshot has your objects', args: ['snapshot', 'usage', 'SNAPSHOT'] },
       ...choices,
     ],

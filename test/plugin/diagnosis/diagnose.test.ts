@@ -31,6 +31,14 @@ test('reports nothing for a healthy cluster', () => {
   expect(exit).toBe(0);
 });
 
+test('advises another login, not the power switch, for a node whose SSH server answers', () => {
+  const inspection = inspected(undefined, undefined, agentSilent);
+  const nodes = inspection.nodes.map((node) => (node.name === 'cp3' ? { ...node, sshToTry: 'jo@cp1,jo@cp3' } : node));
+  const findings = JSON.stringify(diagnose({ ...inspection, nodes }).diagnosis.findings);
+  expect(findings).toMatch(/SSH answers on cp3.*--ssh.{1,3}jo@cp1,jo@cp3/);
+  expect(findings).not.toContain('switch cp3');
+});
+
 describe('advice', () => {
   const alarm = (kind: string, memberId = 0xa003) => ({ errors: [`memberID:${memberId} alarm:${kind} `] });
   const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
