@@ -241,6 +241,38 @@ testRows<readonly [string, Site, string]>({
   caseMs,
 );
 
+testRows<readonly [string, Site]>({
+  usual: [],
+  others: [
+    ['plain sudo', {}],
+    ['a greeting and requiretty', { prepare: greet, sudoers: 'Defaults requiretty\nALL ALL=(ALL) NOPASSWD: ALL' }],
+  ],
+})('with %s, a command can clean up after a closed stream or a lost connection', async (_title, site) => {
+  await setUp(site);
+  const { root } = await loginsWith([]).logins.to('jane@cp1');
+  const start = async () => {
+    const stream = await root.open([
+      '/bin/sh',
+      '-c',
+      'touch "$0"; echo; cat; rm "$0"',
+      file('kubectl-etcd-ssh.remote'),
+    ]);
+    await once(
+      stream.on('error', () => undefined),
+      'readable',
+    );
+    return stream;
+  };
+  (await start()).destroy();
+  while (existsSync(file('kubectl-etcd-ssh.remote'))) await sleep(50);
+
+  const stream = await start();
+  process.kill(Number.parseInt(leftovers().find((line) => line.includes('ControlMaster=yes')) ?? ''), 'SIGKILL');
+  await expect(buffer(stream)).rejects.toMatchObject({ reason: 'ssh-command-failed' });
+  await expectNothingLeft();
+  await expect(root.run(['true'])).rejects.toMatchObject({ reason: 'ssh-unreachable' });
+});
+
 /** The folders of this case's logins, and the ssh processes that use them. */
 function leftovers(): string[] {
   const folders = readdirSync(work).filter((name) => name.startsWith('kubectl-etcd-ssh.'));

@@ -1,5 +1,4 @@
 import { nodeCommand } from '../../../core/shell.ts';
-import type { ClusterNodeInfo } from '../agent/reach.ts';
 import { sudoCallerName } from './local-user.ts';
 
 let workingLogin: string | undefined;
@@ -25,7 +24,9 @@ export function guessSshDestination(host: string): string {
 }
 
 /** A guess at the value of --ssh for these nodes. */
-export function guessSshDestinations(nodes: readonly Pick<ClusterNodeInfo, 'name' | 'addresses'>[]): string {
+export function guessSshDestinations(
+  nodes: readonly { readonly name: string; readonly addresses: readonly string[] }[],
+): string {
   return nodes
     .map(({ name, addresses: [address = name] }) =>
       guessSshDestination(address.includes(':') ? `[${address}]` : address),

@@ -14,6 +14,7 @@ export class Prompter {
   readonly #answers = new Map<string, string[]>();
   readonly #agreed = new Set<string>();
   readonly #questions = new SerialQueue();
+  readonly #interrupted = new AbortController();
   #waiting = 0;
 
   /** @param mayAsk false to leave every question unanswered, as without a terminal. */
@@ -80,8 +81,19 @@ export class Prompter {
     }
   }
 
+  /** Ctrl-C at one prompt also cancels those that wait behind it. */
   #inTurn<Answer>(ask: () => Promise<Answer>): Promise<Answer> {
     this.#waiting += 1;
-    return this.#questions.run(ask).finally(() => (this.#waiting -= 1));
+    return this.#questions.run(async () => {
+      try {
+        this.#interrupted.signal.throwIfAborted();
+        return await ask();
+      } catch (thrown) {
+        this.#interrupted.abort(thrown);
+        throw thrown;
+      } finally {
+        this.#waiting -= 1;
+      }
+    });
   }
 }

@@ -32,7 +32,7 @@ test('reports nothing for a healthy cluster', () => {
 });
 
 test('advises another login, not the power switch, for a node whose SSH server answers', () => {
-  const inspection = inspected(undefined, undefined, agentSilent);
+  const inspection = inspected([undefined, undefined, agentSilent]);
   const nodes = inspection.nodes.map((node) => (node.name === 'cp3' ? { ...node, sshToTry: 'jo@cp1,jo@cp3' } : node));
   const findings = JSON.stringify(diagnose({ ...inspection, nodes }).diagnosis.findings);
   expect(findings).toMatch(/SSH answers on cp3.*--ssh.{1,3}jo@cp1,jo@cp3/);
