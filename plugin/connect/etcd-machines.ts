@@ -1,3 +1,4 @@
+import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
 import { agentReport } from '../../core/protocol/messages.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
 import { loadAccessFiles, findAccessFile } from './agent/access-directory.ts';
@@ -19,8 +20,8 @@ export async function withExternalEtcdNodes(reach: ClusterConnection, signal: Ab
     { target: agentApiPath.agent, schema: agentReport },
     signal,
   ).catch(() => undefined);
-  // If etcd runs on the control-plane nodes, the extra entry is just a deleted node that the access file still lists.
-  if (report?.noEtcd?.reason !== 'etcd-external') return reach;
+  // Otherwise, the extra entry is just a deleted node that the access file still lists.
+  if (report === undefined || !mayHaveEtcdMachines(report)) return reach;
   const direct = await connectDirectly({ ...found, signal });
   return {
     ...reach,

@@ -4,6 +4,7 @@ import { type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
+import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
 import {
   findDirectAccessProblems,
   summarizeDirectAccess,
@@ -142,7 +143,7 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
       { ...named, members: rows, nodesWithoutMember },
       reply,
       pluginVersion,
-      controlPlane.some(usesExternal),
+      controlPlane.some((name) => usesExternal(name) || mayHaveEtcdMachines(agentReports.get(name) ?? {})),
     ),
     ...fenced,
     ...damaged,

@@ -21,6 +21,7 @@ import { Progress } from '../../report/progress.ts';
 import { showStatus } from '../../status/show.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
 import { dryRunFormat, showDryRun, type DryRunFlags } from './dry-run.ts';
+import { fetchEnrolledName } from './enrolled-name.ts';
 import { nextInstallTime, resolveInstallTimestamp } from './installed-at.ts';
 import { validateClusterName, installationObjects, podTemplateLabelValue } from './objects.ts';
 import { printInstallResult } from './outcome.ts';
@@ -68,11 +69,9 @@ export async function runInstall(options: {
     flags.image === undefined ? cluster.nodeKinds() : [],
   ]);
   const apiServer = apiServerOf(config);
-  const clusterName = validateClusterName(
-    flags.name ??
-      present?.name ??
-      (await nameFromOutage(apiServer, uid)) ??
-      defaultClusterName(config.getCurrentCluster()?.name, uid),
+  const defaultName = defaultClusterName(config.getCurrentCluster()?.name, uid);
+  let clusterName = validateClusterName(
+    flags.name ?? present?.name ?? (await nameFromOutage(apiServer, uid)) ?? defaultName,
   );
 
   const autoEnroll = flags.autoEnroll ?? present?.autoEnroll ?? false;
@@ -105,15 +104,21 @@ export async function runInstall(options: {
   courier?.setOut(nodes);
   await courier?.allBack(progress);
   const install = async (at: string) => {
-    const objects = installationObjects({ ...choices, installedAt: at });
+    const objects = installationObjects({ ...choices, clusterName, installedAt: at });
     for (const object of objects) await cluster.apply(object);
     const template = podTemplateLabelValue(objects);
     return waitForAgents({ cluster, template, installedAt: at, courier, progress, timeoutMs, signal });
   };
   let agents = await install(installedAt);
+  // Only now can the agents be asked whether somebody else has already named the cluster.
+  const isUnnamed = flags.name === undefined && clusterName === defaultName;
+  if (isUnnamed) clusterName = (await fetchEnrolledName(agents.reach, signal)) ?? clusterName;
+  if (clusterName !== choices.clusterName)
+    progress.state(`keeping the name ${clusterName}, which the agents already have`);
   // After a restore, the running agents may be newer than the DaemonSet and would refuse to be replaced.
   const newest = newestOf(agents.reports);
-  if (newest > installedAt) agents = await install(nextInstallTime(newest));
+  if (newest > installedAt || clusterName !== choices.clusterName)
+    agents = await install(nextInstallTime(newest > installedAt ? newest : installedAt));
   const { reach, reports } = agents;
   const failures = [...reports.values()].filter((report) => report instanceof Failure);
   // On a first install, fail if no agent is up: there is nothing to enrol.

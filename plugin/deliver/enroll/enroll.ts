@@ -11,12 +11,12 @@ import {
   type ApiServerRecord,
   type AgentRegistry,
 } from '../../../core/access/register.ts';
-import { nodeByAddress } from '../../../core/cluster-view/node-of-member.ts';
 import { Failure, refusalFailure } from '../../../core/failure.ts';
-import { membersReply } from '../../../core/protocol/messages.ts';
+import { agentReport, membersReply } from '../../../core/protocol/messages.ts';
 import { membersFromAnyEndpointPath, agentApiPath } from '../../../core/protocol/paths.ts';
 import { askAgent, askEachAgent } from '../../connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
+import { departedNodes } from './departed-nodes.ts';
 import { reusesFencedNodeName, unfenceReplacedMachines } from './new-machines.ts';
 
 export interface Enrollment {
@@ -140,10 +140,7 @@ function withThisCluster(
   return same ? register : upsertClusterRecord(register, wanted);
 }
 
-/**
- * Marks nodes as removed if Kubernetes no longer lists them, so that nothing waits for them. The machines of an
- * external etcd are kept as long as they have a member.
- */
+/** Marks the nodes that have left the cluster as removed, so that nothing waits for them. */
 async function withoutLeft(
   register: AgentRegistry,
   reach: ClusterConnection,
@@ -151,17 +148,14 @@ async function withoutLeft(
 ): Promise<AgentRegistry> {
   const unlisted = activeNodeRecords(register).filter(({ name }) => !reach.nodes.some((node) => node.name === name));
   if (unlisted.length === 0) return register;
-  const replies = await askEachAgent(reach, { target: membersFromAnyEndpointPath, schema: membersReply }, signal);
-  const external = [...replies.values()].flatMap((reply) =>
-    reply instanceof Failure || reply.isRemote !== true ? [] : reply.members,
+  const [reports, lists] = await Promise.all([
+    askEachAgent(reach, { target: agentApiPath.agent, schema: agentReport }, signal),
+    askEachAgent(reach, { target: membersFromAnyEndpointPath, schema: membersReply }, signal),
+  ]);
+  return departedNodes(unlisted, { reports: [...reports.values()], lists: [...lists.values()] }).reduce(
+    (all, { name, addresses, port }) => upsertNodeRecord(all, { name, addresses, port, removed: true }),
+    register,
   );
-  const withMember = new Set(external.flatMap((member) => [member.name, nodeByAddress(member, unlisted)]));
-  return unlisted
-    .filter(({ name }) => !withMember.has(name))
-    .reduce(
-      (all, { name, addresses, port }) => upsertNodeRecord(all, { name, addresses, port, removed: true }),
-      register,
-    );
 }
 
 function refuseTwoAuthorities(enrolled: readonly { readonly node: string; readonly state: AccessState }[]): void {

@@ -1,8 +1,9 @@
 /** Rules that compare membership across member lists, manifests, nodes and API server flags. */
+import { mayHaveEtcdMachines } from '../../../core/cluster-view/etcd-machines.ts';
 import { staleAdvertisedUrls, listensAsAdvertised } from '../../../core/cluster-view/hazards.ts';
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
 import { correctSettingAdvice, rejectedSettingError } from '../../../core/protocol/rejected-settings.ts';
-import { hostAndPort, isLoopback } from '../../../core/url.ts';
+import { hostAndPort, hostOf, isLoopback } from '../../../core/url.ts';
 import {
   reachableNodes,
   deriveClusterFacts,
@@ -59,7 +60,12 @@ export const memberWithoutNodeRule: Rule = (inspection) =>
       where: [],
       evidence: [`member ${member.id} at ${member.clientUrls.join(', ')}`],
       commands: [
-        { run: 'kubectl get nodes -o wide' },
+        reachableNodes(inspection).some(({ details }) => mayHaveEtcdMachines(details))
+          ? {
+              note: 'install an agent on its machine',
+              args: ['install', '--ssh', `root@${member.peerUrls.map(hostOf)[0] ?? 'HOST'}`],
+            }
+          : { run: 'kubectl get nodes -o wide' },
         { when: 'if it should not be there', args: ['member', 'remove', member.id] },
       ],
     }));

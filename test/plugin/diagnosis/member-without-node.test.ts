@@ -1,6 +1,7 @@
 /** Tests the advice for a member whose machine was already off when the agents were installed. */
 import { expect, test } from '@jest/globals';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { nodeStateOf } from '../repairs/restore/facts.ts';
 import { inspected, listed, member } from './inspections.ts';
 
 const names = ['cp1', 'cp2', 'cp3'];
@@ -17,4 +18,16 @@ test.each([
     'switch cp4 on or reconnect it: its etcd rejoins by itself',
     'if it is gone for good: kubectl etcd member remove a009',
   ]);
+});
+
+test.each([
+  ['systemd', 'kubectl etcd install --ssh root@10.0.0.14'],
+  ['static-pod', 'kubectl get nodes'],
+] as const)('if etcd runs as %s, the advice for a healthy member on another machine is %s', (host, advice) => {
+  const four = [...names, 'cp4'];
+  const { etcd } = nodeStateOf('cp1');
+  const all = inspected(four.map((name, at) => ({ etcd: etcd && { ...etcd, name, host }, member: member(at, four) })));
+  const { findings } = diagnose({ ...all, nodes: all.nodes.slice(0, 3) }).diagnosis;
+  const found = findings.find(({ rule }) => rule === 'member-on-no-node');
+  expect(found?.commands[0]).toContain(advice);
 });

@@ -1,0 +1,27 @@
+import { expect, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import type { EtcdSetup } from '../../../../core/protocol/messages.ts';
+import { departedNodes } from '../../../../plugin/deliver/enroll/departed-nodes.ts';
+import { memberOf } from '../../repairs/member/inspections.ts';
+import { nodeStateOf } from '../../repairs/restore/facts.ts';
+
+const unlisted = [
+  { name: 'with-member', addresses: ['10.0.0.2'] },
+  { name: 'retired', addresses: ['10.0.0.9'] },
+];
+const { etcd } = nodeStateOf('cp1');
+const runs = (host: EtcdSetup['host']) => ({ etcd: etcd && { ...etcd, host } });
+const external = { noEtcd: { reason: 'etcd-external', what: 'etcd is external' } };
+const listed = { members: [memberOf('cp1'), memberOf('cp2')] };
+const silent = new Failure({ reason: 'etcd-silent', what: 'no answer' });
+
+test.each([
+  ['etcd is a static pod', runs('static-pod'), listed, ['with-member', 'retired']],
+  ['etcd is a service', runs('systemd'), listed, ['retired']],
+  ['etcd is external', external, listed, ['retired']],
+  ['the service is down', runs('systemd'), silent, []],
+  ['the external etcd is down', external, silent, []],
+  ['no agent answers', silent, silent, []],
+])('picks the nodes that have left if %s', (_, report, list, names) => {
+  expect(departedNodes(unlisted, { reports: [report], lists: [list] }).map(({ name }) => name)).toEqual(names);
+});
