@@ -1,6 +1,7 @@
 /** Plans how a member joins on a node, from the checked facts. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import { isEtcd } from '../../../core/operation/workload.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import {
@@ -11,6 +12,7 @@ import {
 } from '../../operation/assumptions.ts';
 import { operationDirectories, planHeader, type PlanOrigin } from '../../operation/plan-parts.ts';
 import type { RejoinCheckResult } from './check-rejoin.ts';
+import { controlPlaneKeepsServing } from './keeps-serving.ts';
 import { filterMembersByNode, type MembersInspection, type MemberOnNode } from './membership.ts';
 import { preparationPhases, buildRejoinPhases } from './plan-rejoin.ts';
 import { retiredMachineAdvice } from './plan-remove.ts';
@@ -39,7 +41,9 @@ export function planJoin(
 ): Plan {
   const target = checked.facts.node.name;
   const { told, truth } = updateOthers({ checked, inspection, id, leaving, kind });
-  const facts = { ...checked.facts, id, by, etcdServers: told.etcdServers };
+  const onlyEtcd = told.etcdServers === undefined && controlPlaneKeepsServing(checked, inspection);
+  const workloads = checked.facts.node.workloads.filter((each) => !onlyEtcd || isEtcd(each));
+  const facts = { ...checked.facts, node: { ...checked.facts.node, workloads }, id, by, etcdServers: told.etcdServers };
   // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, because a
   // recovery removes lost members from their --etcd-servers.
   const isExternal = inspection.nodeStates.some(
@@ -151,6 +155,7 @@ function updateOthers({
       },
     ),
     truth: planInitialClusterUpdate({
+      before: members,
       id,
       leader: members.find((member) => member.id === leader)?.node,
       members: [...staying, joined].map(initialClusterEntry),

@@ -32,6 +32,7 @@ export function planRemove(target: string, { checked, inspection, now, id, by, c
   // rolled back.
   const told = planEtcdServersUpdate({ before: members, after: staying }, { id, nodeStates: there, touches: true });
   const truth = planInitialClusterUpdate({
+    before: members,
     id,
     members: staying.map(initialClusterEntry),
     nodeStates: there.filter(({ node }) => filterMembersByNode(staying, node).length > 0),

@@ -22,21 +22,29 @@ export interface EtcdServersChange {
  * member. Addresses that belong to no member are kept.
  */
 export function updatedEtcdServers(
-  { node, etcdServers }: NodeState,
+  nodeState: NodeState,
   { before, after }: EtcdServersChange,
 ): EtcdServers | undefined {
-  const from = etcdServers?.list ?? '';
+  if (!usesOtherMember(nodeState, before)) return undefined;
+  const from = nodeState.etcdServers?.list ?? '';
   const urls = from.split(',').filter(Boolean);
-  const memberAt = (url: string, members: readonly Served[]) =>
-    members.find((member) =>
-      isLoopback(url) ? member.node === node : member.clientUrls.some((each) => hostAndPort(each) === hostAndPort(url)),
-    );
-  const named = urls.flatMap((url) => memberAt(url, before) ?? []);
-  if (named.every((member) => member.node === node)) return undefined;
+  const memberAt = (url: string, members: readonly Served[]) => findMemberAt(url, nodeState.node, members);
   const kept = urls.filter((url) => memberAt(url, after) !== undefined || memberAt(url, before) === undefined);
   const missing = after.filter((member) => !kept.some((url) => memberAt(url, after) === member));
   const to = [...kept, ...missing.flatMap(({ clientUrls }) => clientUrls.slice(0, 1))].join();
   return to === from ? undefined : { from, to };
+}
+
+/** Whether the node's API server lists one of these members that is on another node. */
+export function usesOtherMember({ node, etcdServers }: NodeState, members: readonly Served[]): boolean {
+  const urls = etcdServers?.list.split(',').filter(Boolean) ?? [];
+  return urls.flatMap((url) => findMemberAt(url, node, members) ?? []).some((member) => member.node !== node);
+}
+
+function findMemberAt(url: string, node: string, members: readonly Served[]): Served | undefined {
+  return members.find((member) =>
+    isLoopback(url) ? member.node === node : member.clientUrls.some((each) => hostAndPort(each) === hostAndPort(url)),
+  );
 }
 
 export interface EtcdServersUpdate {

@@ -6,9 +6,12 @@ import type { EtcdFlags, Phase, Plan } from '../../../core/operation/plan.ts';
 import { isApiServer, isEtcd } from '../../../core/operation/workload.ts';
 import { stopGracePeriodSeconds, createPhase, withOperationStashPath } from '../../operation/plan-parts.ts';
 import type { MemberOnNode } from './membership.ts';
+import { usesOtherMember } from './update-etcd-servers.ts';
 
 export interface InitialClusterUpdateInput {
   readonly id: string;
+  /** The members before the change. */
+  readonly before: readonly MemberOnNode[];
   /** The final members, with their client URLs. */
   readonly members: readonly (Pick<MemberIdentity, 'name' | 'peerUrls'> & { readonly url: string | undefined })[];
   /** The nodes of all members except the new one. */
@@ -34,6 +37,7 @@ export interface InitialClusterUpdate {
  */
 export function planInitialClusterUpdate({
   id,
+  before,
   members,
   nodeStates,
   allWell,
@@ -46,9 +50,13 @@ export function planInitialClusterUpdate({
   const endpoints = members.flatMap(({ name, url }) => (url === undefined ? [] : [{ name, url }]));
   const inOrder = [...spared].sort((one, other) => Number(one.node === leader) - Number(other.node === leader));
   return {
-    phases: inOrder.map(({ node, etcd: own, workloads, apiServer }) => {
+    phases: inOrder.map((nodeState) => {
+      const { node, etcd: own, workloads, apiServer } = nodeState;
       const movable = workloads.map((each) => withOperationStashPath(id, each));
-      const [etcd, apiServers] = [movable.filter(isEtcd), movable.filter(isApiServer)];
+      const etcd = movable.filter(isEtcd);
+      // An API server that uses other members can keep running. It also must: this operation has edited its manifest, and
+      // can't set that aside a second time.
+      const apiServers = usesOtherMember(nodeState, before) ? [] : movable.filter(isApiServer);
       // Check from another node, because this node's etcd may be stopped when the phase is resumed.
       const through = nodeStates.find((other) => other.node !== node && other.etcd !== undefined)?.node;
       const others = endpoints.filter(({ name }) => name !== own?.name);

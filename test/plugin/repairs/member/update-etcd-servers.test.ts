@@ -2,6 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
+import { isControlPlane } from '../../../../core/operation/workload.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import { checkRemove } from '../../../../plugin/repairs/member/check-remove.ts';
 import { planJoin } from '../../../../plugin/repairs/member/plan-join.ts';
@@ -9,7 +10,7 @@ import { planRemove } from '../../../../plugin/repairs/member/plan-remove.ts';
 import { findLeavingMember } from '../../../../plugin/repairs/member/plan-replace.ts';
 import { updatedEtcdServers } from '../../../../plugin/repairs/member/update-etcd-servers.ts';
 import { podOf, nodeStateOf } from '../restore/facts.ts';
-import { inspectionOf, memberOf, type Cluster } from './inspections.ts';
+import { inspectionOf, memberOf, raftOf, type Cluster } from './inspections.ts';
 
 const own = 'https://127.0.0.1:2379';
 const url = (at: number) => `https://10.0.0.${at}:2379`;
@@ -94,6 +95,10 @@ describe("updating the API servers' --etcd-servers", () => {
       'api-server-cp2',
     ]);
     expect(lists(plan)).toEqual(['cp3', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 3)]));
+    // A manifest that the operation has edited can't be set aside again.
+    const restart = plan.phases.find(({ name }) => name === 'manifest-cp1');
+    const stopped = restart?.steps.flatMap(({ does }) => (does.kind === 'stop' ? does.workloads : []));
+    expect(stopped?.map(({ component }) => component)).toEqual(['etcd']);
   });
 
   test('updates API servers between adding the new member and removing a healthy old one', () => {
@@ -120,4 +125,24 @@ describe("updating the API servers' --etcd-servers", () => {
       expect.objectContaining({ reason: 'etcd-servers-not-editable', exit: 5 }),
     );
   });
+});
+
+test.each<[what: string, stops: boolean, nodeState: Partial<NodeState>]>([
+  ['also uses healthy members', false, told('cp3', list(1, 2, 3))],
+  ['uses only its own member', true, told('cp3', `${own},${url(3)}`)],
+  ['needs a new list', true, told('cp3', list(2, 3))],
+  ['is fenced', true, { ...told('cp3', list(1, 2, 3)), fencedBy: 'r-12345' }],
+  [
+    "may have cached another cluster's data",
+    true,
+    { ...told('cp3', list(1, 2, 3)), raft: { ...raftOf('cp3'), clusterId: 'bad' } },
+  ],
+])('a rejoin restarts an API server that %s: %s', (_, stops, cp3) => {
+  const inspection = inspectionOf({ standings: { cp3: 'down' }, nodeStates: { cp3 } });
+  const checked = checkRejoin('cp3', inspection);
+  const plan = planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, checked, inspection });
+  const touched = plan.phases.flatMap(({ steps }) =>
+    steps.flatMap(({ does }) => ('workloads' in does ? does.workloads : [])),
+  );
+  expect(touched.some(isControlPlane)).toBe(stops);
 });
