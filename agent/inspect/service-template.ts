@@ -4,13 +4,15 @@ import { refusalFailure } from '../../core/failure.ts';
 import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
 import type { MemberTemplateRequest } from '../../core/operation/member-host.ts';
 import { systemdNoStartDropIn } from '../../core/operation/workload.ts';
-import { flagsForTargetMember, hostReplacements } from '../control/configuration-for.ts';
+import { readEnvironmentFile } from '../config-files/environment-file.ts';
+import { flagsForTargetMember, hostReplacements, wholeHostPattern } from '../control/configuration-for.ts';
 import { adaptServiceFileForMember, type ServiceFile } from '../control/service-for.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
 import type { HostCommandRunner } from '../host/host-commands.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
 import { readEtcdUnit } from '../setups/etcd-unit.ts';
 import type { DetectedEtcdConfig } from '../setups/host.ts';
+import { filesNamedByService, type CopiedFile } from './service-certificates.ts';
 
 /** etcd's binaries are 20 to 30 MB. */
 const mostProgramBytes = 128 * 1024 * 1024;
@@ -53,17 +55,32 @@ export async function archiveEtcdService(
   }));
   if (etcd.configFile !== undefined)
     texts.push({ path: etcd.configFile, text: await root.readYaml(etcd.configFile), kind: 'config-file' });
-  const changed = new Map(texts.map((each) => [each.path, adaptServiceFileForMember(each, exchanged)]));
+  const forEtcdctl = texts
+    .flatMap(({ kind, text }) => (kind === 'environment' ? Object.entries(readEnvironmentFile(text)) : []))
+    .filter(([variable]) => variable.startsWith('ETCDCTL_'));
+  const named = await filesNamedByService({
+    root,
+    tls,
+    settings: new Map([...unit.options, ...forEtcdctl]),
+    names: [
+      [node, wanted.node ?? wanted.member],
+      [etcd.name, wanted.member],
+    ],
+    hosts: exchanged.hosts,
+  });
+  // Replace only the file's name, because its folder may be relative or come from a variable.
+  const withNewFiles = (text: string) =>
+    named.reduce(
+      (all, { from, to }) => all.replace(wholeHostPattern(posix.basename(from)), () => posix.basename(to)),
+      text,
+    );
+  const changed = new Map(texts.map((each) => [each.path, withNewFiles(adaptServiceFileForMember(each, exchanged))]));
   const folder = posix.dirname(etcd.program);
-  const copied = [
-    ...programs.map((program) => posix.join(folder, program)),
-    tls?.certFile,
-    tls?.keyFile,
-    tls?.trustedCaFile,
-    tls?.peer?.certFile,
-    tls?.peer?.keyFile,
-    tls?.peer?.trustedCaFile,
-  ].filter((path) => path !== undefined);
+  const files: CopiedFile[] = [
+    ...programs.map((program) => posix.join(folder, program)).map((from) => ({ from, to: from })),
+    ...named,
+  ];
+  const copied = files.map(({ from }) => from);
   const places = [etcd.dataDir, etcd.walDir, ...[...changed.keys(), ...copied].map((path) => posix.dirname(path))];
   const folders = await Promise.all(
     [...new Set(places)].flatMap((path) => (path === undefined ? [] : [line(path, root)])),
@@ -75,15 +92,17 @@ export async function archiveEtcdService(
   return (async function* all() {
     yield said('accounts', accounts);
     yield said('folders', folders.sort().join(''));
-    yield said('contexts', contexts);
+    yield said('contexts', withNewFiles(contexts));
     yield said('unit', `${name}\n`);
     // The unit is enabled immediately, but must not start at boot until the node is a member.
     const hold = systemdNoStartDropIn(name);
     yield { path: `root${hold.path}`, mode: 0o644, bytes: Buffer.from(hold.text) };
     for (const [path, text] of changed) yield { ...(await factsOf(path, root)), bytes: Buffer.from(text) };
-    for (const path of new Set(copied)) {
-      const facts = await factsOf(path, root).catch(() => undefined);
-      if (facts !== undefined) yield { ...facts, bytes: await root.readFile(path, mostProgramBytes) };
+    for (const { from, to, text } of files) {
+      const facts = await factsOf(from, root).catch(() => undefined);
+      if (facts === undefined) continue;
+      const bytes = text === undefined ? await root.readFile(from, mostProgramBytes) : Buffer.from(text);
+      yield { ...facts, path: `root${to}`, bytes };
     }
   })();
 }

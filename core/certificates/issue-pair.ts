@@ -3,6 +3,7 @@ import { createPrivateKey, generateKeyPairSync, X509Certificate } from 'node:cry
 import { isIP, SocketAddress } from 'node:net';
 import { AsnConvert } from '@peculiar/asn1-schema';
 import {
+  AttributeValue,
   BasicConstraints,
   Certificate,
   ExtendedKeyUsage,
@@ -39,6 +40,7 @@ interface NameChanges {
 const certificateLifeMs = 365 * 24 * 3_600_000;
 /** Backdating lets a node accept the certificate even if its clock is hours behind, which happens during outages. */
 const backdatedMs = 24 * 3_600_000;
+const commonNameOid = '2.5.4.3';
 const usageOf = { server: id_kp_serverAuth, client: id_kp_clientAuth } as const;
 
 /**
@@ -51,6 +53,8 @@ export function issueKeyPair(options: {
   readonly old?: string | undefined;
   /** Required without `old`. */
   readonly profile?: CertificateProfile;
+  /** Changes the common name of `old`, and keeps the rest of its subject. */
+  readonly renameSubject?: (commonName: string) => string;
   /** DNS names and addresses to add and remove. */
   readonly names?: NameChanges | undefined;
   /** Make it valid for at least a year. The old certificate may have been capped by the CA's former expiry date. */
@@ -64,6 +68,9 @@ export function issueKeyPair(options: {
   const before = old === undefined ? undefined : readOld(old);
   const model = before ?? (profile && modelOf(profile));
   if (model === undefined) throw new Error('neither a certificate to copy nor a profile');
+  for (const attribute of Array.from(before?.subject ?? []).flatMap((part) => Array.from(part)))
+    if (attribute.type === commonNameOid && options.renameSubject !== undefined)
+      attribute.value = new AttributeValue({ utf8String: options.renameSubject(attribute.value.toString()) });
   const kept = options.keepsKey === true ? before?.x509.publicKey.export({ type: 'spki', format: 'pem' }) : undefined;
   const keys = kept === undefined ? newKeysLike(before?.x509) : { key: '', publicKey: kept.toString() };
   const oldLifeMs = before && before.x509.validToDate.getTime() - before.x509.validFromDate.getTime();

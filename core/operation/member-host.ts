@@ -41,6 +41,8 @@ export type MemberHostState = v.InferOutput<typeof memberHostReply>;
 /** POST to memberPath.template, on a node whose own member is healthy. */
 export const memberTemplateRequest = v.object({
   member: name,
+  /** The new member's node. Default: the member's name. */
+  node: v.optional(name),
   /** The new member's URLs, if known. Otherwise they are derived from this node's URLs. */
   peerUrls: v.optional(urls),
   clientUrls: v.optional(urls),

@@ -25,7 +25,12 @@ export async function connectToAgentsWithoutPods(
   signal.throwIfAborted();
   if (found === undefined || found instanceof Failure) return undefined;
   const others = listed.nodes.filter(({ name }) => !found.nodes.some((node) => node.name === name));
-  return { ...found, cluster: { ...found.cluster, uid: listed.cluster.uid }, nodes: [...found.nodes, ...others] };
+  return {
+    ...found,
+    hasNoPods: true,
+    cluster: { ...found.cluster, uid: listed.cluster.uid },
+    nodes: [...found.nodes, ...others],
+  };
 }
 
 async function answering({ own, access, direct }: Ways, signal: AbortSignal): Promise<ClusterConnection | undefined> {

@@ -64,7 +64,7 @@ export async function findInstallationToJoin(
   throw refusalFailure({
     reason: 'other-agents',
     what: `this etcd belongs to ${reach.cluster.name}, and its machines must be enrolled with that cluster's agents`,
-    why: "the agents' CA has to be fetched through the API server, which does not answer",
+    why: `the agents' CA has to be fetched through the API server, ${reach.hasNoPods === true ? 'but the agents have no pods' : 'which does not answer'}`,
     next: `to fetch the CA over SSH instead, add a control-plane node to --ssh: ${quotedCommand`kubectl etcd install --ssh ${all}`}`,
   });
 }

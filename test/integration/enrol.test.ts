@@ -13,6 +13,8 @@ import { accessApiPaths } from '../../core/access/paths.ts';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import { emptyRegistry } from '../../core/access/register.ts';
 import { confirmNewNodes } from '../../plugin/commands/install/confirm-new-nodes.ts';
+import { fetchEnrolledName } from '../../plugin/commands/install/enrolled-name.ts';
+import { reachAgentsCa } from '../../plugin/commands/member/reach-agents-ca.ts';
 import { AgentSession, type RequestBody } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName, type ClusterConnection } from '../../plugin/connect/agent/reach.ts';
@@ -30,11 +32,32 @@ afterAll(() => rmSync(work, { recursive: true, force: true }));
 const signal = () => AbortSignal.timeout(15_000);
 const plugin = (argv: readonly string[]) => runPlugin(argv, { environment: { ...process.env, HOME: work }, cwd: work });
 
+test("fetches the CA through a login only if that leads to this installation's agent", async () => {
+  await using ours = await (await LoneAgent.start()).enrol();
+  await using namesake = await (await LoneAgent.start()).enrol();
+  const node = getNodeByName(ours.reach, 'cp1');
+  const through = ({ reach }: LoneAgent) => {
+    const root = { open: () => reach.open(node, signal()), run: () => Promise.reject(new Error('nothing is run')) };
+    return reachAgentsCa({
+      connect: () => Promise.resolve({ ...ours.reach, access: { path: 'local.json', holder: 'anna', expiresAt: '' } }),
+      logIn: (host) => Promise.resolve({ host, root }),
+      ssh: 'cp2',
+      enrolled: [node],
+      onWait: () => undefined,
+      signal: signal(),
+    });
+  };
+  await expect(through(ours)).resolves.toMatchObject({ nodes: [node] });
+  await expect(through(namesake)).rejects.toMatchObject({ reason: 'other-agents' });
+});
+
 test('gives a later node the same CA, and reports an unresponsive node', async () => {
   await using first = await LoneAgent.start({}, 'cp1');
   await first.enrol();
   await using later = await LoneAgent.start({}, 'cp2');
   const reach = both(first, later);
+  expect(await fetchEnrolledName(later.reach, signal())).toBeUndefined();
+  expect(await fetchEnrolledName({ ...reach, cluster: { name: 'default', uid: 'new' } }, signal())).toBe('local');
   const enrolled = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect(enrolled.added).toEqual(['cp2']);
   expect(enrolled.register.nodes.map(({ name }) => name)).toEqual(['cp1', 'cp2']);

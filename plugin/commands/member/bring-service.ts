@@ -22,12 +22,13 @@ import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import { withFiles } from '../../deliver/send-files.ts';
 import type { PlanFlags } from '../../operation/confirm-and-run.ts';
+import { templateWithKey } from '../../repairs/member/inspect-joining-node.ts';
 import { inspectMembers, filterMembersByNode, readMembership } from '../../repairs/member/membership.ts';
 import { assertCanConfirm } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { openOperationRefusals } from '../../safety/refusals.ts';
+import { reachAgentsCa } from './reach-agents-ca.ts';
 import script from './set-up-service.sh';
-import { waitForApi } from './wait-for-api.ts';
 
 export interface ServiceSetupOptions {
   /** `node` loses its member, and `target` gets the new one. */
@@ -62,21 +63,23 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
 
   // For a static pod, the plan delivers the manifest and certificates later.
   const isPod = inspection.nodeStates.find((each) => each.node === through.node)?.etcd?.host === 'static-pod';
-  const copied = isPod ? '' : `etcd's programs, unit, configuration and certificates from ${through.node}, and `;
-  if (flags.dryRun === true)
-    return `${ssh} gets ${copied}an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
   const own = filterMembersByNode(members, target);
   const listed = own[0]?.peerUrls.map((url) => new URL(url).hostname) ?? [];
   const wanted: MemberTemplateRequest = {
     member: own[0]?.name ?? target,
+    node: target,
     address: addresses.find((each) => listed.includes(each) || each === machine.host) ?? addresses[0] ?? machine.host,
     others: members
       .filter((member) => member.node !== node && !own.includes(member))
       .map((member) => ({ name: member.name, peerUrls: [...member.peerUrls] })),
   };
+  const { from } = await templateWithKey(reach, { inspection, node, through: through.node, json: wanted }, signal);
+  const copied = isPod ? '' : `etcd's programs, unit, configuration and certificates from ${from}, and `;
+  if (flags.dryRun === true)
+    return `${ssh} gets ${copied}an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
   if (!isPod) {
-    progress.state(`copying etcd's programs, unit and configuration from ${through.node} to ${target}`);
-    using session = await openSession(reach, getNodeByName(reach, through.node), signal);
+    progress.state(`copying etcd's programs, unit and configuration from ${from} to ${target}`);
+    using session = await openSession(reach, getNodeByName(reach, from), signal);
     const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
     const sent = runRemoteScript(machine, {
       ...withFiles(script, readTar(bytes)),
@@ -87,22 +90,20 @@ export async function setUpEtcdService(bringing: ServiceSetupOptions): Promise<s
   }
   const connect = () => connectToCluster(flags, context);
   const onWait = () => progress.wait('waiting for the API server');
+  const enrolled = reach.nodes.filter((each) => inspection.memberLists.has(each.name));
+  using automatic = new SshLoginPool(context, false);
   const brought = await deployAgents({
     destinations: [ssh],
     logIn: logins.to,
     flags: { name: reach.cluster.name },
     lifeSeconds: parseLifetime('365d'),
-    others: flags.access ? connect : () => waitForApi(connect, { ssh, through: through.node, onWait, signal }),
+    others: () => reachAgentsCa({ connect, logIn: automatic.to, ssh, enrolled, onWait, signal }),
     progress,
     context,
   });
   checkDeployedAgents(brought, [target]);
   progress.wait(`waiting until all agents know ${target}`);
-  await untilKnown(
-    target,
-    { ...reach, nodes: reach.nodes.filter((each) => inspection.memberLists.has(each.name)) },
-    signal,
-  );
+  await untilKnown(target, { ...reach, nodes: enrolled }, signal);
   return undefined;
 }
 

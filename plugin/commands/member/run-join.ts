@@ -154,6 +154,7 @@ async function inspectAllNodes(
     replaces: leaving?.node,
     peerUrls,
     clientUrls,
+    isNewMachine: flags.ssh !== undefined,
     signal,
     leaving: leaving === undefined || leaving.whenAdded ? [] : leaving.members.map(({ id }) => id),
   });

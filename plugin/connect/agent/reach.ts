@@ -47,6 +47,8 @@ export interface ClusterConnection {
   readonly etcd?: string;
   /** The access file in use; absent when connected through the API server or a socket. */
   readonly access?: { readonly path: string; readonly holder: string; readonly expiresAt: string };
+  /** Set if the API server answers, but the agents were installed without it and have no pods. */
+  readonly hasNoPods?: boolean;
   /** Set for a command that may stop the API server, although it has no other way to the agents. */
   readonly hasOnlyApiServer?: boolean;
   /** The local node's name, when connected through its agent. */

@@ -34,6 +34,8 @@ export interface JoinOptions {
   readonly clientUrls?: readonly string[] | undefined;
   /** Members that will have left by the time the new one joins. */
   readonly leaving: readonly string[];
+  /** See `NodeSetupInput`. */
+  readonly isNewMachine?: boolean;
   readonly signal: AbortSignal;
 }
 
@@ -79,6 +81,7 @@ export async function inspectJoiningNode(
       from,
       now: new Date(),
       draft: draft?.text,
+      isNewMachine: options.isNewMachine,
       host: { certificates, etcd: nodeState.etcd },
     }),
   };
@@ -88,7 +91,7 @@ export async function inspectJoiningNode(
  * Gets the configuration template, preferably from a member's node that has the CA's key. With external etcd, often
  * only the first machine has the key.
  */
-async function templateWithKey(
+export async function templateWithKey(
   reach: ClusterConnection,
   {
     inspection,

@@ -28,6 +28,11 @@ export interface NodeSetupInput {
   /** The node that supplied the template. */
   readonly from: string;
   readonly draft?: string | undefined;
+  /**
+   * Set for a machine that we have set up. It gets the CA's key even if it needs no certificate. Otherwise, replacing
+   * each machine in turn would lose the key.
+   */
+  readonly isNewMachine?: boolean | undefined;
   readonly now: Date;
 }
 
@@ -42,8 +47,12 @@ export function planJoiningNodeSetup(facts: NodeSetupInput): NodeSetup {
   for (const report of bad.values()) assertOwnKey(report, facts);
   const pairs = [...bad.values()].map((report) => pairOf(report, facts));
   const used = new Set(pairs.map(({ authority }) => authority.certFile));
+  const inheritsKey = ({ role, hasKey }: CertificateReport) =>
+    facts.isNewMachine === true &&
+    hasKey === false &&
+    facts.template.certificates.some((each) => each.role === role && each.facts?.key === 'matches');
   const authorities = certificates
-    .filter(({ role, file }) => isAuthority(role) && used.has(file))
+    .filter((report) => isAuthority(report.role) && (used.has(report.file) || inheritsKey(report)))
     .flatMap((report) => authorityToCopy(report, facts));
   return {
     ...omitUndefined({ draft }),

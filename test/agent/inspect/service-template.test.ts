@@ -1,6 +1,10 @@
-import { expect, test } from '@jest/globals';
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { describe, expect, test } from '@jest/globals';
 import { archiveEtcdService } from '../../../agent/inspect/service-template.ts';
 import { readEtcdUnit } from '../../../agent/setups/etcd-unit.ts';
+import { createCertificateAuthority, type CertificateAndKey } from '../../../core/access/certificates.ts';
+import { issueKeyPair } from '../../../core/certificates/issue-pair.ts';
+import { memberProfile } from '../../../core/operation/certificate-profile.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const unit = '/etc/systemd/system/etcd.service';
@@ -75,4 +79,67 @@ test('refuses to archive the service files of an etcd that runs as a static pod'
   const find = () => Promise.resolve({ ...found, etcd: { ...found.etcd, host: 'static-pod' as const } });
   const asked = archiveEtcdService({ member: 'cp3', others: [] }, { root, run, node: 'cp1', find });
   await expect(asked).rejects.toMatchObject({ reason: 'host-not-supported' });
+});
+
+describe('certificates that are named after their node', () => {
+  const authority = createCertificateAuthority({ clusterName: 'etcd' });
+  const profile = {
+    ...memberProfile('cp1', ['10.0.0.1', 'lb.example']),
+    commonName: 'etcd-member-cp1',
+    organizations: ['etcd'],
+  };
+  const ours = issueKeyPair({ authority, profile });
+  const theirs = issueKeyPair({ authority, profile });
+  const pair = (name: string, { certificate, key }: CertificateAndKey) => ({
+    [`/ssl/${name}.pem`]: certificate,
+    [`/ssl/${name}-key.pem`]: key,
+  });
+  const settings = `ETCD_NAME=etcd1
+ETCD_CERT_FILE=/ssl/member-cp1.pem
+ETCD_KEY_FILE=/ssl/member-cp1-key.pem
+ETCD_TRUSTED_CA_FILE=/ssl/ca.pem
+ETCD_CLIENT_CRL_FILE=/ssl/revoked.crl
+ETCDCTL_CERT=/ssl/admin-cp1.pem
+ETCDCTL_KEY=/ssl/admin-cp1-key.pem
+`;
+
+  /** Returns the archive's files, after checking that /ssl has exactly those that its settings name. */
+  async function archived(more: Record<string, string>): Promise<Map<string, string>> {
+    await using scratch = await scratchRoot({
+      ...host,
+      '/etc/etcd/etcd.conf': host['/etc/etcd/etcd.conf'].replace(/^ETCD_(NAME|\w+_FILE)=.*\n/gm, '') + settings,
+      '/ssl/ca.pem': authority.certificate,
+      '/ssl/revoked.crl': 'none',
+      ...pair('member-cp1', ours),
+      ...pair('admin-cp1', ours),
+      ...more,
+    });
+    const parts = { root: scratch.root, node: 'cp1', run };
+    const find = () => readEtcdUnit({ ...parts, file: unit, name: 'etcd.service' });
+    const wanted = { member: 'etcd3', node: 'db3', address: '10.0.0.3', others: [] };
+    const all = await Array.fromAsync(await archiveEtcdService(wanted, { ...parts, find }));
+    const files = new Map(all.map(({ path, bytes }) => [path.replace(/^root/, ''), bytes.toString()]));
+    const named = files.get('/etc/etcd/etcd.conf')?.match(/\/ssl\/.*/g);
+    expect([...files.keys()].filter((path) => path.startsWith('/ssl/')).sort()).toEqual(named?.sort());
+    return files;
+  }
+
+  test("are issued for the other node if the CA's key is here", async () => {
+    const files = await archived(pair('ca', authority));
+    expect([...files.values()]).not.toContain(ours.key);
+    const certificate = new X509Certificate(files.get('/ssl/member-db3.pem') ?? '');
+    expect(certificate.subject).toBe('O=etcd\nCN=etcd-member-db3');
+    expect(certificate.subjectAltName).toMatch(/lb\.example.*db3.*10\.0\.0\.3/);
+    expect(certificate.subjectAltName).not.toMatch(/cp1|10\.0\.0\.1/);
+    expect(certificate.checkPrivateKey(createPrivateKey(files.get('/ssl/member-db3-key.pem') ?? ''))).toBe(true);
+  });
+
+  test.each([
+    ['missing', {}],
+    ['wrong', { '/ssl/ca-key.pem': ours.key }],
+  ])("are copied if the CA's key is %s, preferring the other node's own", async (_, key) => {
+    const files = await archived({ ...pair('member-db3', theirs), ...key });
+    expect(files.get('/ssl/member-db3-key.pem')).toBe(theirs.key);
+    expect(files.get('/ssl/admin-db3-key.pem')).toBe(ours.key);
+  });
 });

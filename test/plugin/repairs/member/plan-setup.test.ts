@@ -35,7 +35,7 @@ function sharing(changes: Parameters<typeof lying>[0]): CertificateReport[] {
 
 const nothing = Object.fromEntries([...roles, 'etcd-ca'].map((role) => [role, 'missing'])) as Record<string, 'missing'>;
 
-function furnished(own: CertificateReport[], theirs = lying(), draft?: string): NodeSetup {
+function furnished(own: CertificateReport[], theirs = lying(), draft?: string, isNewMachine = false): NodeSetup {
   const { etcd } = nodeStateOf('cp3');
   if (etcd === undefined) throw new Error('no etcd');
   return planJoiningNodeSetup({
@@ -43,6 +43,7 @@ function furnished(own: CertificateReport[], theirs = lying(), draft?: string): 
     from: 'cp1',
     now,
     draft,
+    isNewMachine,
     host: { certificates: own, etcd },
     template: { certificates: theirs },
   });
@@ -169,3 +170,12 @@ describe('setting up a joining node', () => {
 function isKeyless({ role, facts }: CertificateReport): boolean {
   return role === 'etcd-ca' && facts?.key === 'missing';
 }
+
+test.each([
+  ['a new machine gets', true, 'matches', true],
+  ['an existing machine does not get', false, 'matches', false],
+  ['a new machine can do without', true, 'missing', false],
+] as const)("with valid certificates, %s the CA's key", (_, isNewMachine, key, isFetched) => {
+  const own = [report('etcd-server'), { ...report('etcd-ca', { key: 'missing' }), hasKey: false }];
+  expect(furnished(own, lying({ 'etcd-ca': { key } }), undefined, isNewMachine).fetch !== undefined).toBe(isFetched);
+});

@@ -1,0 +1,46 @@
+import { afterEach, expect, jest, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import { reachAgentsCa } from '../../../../plugin/commands/member/reach-agents-ca.ts';
+import type { ClusterConnection } from '../../../../plugin/connect/agent/reach.ts';
+
+const throughApi: ClusterConnection = {
+  cluster: { name: 'demo', uid: undefined },
+  apiServer: { url: 'https://cp1:6443' },
+  nodes: [{ name: 'etcd1', addresses: ['10.0.0.21'], agent: { pod: '', ready: true } }],
+  open: () => Promise.reject(new Error('nothing is opened')),
+};
+const direct: ClusterConnection = {
+  ...throughApi,
+  access: { path: 'demo.json', holder: 'anna', expiresAt: '2030-01-01' },
+};
+const ways = {
+  ssh: 'deploy@etcd2',
+  enrolled: direct.nodes,
+  logIn: (to: string) => Promise.reject(new Failure({ reason: 'ssh-failed', what: `cannot log in to ${to}` })),
+  onWait: () => undefined,
+  signal: new AbortController().signal,
+};
+const next = expect.stringContaining('kubectl etcd install --ssh deploy@10.0.0.21,deploy@etcd2');
+
+afterEach(() => {
+  jest.restoreAllMocks();
+});
+
+test('keeps reconnecting until the API server answers', async () => {
+  const connect = jest
+    .fn<() => Promise<ClusterConnection>>()
+    .mockResolvedValueOnce(direct)
+    .mockResolvedValue(throughApi);
+  expect(await reachAgentsCa({ ...ways, connect })).toBe(throughApi);
+});
+
+test('gives up after a while, and says how to enrol the machine without the API server', async () => {
+  jest.spyOn(performance, 'now').mockReturnValueOnce(0).mockReturnValue(91_000);
+  const reached = reachAgentsCa({ ...ways, connect: () => Promise.resolve(direct) });
+  await expect(reached).rejects.toMatchObject({ reason: 'api-unreachable', next });
+});
+
+test("doesn't wait for or blame the API server if the agents have no pods", async () => {
+  const reached = reachAgentsCa({ ...ways, connect: () => Promise.resolve({ ...direct, hasNoPods: true }) });
+  await expect(reached).rejects.toMatchObject({ reason: 'other-agents', next });
+});
