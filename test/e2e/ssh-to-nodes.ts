@@ -12,7 +12,8 @@ export interface SshToNodes extends AsyncDisposable {
   readonly stop: (node: string) => Promise<void>;
 }
 
-export async function sshToNodes({ lab, work }: Pick<Stage, 'lab' | 'work'>): Promise<SshToNodes> {
+/** @param user the account on the nodes that logins end up in. Default: root. */
+export async function sshToNodes({ lab, work }: Pick<Stage, 'lab' | 'work'>, user?: string): Promise<SshToNodes> {
   const servers = new Map<string, Awaited<ReturnType<typeof startSftp>>>();
   const bin = join(work, 'bin');
   await mkdir(bin);
@@ -24,7 +25,7 @@ export async function sshToNodes({ lab, work }: Pick<Stage, 'lab' | 'work'>): Pr
     const command = `#!/bin/sh
 read -r supervisor _ < '${join(directory, 'process')}' || exit 255
 init=$(cut -d ' ' -f 1 "/proc/$supervisor/task/$supervisor/children")
-exec nsenter --target "$init" --all env -i PATH='${searchPath}' HOME=/root TERM=dumb sh -c "$SSH_ORIGINAL_COMMAND"
+exec nsenter --target "$init" --all env -i PATH='${searchPath}' HOME=/root TERM=dumb ${user === undefined ? 'sh' : `runuser -l ${user}`} -c "$SSH_ORIGINAL_COMMAND"
 `;
     await writeFile(inNode, command, { mode: 0o755 });
     const server = await startSftp({ forceCommand: inNode });

@@ -4,9 +4,10 @@ import { Failure } from '../../core/failure.ts';
 import { attempt, run } from './command.ts';
 import type { CommandOptions, CommandResult } from './command.ts';
 import { ailments, etcdctlOnNode, externalEtcdctl, untilHealthy } from './health.ts';
+import { runningMachinesOf } from './kubespray.ts';
 import type { LabShape } from './lab-shape.ts';
 import { onNode } from './machine.ts';
-import { machineNamed, machinesOf } from './machines.ts';
+import { machineNamed } from './machines.ts';
 import { doToNodes, everyMachineOf } from './node-verbs.ts';
 import type { NodeVerbName } from './node-verbs.ts';
 import { etcdOf, kubernetesOf } from './parts.ts';
@@ -51,7 +52,7 @@ export async function useLab(): Promise<Lab> {
   const state = await readState();
   if (state?.phase !== 'ready')
     throw new Failure({ reason: 'no-lab', what: 'there is no lab on this machine', next: 'hack/lab up' });
-  const nodes = machinesOf(state);
+  const nodes = runningMachinesOf(state);
   const wrong = await ailments(nodes);
   if (wrong.length > 0) {
     throw new Failure({

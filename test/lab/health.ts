@@ -108,7 +108,9 @@ async function etcdAilments(nodes: readonly Node[]): Promise<readonly string[]> 
   const [first] = nodes;
   if (first === undefined) return ['there is no node'];
   const isExternal = nodes.some(isEtcdMachine);
-  const hosts = isExternal ? nodes.filter(isEtcdMachine) : nodes;
+  // In Kubespray's layout, the member etcd1 runs on the control-plane node.
+  const moved = nodes.some(({ name }) => name === 'etcd1') ? [] : [{ ...first, name: 'etcd1' }];
+  const hosts = isExternal ? [...moved, ...nodes.filter(isEtcdMachine)] : nodes;
   const client = isExternal ? externalEtcdctl : etcdctlOnNode;
   const endpoints = `--endpoints=${hosts.map(({ address }) => `https://${address}:2379`).join(',')}`;
   const etcdctl = async (...argv: readonly string[]): Promise<string> =>

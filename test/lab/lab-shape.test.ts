@@ -29,6 +29,7 @@ test.each([
   { line: '--etcd 3.4 --probes livez', says: 'the etcd 3.4 of Debian 12 has no /livez: it came with 3.4.29' },
   { line: '--external-etcd docker', says: '--external-etcd takes systemd or static-pod' },
   { line: '3 --external-etcd systemd', says: /takes one control-plane node/ },
+  { line: '--kubespray --external-etcd static-pod', says: '--kubespray runs etcd under systemd' },
   { line: '--virtual-ip', says: '--virtual-ip needs --worker' },
   { line: '--worker --external-etcd systemd', says: /--worker needs stacked etcd/ },
   { line: '--etcd', says: /--etcd <value>' argument missing/ },

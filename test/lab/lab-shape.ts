@@ -26,6 +26,8 @@ export interface LabShape {
   readonly onlyEtcd?: boolean | undefined;
   /** Set if etcd runs on three machines of its own. */
   readonly externalEtcd?: ExternalSetup | undefined;
+  /** Rearranges the external etcd; see kubespray.ts. */
+  readonly kubespray?: boolean | undefined;
   /** Adds a worker node, a pod network, kube-proxy and CoreDNS. */
   readonly worker?: boolean | undefined;
   /** Puts keepalived and haproxy in front of the API servers. Needs `worker`. */
@@ -35,7 +37,8 @@ export interface LabShape {
 /** Takes `COUNT` and the options in any order. @throws {Failure} `usage` */
 export function labShapeOf(argv: readonly string[]): LabShape {
   const { values, positionals } = parsed(argv);
-  const external = values['external-etcd'];
+  const { kubespray, 'external-etcd': external = kubespray ? 'systemd' : undefined } = values;
+  if (kubespray && external !== 'systemd') throw usage('--kubespray runs etcd under systemd');
   const externalEtcd = external === undefined ? undefined : oneOf('--external-etcd', externalSetups, external);
   const [count = externalEtcd === undefined ? '3' : '1', ...more] = positionals;
   if (!/^[1-9]$/.test(count)) throw usage(`up does not know ${count}: it takes a number of nodes from 1 to 9`);
@@ -64,6 +67,7 @@ export function labShapeOf(argv: readonly string[]): LabShape {
     binaries,
     onlyEtcd,
     externalEtcd,
+    kubespray,
     worker,
     virtualIp,
   };
@@ -82,6 +86,7 @@ export function describeShape(shape: LabShape): string {
     shape.containerd2 && 'containerd 2',
     onlyEtcd && 'no etcd tools',
     externalEtcd && `external etcd (${externalEtcd})`,
+    shape.kubespray && "Kubespray's layout",
     probes !== 'health' && `probes ${probes}`,
     binaries && `programs of ${binaries}`,
   ]
@@ -98,7 +103,7 @@ function parsed(argv: readonly string[]) {
     const text = { type: 'string' } as const;
     const options = { kubernetes: text, etcd: text, probes: text, binaries: text, 'external-etcd': text };
     const flag = { type: 'boolean' } as const;
-    const switches = { worker: flag, 'virtual-ip': flag, 'only-etcd': flag, 'containerd-2': flag };
+    const switches = { kubespray: flag, worker: flag, 'virtual-ip': flag, 'only-etcd': flag, 'containerd-2': flag };
     return parseArgs({ args: [...argv], options: { ...options, ...switches }, allowPositionals: true });
   } catch (thrown) {
     throw usage(`up: ${messageOf(thrown)}`);

@@ -19,6 +19,7 @@ const schema = object({
   containerd2: optional(boolean()),
   onlyEtcd: optional(boolean()),
   externalEtcd: optional(picklist(externalSetups)),
+  kubespray: optional(boolean()),
   worker: optional(boolean()),
   virtualIp: optional(boolean()),
   /** `starting` until the lab is first healthy. A verb that finds `starting` knows that `up` crashed. */

@@ -3,7 +3,7 @@ import { exitCode } from '../../core/failure.ts';
 import type { ExitCode } from '../../core/failure.ts';
 import { ailments } from './health.ts';
 import { describeShape } from './lab-shape.ts';
-import { machinesOf } from './machines.ts';
+import { runningMachinesOf } from './kubespray.ts';
 import { conditionAilments, conditionOf } from './node-condition.ts';
 import { readState } from './state.ts';
 import { kubeconfigPath } from './where.ts';
@@ -20,7 +20,10 @@ export async function printStatus(): Promise<ExitCode> {
     return exitCode.failed;
   }
   const nodes = await Promise.all(
-    [...machinesOf(state), ...workersOf(state)].map(async (node) => ({ node, condition: await conditionOf(node) })),
+    [...runningMachinesOf(state), ...workersOf(state)].map(async (node) => ({
+      node,
+      condition: await conditionOf(node),
+    })),
   );
   const hurt = nodes.flatMap(({ node, condition }) => conditionAilments(node.name, condition));
   // Don't also report that a powered-off node is not responding.

@@ -11,6 +11,7 @@ import { describeShape } from './lab-shape.ts';
 import type { LabShape } from './lab-shape.ts';
 import { withLock } from './lock.ts';
 import { makeCluster } from './kubeadm.ts';
+import { finishLikeKubespray, layOutLikeKubespray, runningMachinesOf } from './kubespray.ts';
 import { onNode } from './machine.ts';
 import { machinesOf, possibleMachinesOf } from './machines.ts';
 import { plugIn, raiseBridge, refuseAnotherLab } from './network.ts';
@@ -45,13 +46,13 @@ async function bringUp(shape: LabShape): Promise<void> {
     await takeDown();
   }
   const made = await parts(shape);
-  const nodes = machinesOf(shape);
+  const nodes = runningMachinesOf(shape);
   const stacked = await readyCluster(shape, made);
   const plain = shape.externalEtcd === undefined ? stacked : await readyExternalCluster(shape.externalEtcd, stacked);
   if (!(await isKept(plain))) {
     await writeState({ ...shape, phase: 'starting' });
-    await makeReadyCluster({ shape, nodes, made });
-    await freeze(plain, nodes);
+    await makeReadyCluster({ shape, nodes: machinesOf(shape), made });
+    await freeze(plain, machinesOf(shape));
     await takeDown();
   }
   const ready = shape.worker === true ? await withWorker(plain, shape, made) : plain;
@@ -61,7 +62,9 @@ async function bringUp(shape: LabShape): Promise<void> {
   await Promise.all(machines.map((node) => thawDisk(ready, node, made)));
   if (shape.externalEtcd === undefined) await Promise.all(nodes.map((node) => setProbes(node, shape.probes)));
   say(`${machines.length} disks copied from ${ready.path}`);
+  if (shape.kubespray === true) await layOutLikeKubespray(ready, nodes);
   await Promise.all(machines.map((node) => start(node, made)));
+  if (shape.kubespray === true) await finishLikeKubespray(nodes);
   await untilHealthy(nodes, { timeoutMs: 180_000 });
   say('every API server is ready, every member of etcd healthy');
   await untilScheduling(nodes, { timeoutMs: 60_000 });
@@ -113,7 +116,7 @@ async function isRepaired(state: LabState): Promise<boolean> {
     say('an `up` ended before the lab was ready: starting anew');
     return false;
   }
-  const nodes = machinesOf(state);
+  const nodes = runningMachinesOf(state);
   const machines = [...nodes, ...workersOf(state)];
   const conditions = await Promise.all(machines.map(async (node) => ({ node, ...(await conditionOf(node)) })));
   const off = conditions.filter(({ init }) => init === undefined).map(({ node }) => node);

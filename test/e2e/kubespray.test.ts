@@ -1,0 +1,126 @@
+/**
+ * Tests a lab that is laid out like Kubespray's: one member on the control-plane node, two on machines that aren't
+ * Kubernetes nodes, and SSH logins that need sudo. The tests build on each other.
+ */
+import { afterAll, beforeAll, expect } from '@jest/globals';
+import { X509Certificate } from 'node:crypto';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { until } from '../lab/command.ts';
+import { down } from '../lab/down.ts';
+import { certificateFolder, sudoUser } from '../lab/kubespray.ts';
+import type { LabShape } from '../lab/lab-shape.ts';
+import { possibleMachinesOf } from '../lab/machines.ts';
+import { currentState } from '../lab/state.ts';
+import { up } from '../lab/up.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { everything, testAll } from '../local/tier.ts';
+import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
+import { caseTimeoutMs, clusterName, openStage, type Stage } from './stage.ts';
+
+const consent = ['--yes', '--cluster-name', clusterName];
+let stage: Stage;
+let ssh: SshToNodes;
+let before: LabShape;
+
+beforeAll(async () => {
+  if (!everything) return;
+  before = await currentState();
+  if (before.kubespray !== true) {
+    await down();
+    await up({ ...before, count: 1, probes: 'health', externalEtcd: 'systemd', kubespray: true });
+  }
+  stage = await openStage({ installed: false });
+  ssh = await sshToNodes({ ...stage, lab: { ...stage.lab, nodes: possibleMachinesOf(stage.lab.shape) } }, sudoUser);
+}, 2 * caseTimeoutMs);
+
+afterAll(async () => {
+  if (!everything) return;
+  await ssh[Symbol.asyncDispose]();
+  await stage.close();
+  if (before.kubespray === true) return;
+  await down();
+  await up(before);
+}, 2 * caseTimeoutMs);
+
+const story = (title: string, play: () => Promise<void>) => testAll(title, play, 2 * caseTimeoutMs);
+
+async function run(...argv: string[]): Promise<void> {
+  expectCode(await stage.plugin(argv, { environment: { PATH: ssh.PATH } }), 0);
+}
+
+async function expectMembers(...nodes: string[]): Promise<void> {
+  const { cluster, members } = (await stage.status()).document;
+  expect(cluster.name).toBe(clusterName);
+  expect(members.map(({ node, status }) => `${node} ${status}`).sort()).toEqual(nodes.map((node) => `${node} healthy`));
+}
+
+async function expectOwnCertificates(node: string): Promise<void> {
+  const pairs = [`admin-${node}`, 'ca', `member-${node}`];
+  const files = await stage.shell(node, `ls ${certificateFolder}`);
+  expect(files.trim().split('\n').sort()).toEqual(pairs.flatMap((name) => [`${name}-key.pem`, `${name}.pem`]));
+  const certificate = new X509Certificate(await stage.shell(node, '. /etc/etcd.env; cat $ETCD_CERT_FILE'));
+  expect(certificate.subject).toBe(`CN=etcd-member-${node}`);
+  const key = await stage.shell(node, '. /etc/etcd.env; sha256sum < $ETCD_KEY_FILE');
+  expect(await stage.shell('cp1', `sha256sum ${certificateFolder}/*.pem`)).not.toContain(key.slice(0, 64));
+  await stage.shell(node, 'set -a; . /etc/etcd.env; etcdctl endpoint health');
+}
+
+story('installs on all three machines over SSH, with sudo', async () => {
+  await run('install', '--name', clusterName, '--ssh', 'cp1,etcd2,etcd3');
+  expect(await stage.shell('etcd2', 'journalctl -t sudo')).toContain(sudoUser);
+  await expectMembers('cp1', 'etcd2', 'etcd3');
+});
+
+story('replaces a machine while the agents have no pods, and gives it its own certificates', async () => {
+  const list = "ss -Htn state established dst 10.99.0.23:2379 | awk '{ print $3 }'";
+  const connections = async () => (await stage.shell('cp1', list)).split('\n').filter(Boolean);
+  const old = await connections();
+  await stage.lab.happens('wipe', 'etcd3');
+  await run('member', 'replace', 'etcd3', '--ssh', 'etcd3', ...consent);
+  await expectMembers('cp1', 'etcd2', 'etcd3');
+  await expectOwnCertificates('etcd3');
+  // The API server still has connections to the wiped machine, one per resource, and a write on each would fail once.
+  await until(
+    'the API server to reconnect',
+    async () => (await connections()).every((each) => !old.includes(each)) || 'old connections remain',
+    { timeoutMs: 60_000 },
+  );
+});
+
+story('an install with only a kubeconfig keeps the name and the etcd machines', async () => {
+  const colleague = { environment: { HOME: join(stage.work, 'colleague') } };
+  const installed = await stage.plugin(['install'], colleague);
+  expectCode(installed, 0);
+  expect(installed.stderr).toContain(`${clusterName}.json: connects to cp1, etcd2, etcd3`);
+  expect((await stage.plugin(['doctor'], colleague)).stdout).not.toMatch(/CRITICAL|etcd install$/m);
+  await expectMembers('cp1', 'etcd2', 'etcd3');
+});
+
+story("the API server keeps serving while its node's member rejoins, although etcd has to be killed", async () => {
+  // A harmless stop signal stands for an etcd that hangs on SIGTERM, as it may when its peers have just died.
+  await stage.shell(
+    'cp1',
+    "sed -i '/^ExecStart=/a KillSignal=SIGCONT' /etc/systemd/system/etcd.service; systemctl daemon-reload",
+  );
+  const pid = await stage.shell('cp1', 'pidof kube-apiserver');
+  const rejoined = run('member', 'rejoin', 'cp1', ...consent).then(() => true);
+  const errors: string[] = [];
+  while (!(await Promise.race([rejoined, sleep(1_000, false)]))) {
+    const { code, stderr } = await stage.lab.kubectl(['get', 'namespace', 'default', '--request-timeout=10s']);
+    if (code !== 0) errors.push(stderr);
+  }
+  await stage.shell('cp1', 'sed -i /^KillSignal=/d /etc/systemd/system/etcd.service; systemctl daemon-reload');
+  expect(errors).toEqual([]);
+  expect(await stage.shell('cp1', 'pidof kube-apiserver')).toBe(pid);
+  await stage.kubectl('create', 'configmap', 'after-rejoin');
+  await expectMembers('cp1', 'etcd2', 'etcd3');
+});
+
+story('adds a machine that no existing certificate covers', async () => {
+  await stage.lab.happens('wipe', 'etcd4');
+  await run('member', 'add', 'etcd4', '--ssh', 'etcd4', ...consent);
+  await expectMembers('cp1', 'etcd2', 'etcd3', 'etcd4');
+  await expectOwnCertificates('etcd4');
+  expect(await stage.shell('cp1', 'cat /etc/kubernetes/manifests/kube-apiserver.yaml')).toContain('10.99.0.24:2379');
+});
