@@ -2,6 +2,7 @@ import { copyFile, mkdir, readdir, readlink, rename, rm, stat } from 'node:fs/pr
 import { dirname, join } from 'node:path';
 import { parseVersion } from '../../core/etcd-versions.ts';
 import { asFailure, Failure } from '../../core/failure.ts';
+import { getFreeDiskSpace, whyNoSpace } from '../../core/files/room.ts';
 import { isSameFile, pathExists, fsyncPath, fsyncTree } from '../host/fs/durable.ts';
 import { HostFilesystem } from '../host/fs/root.ts';
 import { readToolVersion } from './ask-version.ts';
@@ -14,6 +15,8 @@ export const toolsFolder = 'tools';
 export const librariesFolder = 'lib';
 
 const programs = ['etcd', 'etcdutl', 'etcdctl'] as const;
+/** The copies may share a disk with etcd, which needs this much for the next file of its write-ahead log. */
+const leaveFreeBytes = 64 * 1024 * 1024;
 const usualFolders = ['/usr/local/bin', '/usr/bin', '/bin'];
 
 /**
@@ -88,14 +91,18 @@ export async function cacheEtcdTools(options: {
 }
 
 async function copyPrograms(from: ContainerFilesystem, into: string): Promise<void> {
-  const found: string[] = [];
+  const found = new Map<string, string>();
+  let bytes = 0;
   for (const name of programs) {
     const path = await findProgram(name, from);
     if (path === undefined) continue;
-    await copyFile(path, join(into, name));
-    found.push(path);
+    found.set(name, path);
+    bytes += (await stat(path)).size;
   }
-  await copyLibraries({ programs: found, from: from.layers, into: join(into, librariesFolder) });
+  const why = whyNoSpace(await getFreeDiskSpace(into), { bytes, leaveFreeBytes });
+  if (why !== undefined) throw new Error(why);
+  for (const [name, path] of found) await copyFile(path, join(into, name));
+  await copyLibraries({ programs: [...found.values()], from: from.layers, into: join(into, librariesFolder) });
 }
 
 async function findProgram(name: string, { layers, programFolders }: ContainerFilesystem): Promise<string | undefined> {
