@@ -53,7 +53,7 @@ function serverFor(
   flags: ConnectionFlags,
   context: CommandContext,
 ): string {
-  const config = tryLoadKubeConfig(flags, context);
+  const config = tryLoadKubeConfig(flags, context, { isClusterKnown: true });
   const own = config instanceof Failure ? undefined : apiServerOf(config);
   return own !== undefined && hasSameCa(own, apiServerFromUrl(server, authority)) ? own.url : server;
 }

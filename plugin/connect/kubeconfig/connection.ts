@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { homedir } from 'node:os';
+import { devNull, homedir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import type { CommandContext, ConnectionFlags } from '../context.ts';
@@ -58,6 +58,16 @@ export function singleClusterKubeconfigPath(
   if (file === undefined || more.length > 0) return undefined;
   const { clusters, users, contexts } = readKubeconfig(file);
   return [clusters, users, contexts].every(({ length }) => length === 1) ? file : undefined;
+}
+
+/**
+ * Whether KUBECONFIG selects a cluster. It doesn't if it names only the default file or this node's own, which an
+ * outage may have taken.
+ */
+export function isClusterNamedByVariable(environment: NodeJS.ProcessEnv): boolean {
+  const { named, fallback } = filesFor({}, environment);
+  const ofThisNode = /^\/etc\/(?:kubernetes\/(?:super-)?admin\.conf|rancher\/(k3s|rke2)\/\1\.yaml)$/;
+  return named.some((file) => file !== fallback && file !== devNull && !ofThisNode.test(file));
 }
 
 function filesFor({ kubeconfig }: ConnectionFlags, environment: NodeJS.ProcessEnv) {

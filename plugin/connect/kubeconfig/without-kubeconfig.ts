@@ -3,22 +3,33 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { accessDirectory, loadAccessFiles, type LoadedAccessFile } from '../agent/access-directory.ts';
 import type { ConnectionFlags } from '../context.ts';
 import type { KubeConfig } from './client-node.ts';
-import { loadKubeConfig } from './connection.ts';
+import { isClusterNamedByVariable, loadKubeConfig } from './connection.ts';
 import type { LoginContext } from './exec-plugin.ts';
 
 /**
- * Loads the kubeconfig. If there is none and no flag asks for one, returns the Failure so that the caller can connect
- * another way.
+ * Loads the kubeconfig. If there is none and neither a flag nor KUBECONFIG asks for one, returns the Failure so that
+ * the caller can connect another way.
+ * @param options.isClusterKnown the caller is already connected, so KUBECONFIG may name a file that doesn't exist yet.
  * @throws any other error of loadKubeConfig.
  */
-export function tryLoadKubeConfig(flags: ConnectionFlags, context: LoginContext): KubeConfig | Failure {
+export function tryLoadKubeConfig(
+  flags: ConnectionFlags,
+  context: LoginContext,
+  { isClusterKnown = false } = {},
+): KubeConfig | Failure {
   try {
     return loadKubeConfig(flags, context);
   } catch (thrown) {
-    const { kubeconfig, context, cluster, user, server } = flags;
-    const named = [kubeconfig, context, cluster, user, server].some((flag) => flag !== undefined);
-    if (!named && thrown instanceof Failure && thrown.reason === 'no-kubeconfig') return thrown;
-    throw thrown;
+    const { kubeconfig, cluster, user, server } = flags;
+    const named = [kubeconfig, flags.context, cluster, user, server].some((flag) => flag !== undefined);
+    if (named || !(thrown instanceof Failure) || thrown.reason !== 'no-kubeconfig') throw thrown;
+    if (isClusterKnown || !isClusterNamedByVariable(context.environment)) return thrown;
+    throw wrongUsageFailure({
+      reason: thrown.reason,
+      what: thrown.what,
+      cause: thrown,
+      next: "correct KUBECONFIG, or unset it to use this machine's own cluster or access file",
+    });
   }
 }
 
