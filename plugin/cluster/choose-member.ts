@@ -124,7 +124,7 @@ export function pickBestSnapshotNode(
       const node = nodes.find((one) => one.agent !== undefined && one.name === nodeOf.get(member.id));
       return member.status === undefined || node === undefined ? [] : [{ member, status: member.status, node }];
     })
-    .filter(({ node }) => !without.has(node.name))
+    .filter(({ node }) => !without.has(node.name) && node.agent?.isUnreachable !== true)
     .sort(
       (one, other) =>
         preference(one) - preference(other) || other.status.raftAppliedIndex - one.status.raftAppliedIndex,

@@ -72,6 +72,7 @@ export async function inspectNodes(
       etcd: reach.etcd,
       nodes: nodes.map((node) => withHash(node, hashes.get(node.name))),
       later,
+      apiServerView: reach.apiServerView,
       accessFile: reach.access,
       expectsEnrolment: reach.etcd === undefined && shouldAgentsBeEnrolled(reach),
       nowMs: Date.now(),

@@ -108,6 +108,8 @@ export interface Inspection {
   /** Set by `doctor` if the user's kubeconfig is for this cluster, and its certificate has expired. */
   readonly expiredLogin?: ExpiredKubeconfigCredential | undefined;
   readonly ownKubeconfig?: KubeconfigProblem | undefined;
+  /** Set if there are no agents to ask. */
+  readonly apiServerView?: ClusterConnection['apiServerView'];
   /** The access file in use, if any. */
   readonly accessFile?: ClusterConnection['access'];
   /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */

@@ -5,6 +5,7 @@
 import { Argument } from 'commander';
 import type { ExitCode } from '../../core/failure.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../connect/context.ts';
+import type { PodUse } from '../deliver/pods/before-install.ts';
 import { addFlag } from './add-flag.ts';
 import { withForbiddenExitCode, type ExitCodeDescriptions } from './exits.ts';
 import {
@@ -39,6 +40,8 @@ interface CommandText<Flags extends object, Arguments extends readonly unknown[]
   readonly exits: ExitCodeDescriptions;
   /** How the command reaches the cluster, which also selects its connection flags. */
   readonly connect?: ConnectMode | 'api-server' | 'none';
+  /** Where the command needs temporary pods if no agent is installed. Goes with `temporaryPodsFlag`. */
+  readonly pods?: (flags: NoInfer<Flags>) => PodUse;
   /** Imports the code that does the work: `--help` must not wait for it. */
   readonly run: (given: CommandHandlerInput<Flags>, ...operands: Arguments) => Promise<ExitCode>;
 }
@@ -105,7 +108,8 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
         const flags = command.opts<ClusterAccessFlags & Flags>();
         const machines = connectsBySsh ? (command.opts<{ ssh?: string[] }>().ssh ?? []) : [];
         const isDefault = (field: string) => command.getOptionValueSource(field) === 'default';
-        const opening = { connect: connectsToAgents ? connect : undefined, machines, flags, context };
+        const pods = text.pods?.(flags);
+        const opening = { connect: connectsToAgents ? connect : undefined, machines, pods, flags, context };
         await context.run(() => withCluster(opening, (open) => run({ flags, context, open, isDefault }, ...operands)));
       });
     },

@@ -69,6 +69,10 @@ export const etcdSelectorFlag: FlagDefinitions = {
   '--etcd <which>': 'Use another etcd on the nodes, such as one for events: its address, unit or manifest',
 };
 
+export const temporaryPodsFlag: FlagDefinitions = {
+  '--temporary-pods': 'If no agent is installed, use short-lived privileged pods without asking',
+};
+
 /** Chooses the member whose data a command uses. */
 export function sourceNodeFlag(text: string): FlagDefinitions {
   return { '--node <node>': { text, aliases: ['--from'], field: 'from' } };

@@ -2,6 +2,7 @@ import { exitCode, Failure, catchFailure, type ExitCode } from '../../core/failu
 import type { ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext, ClusterAccessFlags } from '../connect/context.ts';
 import { connectToCluster, withSelectedEtcd } from '../connect/reach.ts';
+import type { PodUse } from '../deliver/pods/before-install.ts';
 
 /**
  * How a command reaches installed agents. Default: through the API server, or directly if it is down.
@@ -17,6 +18,8 @@ interface Opening {
   readonly connect?: ConnectMode | undefined;
   /** The machines named in --ssh. */
   readonly machines?: readonly string[];
+  /** Set for commands that work before `install`. */
+  readonly pods?: PodUse | undefined;
   readonly flags: ClusterAccessFlags;
   readonly context: CommandContext;
 }
@@ -26,12 +29,13 @@ const startedFrom = new WeakMap<object, readonly string[]>();
 
 /**
  * Connects to the cluster by whatever works: the machines in --ssh, else the installed agents, else a temporary agent
- * on this machine if it is one of the cluster's nodes.
+ * on this machine if it is one of the cluster's nodes, else temporary pods.
  * @throws {Failure} why the agents can't be reached, with the way in that fits where the user is.
  */
 export async function openCluster({
   connect,
   machines: named = [],
+  pods,
   flags,
   context,
 }: Opening): Promise<ClusterConnection> {
@@ -55,7 +59,10 @@ export async function openCluster({
     return await openCluster({ connect, flags, context });
   }
   if (found instanceof Failure) throw found;
-  return withSelectedEtcd(found, flags);
+  if (pods === undefined || found.unsupported !== undefined || found.fromNode !== undefined)
+    return withSelectedEtcd(found, flags);
+  const { connectBeforeInstall } = await import('../deliver/pods/before-install.ts');
+  return withSelectedEtcd(await connectBeforeInstall(found, { wanted: pods, flags, context }), flags);
 }
 
 /**

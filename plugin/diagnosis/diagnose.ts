@@ -67,6 +67,7 @@ import {
   dataNotInspectedRule,
 } from './rules/missing-data.ts';
 import { clusterNewerThanNodesRule } from './rules/newer-than-nodes.ts';
+import { notInstalledRule } from './rules/not-installed.ts';
 import { objectsUnreadableRule } from './rules/objects.ts';
 import { memberIsolatedRule, linearizableReadsFailRule, memberLaggingRule } from './rules/out-of-step.ts';
 import { peersUnreachableRule, advertisedUrlsStaleRule } from './rules/peers.ts';
@@ -215,7 +216,8 @@ const notWorking = new Set([
 /** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = deriveClusterFacts(inspection);
-  const found = rules
+  // The other rules would take the missing agents for machines that are down.
+  const found = (inspection.apiServerView === undefined ? rules : [notInstalledRule])
     .flatMap((rule) => rule(inspection))
     .filter((each) => !isCausedByKubeadm(each, inspection) && !isCausedByBlockedExec(each, inspection));
   const findings = adaptAdviceToCluster(sortBySeverity(traceCauses(found, inspection)), inspection);

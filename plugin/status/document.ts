@@ -1,5 +1,6 @@
 /** The output of `kubectl etcd status -o json`, a contract with scripts: fields are only added. Unknown values are null, not absent. */
 import { exitCode, type ExitCode } from '../../core/failure.ts';
+import type { ApiServerView } from '../connect/agent/reach.ts';
 import type { DirectAccessSummary, Problem } from '../diagnosis/access.ts';
 
 /**
@@ -16,6 +17,8 @@ export interface StatusDocument {
   readonly health: Health;
   /** Present only if every node reports that its API server is down. */
   readonly noApiServer?: true;
+  /** Present only if there was no agent to ask. */
+  readonly apiServerView?: ApiServerView;
   readonly cluster: { readonly name: string; readonly uid: string | null; readonly etcdClusterId: string | null };
   /** Null if it is unclear which members form the cluster. */
   readonly quorum: Quorum | null;

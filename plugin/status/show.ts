@@ -8,6 +8,7 @@ import { Progress } from '../report/progress.ts';
 import { areAllApiServersDown, withApiServerDownProblem } from './api-servers.ts';
 import { assessStatus, type StatusAssessment } from './assess.ts';
 import { inspectStatus } from './inspect-status.ts';
+import { withApiServerView } from './not-installed.ts';
 import { renderStatus } from './view.ts';
 
 export type ShowStatusOptions = CommandInput;
@@ -69,7 +70,7 @@ async function inspectOnce(
     inspectStatus(reach, signal),
     areAllApiServersDown(reach, signal),
   ]);
-  const { document, exit } = assessStatus(inspection);
+  const { document, exit } = withApiServerView(assessStatus(inspection), reach);
   const problems = document.problems.map((each) => ({
     ...each,
     next: each.next && withEtcdFlag(each.next, reach.etcd),

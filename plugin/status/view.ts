@@ -46,9 +46,13 @@ function memberTable(members: readonly MemberRow[], { format, paint, widthColumn
     : renderTable(usualColumns, members, { ...painted, widthColumns });
 }
 
-function headline({ cluster, health, quorum, members, backups }: StatusDocument, paint: Colorizer): string {
+function headline(
+  { cluster, health, quorum, members, backups, apiServerView }: StatusDocument,
+  paint: Colorizer,
+): string {
   const name = `CLUSTER ${toSingleLine(cluster.name)}`;
   const backup = backupText(backups, paint);
+  if (apiServerView !== undefined) return `${name}   MEMBERS UNKNOWN   NO AGENTS YET`;
   if (quorum === null)
     return `${name}   ${paint('red', health === 'divided' ? 'DIVIDED INTO SEVERAL CLUSTERS' : 'MEMBERS UNKNOWN')}${backup}`;
   const learners = members.filter(({ learner }) => learner).length;

@@ -5,8 +5,8 @@ import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/rea
 import type { CommandContext } from '../../connect/context.ts';
 
 /**
- * Saves from the best member with an intact database, and warns about each damaged member. If the user named a member,
- * tries only that member.
+ * Saves from the best member that can be reached and has an intact database, and warns about each that it skips. If the
+ * user named a member, tries only that member.
  * @throws {Failure} `member-damaged` if no intact member is left; failures of `resolveSnapshotSourceNode` and `save`.
  */
 export async function saveFromUndamagedMember<Saved>(
@@ -24,19 +24,29 @@ export async function saveFromUndamagedMember<Saved>(
   save: (node: ClusterNodeInfo) => Promise<Saved>,
 ): Promise<Saved> {
   const { terminal, signal } = context;
-  const damaged = new Set<string>();
-  for (let node = await resolveSnapshotSourceNode(reach, from, signal, damaged, withPki); ;)
+  const skipped = new Set<string>();
+  for (let node = await resolveSnapshotSourceNode(reach, from, signal, skipped, withPki); ;)
     try {
       return await save(node);
     } catch (thrown) {
-      if (from !== undefined || !isMemberDamaged(thrown)) throw thrown;
-      damaged.add(node.name);
-      const other = await resolveSnapshotSourceNode(reach, undefined, signal, damaged).catch((cause: unknown) => {
+      if (from !== undefined || !(thrown instanceof Failure)) throw thrown;
+      const isUnreachable = thrown.reason === 'agent-unreachable';
+      if (!isUnreachable && !isMemberDamaged(thrown)) throw thrown;
+      skipped.add(node.name);
+      const trouble = isUnreachable ? `cannot reach ${node.name}` : `the database of ${node.name} is damaged`;
+      const all = (await reach.withAllNodes?.()) ?? reach;
+      const other = await resolveSnapshotSourceNode(
+        all,
+        undefined,
+        signal,
+        skipped,
+        withPki === true && isUnreachable,
+      ).catch((cause: unknown) => {
         throw cause instanceof Failure && cause.reason === 'no-member-answers' ? thrown : cause;
       });
       terminal.note(
         [
-          `warning: the database of ${node.name} is damaged; saving from ${other.name} instead`,
+          `warning: ${trouble}; saving from ${other.name} instead`,
           `  why   ${thrown.why ?? thrown.what}`,
           '  next  kubectl etcd doctor',
         ].join('\n'),

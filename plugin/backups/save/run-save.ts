@@ -1,8 +1,10 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
+import { describeApiServerView } from '../../cluster/not-installed.ts';
+import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { glyphs } from '../../report/glyphs.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -29,7 +31,7 @@ export async function runSave(
   const { to, flags, context } = options;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
   const seal = await parseBackupEncodingFlags(flags);
-  const parts = { flags, context, open: once(options.open) };
+  const parts = { flags, context, open: once(async () => requireAgents(await options.open())) };
   const target = await resolveSaveTarget(to, { flags, parts });
   if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
     throw wrongUsageFailure(
@@ -46,6 +48,19 @@ export async function runSave(
   if (flags.etcd !== undefined && target.fileName === undefined)
     throw wrongUsageFailure('--etcd saves to a file on this machine', 'kubectl etcd snapshot save --etcd WHICH FILE');
   return await saveSnapshotToStore({ ...target, seal, parts, flags, format });
+}
+
+/** Advises a flag instead of a whole command, which would lack the user's destination and encryption. */
+function requireAgents(reach: ClusterConnection): ClusterConnection {
+  const { apiServerView: view } = reach;
+  if (view === undefined) return reach;
+  const flag = view.whyNoPods === null ? '--temporary-pods' : '--ssh root@NODE';
+  throw new Failure({
+    reason: 'no-agents',
+    what: 'there is no agent on any control-plane node',
+    why: describeApiServerView(view).join('\n'),
+    next: `to save without installing anything, add ${flag}\nor install the agents: kubectl etcd install`,
+  });
 }
 
 async function saveIntoFile({

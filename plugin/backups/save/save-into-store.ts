@@ -55,7 +55,15 @@ export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode
     (node) => {
       const outside =
         flags.from === undefined ? Promise.resolve(undefined) : whyMemberOutsideCluster(reach, node, signal);
-      return (kind === 'file' ? byThisMachine : byItsAgent)(save, { found, reach, node, outside, progress });
+      // A temporary agent doesn't write to stores. The PKI never passes through this machine.
+      const isRelayed = reach.toInstall?.nodes.includes(node.name) === true && flags.withPki !== true;
+      return (kind === 'file' || isRelayed ? byThisMachine : byItsAgent)(save, {
+        found,
+        reach,
+        node,
+        outside,
+        progress,
+      });
     },
   );
   progress.end();

@@ -1,5 +1,11 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { deadNodesFlag, skipConfirmationFlags, etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
+import {
+  deadNodesFlag,
+  skipConfirmationFlags,
+  etcdSelectorFlag,
+  outputFlag,
+  temporaryPodsFlag,
+} from '../../command-line/flags.ts';
 import type { DoctorFlags } from './run-doctor.ts';
 
 export const doctor = defineCommand({
@@ -14,6 +20,7 @@ export const doctor = defineCommand({
     '--allow-data-loss': 'With --fix --yes, also run remedies that lose acknowledged writes',
     ...deadNodesFlag('Nodes that are powered off for good, so that remedies may go on without them'),
     ...etcdSelectorFlag,
+    ...temporaryPodsFlag,
     ...outputFlag('json, yaml, or wide to show the notes during an outage too'),
   },
   examples: {
@@ -23,6 +30,7 @@ export const doctor = defineCommand({
       'kubectl etcd doctor -o json | jq \'.findings[] | select(.severity != "info")\'',
   },
   anyRole: true,
+  pods: ({ fix }: DoctorFlags) => (fix === true ? 'none' : 'all'),
   exits: {
     done: 'no problems found; there may be notes',
     failed: 'something is critical but there is a quorum, or nothing could be checked',

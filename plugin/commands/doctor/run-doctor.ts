@@ -22,6 +22,7 @@ import { renderDiagnosis } from './view.ts';
 export interface DoctorFlags extends ConfirmationFlags {
   readonly output?: string;
   readonly fix?: boolean;
+  readonly temporaryPods?: boolean;
   readonly allowDataLoss?: boolean;
   readonly dead?: readonly string[];
 }
@@ -67,6 +68,11 @@ function checkFlags(flags: Input['flags']): void {
   validateConfirmationFlags(flags);
   if (flags.fix !== true && (flags.yes === true || flags.allowDataLoss === true))
     throw wrong('--yes and --allow-data-loss need --fix', 'kubectl etcd doctor --fix');
+  if (flags.fix === true && flags.temporaryPods === true)
+    throw wrong(
+      '--fix cannot use temporary pods, because a repair may stop them',
+      'use --ssh, or first run: kubectl etcd install',
+    );
   if (flags.fix === true && flags.etcd !== undefined)
     throw wrong("--fix repairs only the API server's etcd", 'omit --fix to see what is wrong with the other one');
   if (flags.fix === true && (flags.output ?? 'wide') !== 'wide' && flags.yes !== true)

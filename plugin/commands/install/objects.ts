@@ -15,6 +15,7 @@ import {
   type NodePlatform,
 } from '../../connect/kubeconfig/cluster.ts';
 import type { KubernetesObject } from '../../connect/kubeconfig/connection.ts';
+import { hasLib64 } from '../../deliver/pods/lib64.ts';
 import fetchProgramText from './fetch-program.sh';
 import openShiftText from './openshift.yaml';
 import withoutImageText from './without-image.yaml';
@@ -130,15 +131,6 @@ function fetchArguments({ listSha256ByMachine }: HostAgentBinarySpec): string[] 
   if (listSha256ByMachine === undefined) return [];
   const checksums = [...listSha256ByMachine].map(([machine, sha256]) => `${machine}:${sha256}`).sort();
   return ['kubectl-etcd', fetchProgramText, checksums.join(' ')];
-}
-
-/**
- * Whether to mount /lib64. Where it exists, the node's shell needs it. Elsewhere, mounting must not create it, because
- * Debian's base-files package would then refuse to upgrade.
- */
-function hasLib64({ machine, system }: HostAgentBinarySpec['machines'][number]): boolean {
-  if (/alpine/i.test(system)) return false;
-  return machine === 'amd64' || !/debian|ubuntu|raspbian|armbian/i.test(system);
 }
 
 /** A hash of the pod template. It is stable for equal choices, so reinstalling replaces no pods. */

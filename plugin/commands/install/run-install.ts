@@ -13,6 +13,7 @@ import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } 
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
 import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
+import { chooseImageCommonToNodes } from '../../deliver/pods/shared-image.ts';
 import { PodProgramUploader } from '../../deliver/program/pod-uploader.ts';
 import { ProgramCache } from '../../deliver/program/program-cache.ts';
 import { waitForAgents, type AgentRolloutStatus } from '../../deliver/wait-for-agents.ts';
@@ -26,7 +27,6 @@ import { nextInstallTime, resolveInstallTimestamp } from './installed-at.ts';
 import { validateClusterName, installationObjects, podTemplateLabelValue } from './objects.ts';
 import { printInstallResult } from './outcome.ts';
 import { checkBackupFlags, setUpBackups, type BackupFlags } from './set-up-backups.ts';
-import { chooseImageCommonToNodes } from './shared-image.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
 
 export interface InstallFlags extends AgentFlags, BackupFlags, ConfirmationFlags, DryRunFlags {

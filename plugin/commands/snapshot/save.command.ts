@@ -2,6 +2,7 @@ import { defineCommand, type CommandHandlerInput } from '../../command-line/comm
 import {
   etcdSelectorFlag,
   outputFlag,
+  temporaryPodsFlag,
   overwriteFlag,
   encryptAndCompressFlags,
   sourceNodeFlag,
@@ -30,6 +31,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     '--stopped': "Read a stopped member's database and replay its write-ahead log",
     ...withPkiFlag,
     ...overwriteFlag,
+    ...temporaryPodsFlag,
     ...outputFlag('json, yaml or name'),
   },
   examples: {
@@ -39,6 +41,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
       'kubectl etcd snapshot save s3://etcd-backups/prod-eu1 --encrypt-to age1...',
     'Save from the surviving member after quorum is lost': 'kubectl etcd snapshot save --node cp1 before-recovery.db',
   },
+  pods: ({ from, stopped }: SaveFlags) => (from === undefined ? (stopped === true ? 'all' : 'any') : { node: from }),
   exits: {
     done: 'saved and verified',
     degraded: 'saved with --allow-damaged, and damaged: it cannot be restored',

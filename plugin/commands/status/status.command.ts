@@ -1,5 +1,5 @@
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
-import { etcdSelectorFlag, outputFlag } from '../../command-line/flags.ts';
+import { etcdSelectorFlag, outputFlag, temporaryPodsFlag } from '../../command-line/flags.ts';
 
 export const status = defineCommand({
   name: 'status',
@@ -8,6 +8,7 @@ export const status = defineCommand({
   details: 'Prints how many more members may fail, and a row for each member. Works without quorum.',
   flags: {
     ...etcdSelectorFlag,
+    ...temporaryPodsFlag,
     ...outputFlag('wide, json, yaml or name'),
     '-w, --watch': 'Show it again after every change, until Ctrl-C',
   },
@@ -17,6 +18,7 @@ export const status = defineCommand({
     'Print how many more members may fail': "kubectl etcd status -o json | jq '.quorum.canLose'",
   },
   anyRole: true,
+  pods: () => 'all',
   exits: {
     done: 'etcd is healthy; doctor also checks Kubernetes',
     degraded: 'degraded; a member or an alarm needs attention',

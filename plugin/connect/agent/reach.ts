@@ -24,7 +24,22 @@ export interface ClusterNodeInfo {
     /** The program that `install` must copy to the node; absent if the pod's image contains it. */
     readonly program?: string | undefined;
     readonly reason?: string;
+    /** Set if we already know that this command has no way to the node. */
+    readonly isUnreachable?: boolean;
   };
+}
+
+/** What Kubernetes itself shows about etcd. Part of the output of `status -o json`. */
+export interface ApiServerView {
+  readonly etcdCheckFails: boolean;
+  readonly nodes: readonly {
+    readonly name: string;
+    readonly ready: boolean;
+    /** Null if there is none, or if the user may not list it. */
+    readonly etcdPod: { readonly ready: boolean; readonly restarts: number } | null;
+  }[];
+  /** Why temporary pods failed. Null if they were not tried. */
+  readonly whyNoPods: string | null;
 }
 
 export interface WorkerSshLogin extends SshLogin {
@@ -65,6 +80,10 @@ export interface ClusterConnection {
     /** How the user has to change the commands that we advise until then. Undefined if they work as printed. */
     readonly hint: () => string | undefined;
   };
+  /** Set if no node has an agent, and a command that could use temporary pods has none. */
+  readonly apiServerView?: ApiServerView;
+  /** Set if only one node got a temporary pod. Starts the others, which `open` then reaches too. */
+  readonly withAllNodes?: () => Promise<ClusterConnection>;
   /** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
   readonly open: (node: ClusterNodeInfo, signal: AbortSignal) => Promise<Duplex>;
   /** A session that is already open, for nodes where opening one is slow. Disposing of it leaves it open. */

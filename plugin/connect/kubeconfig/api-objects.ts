@@ -6,6 +6,8 @@ const texts = v.optional(v.record(v.string(), v.string()));
 const metadata = v.optional(
   v.object({ name: text, uid: text, labels: texts, annotations: texts, deletionTimestamp: text }),
 );
+const conditions = v.optional(v.array(v.object({ type: v.string(), status: v.string() })));
+const explained = v.optional(v.object({ reason: text, message: text }));
 const listOf = <Item extends v.GenericSchema>(item: Item) => v.object({ items: v.array(item) });
 
 export const namespace = v.object({ metadata });
@@ -15,6 +17,7 @@ const node = v.object({
   status: v.optional(
     v.object({
       addresses: v.optional(v.array(v.object({ type: v.string(), address: v.string() }))),
+      conditions,
       images: v.optional(v.array(v.object({ names: v.optional(v.array(v.string())) }))),
       nodeInfo: v.optional(v.object({ architecture: text, osImage: text, kubeletVersion: text })),
     }),
@@ -23,23 +26,31 @@ const node = v.object({
 export type Node = v.InferOutput<typeof node>;
 export const nodeList = listOf(node);
 
-const pod = v.object({
+export const podObject = v.object({
   metadata,
   spec: v.optional(v.object({ nodeName: text, containers: v.optional(v.array(v.object({ image: text })), []) })),
   status: v.optional(
     v.object({
       phase: text,
-      conditions: v.optional(v.array(v.object({ type: v.string(), status: v.string() }))),
+      message: text,
+      conditions,
       containerStatuses: v.optional(
         v.array(
-          v.object({ state: v.optional(v.object({ waiting: v.optional(v.object({ reason: text, message: text })) })) }),
+          v.object({
+            restartCount: v.optional(v.number()),
+            state: v.optional(v.object({ waiting: explained, terminated: explained })),
+          }),
         ),
       ),
     }),
   ),
 });
-export type Pod = v.InferOutput<typeof pod>;
-export const podList = listOf(pod);
+export type Pod = v.InferOutput<typeof podObject>;
+export const podList = listOf(podObject);
+
+export function isReady(object: Node | Pod): boolean {
+  return object.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True') ?? false;
+}
 
 export const agentsDaemonSet = v.object({
   metadata: v.object({ generation: v.optional(v.number()) }),

@@ -6,7 +6,17 @@ import { clusterName } from '../../../core/protocol/names.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
 import type { ClusterNodeInfo } from '../agent/reach.ts';
 import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../etcd-behind.ts';
-import { agentsDaemonSet, eventList, namespace, nodeList, podList, type Node, type Pod } from './api-objects.ts';
+import {
+  agentsDaemonSet,
+  eventList,
+  isReady,
+  namespace,
+  nodeList,
+  podList,
+  podObject,
+  type Node,
+  type Pod,
+} from './api-objects.ts';
 import { KubernetesApi, httpStatusOf, ignoreNotFound } from './kubernetes-api.ts';
 import { stillStartingFailure } from './still-starting.ts';
 import { noControlPlaneRefusal, unsupportedClusterFailure } from './unsupported-cluster.ts';
@@ -50,9 +60,10 @@ export interface DiscoveredCluster {
   readonly unsupported?: Failure | undefined;
 }
 
-/** What `install` needs to know about a control-plane node. */
+/** What it takes to start a pod on a control-plane node. */
 export interface NodePlatform {
   readonly name: string;
+  readonly isReady: boolean;
   /** The architecture, by its Go name: `amd64`. */
   readonly machine: string;
   /** The distribution, as /etc/os-release names it. */
@@ -112,7 +123,7 @@ export class KubernetesClusterClient extends KubernetesApi {
   }
 
   async #inspect(): Promise<DiscoveredCluster> {
-    const [uid, nodes, pods] = await Promise.all([this.uid(), this.#controlPlane(), this.agentPods()]);
+    const [uid, nodes, pods] = await Promise.all([this.uid(), this.controlPlane(), this.agentPods()]);
     const views = [...nodes].map(([name, node]) => nodeView(name, node, pods));
     const unsupported =
       nodes.size === 0
@@ -129,7 +140,7 @@ export class KubernetesClusterClient extends KubernetesApi {
     };
   }
 
-  async #controlPlane(): Promise<ReadonlyMap<string, Node>> {
+  async controlPlane(): Promise<ReadonlyMap<string, Node>> {
     const labelled = await Promise.all(
       controlPlaneLabels.map((label) => this.get('list nodes', `/api/v1/nodes?labelSelector=${label}`, nodeList)),
     );
@@ -143,7 +154,7 @@ export class KubernetesClusterClient extends KubernetesApi {
   }
 
   async nodeKinds(): Promise<NodePlatform[]> {
-    const nodes = await this.#controlPlane();
+    const nodes = await this.controlPlane();
     return await Promise.all(
       [...nodes].map(async ([name, { status }]) => {
         const pods = await this.get('list pods', `/api/v1/pods?fieldSelector=spec.nodeName=${name}`, podList);
@@ -152,6 +163,7 @@ export class KubernetesClusterClient extends KubernetesApi {
         );
         return {
           name,
+          isReady: isReady({ status }),
           machine: status?.nodeInfo?.architecture ?? '',
           system: status?.nodeInfo?.osImage ?? '',
           images: status?.images?.flatMap(({ names = [] }) => names) ?? [],
@@ -169,6 +181,12 @@ export class KubernetesClusterClient extends KubernetesApi {
   async agentPods(): Promise<Pod[]> {
     const path = `${namespacePath}/pods?labelSelector=${agentSelector}`;
     return (await this.get(`list pods in the namespace ${agentNamespace}`, path, podList)).items;
+  }
+
+  /** A pod's phase, and the kubelet's explanation. */
+  async podState(inNamespace: string, name: string): Promise<{ readonly phase: string; readonly why: string }> {
+    const pod = await this.get(`get the pod ${name}`, `/api/v1/namespaces/${inNamespace}/pods/${name}`, podObject);
+    return { phase: pod.status?.phase ?? 'Pending', why: describePod(pod) };
   }
 
   /** Reads the install settings from the DaemonSet, so it works even if no pod has started. */
@@ -221,9 +239,14 @@ export class KubernetesClusterClient extends KubernetesApi {
   }
 
   /** The WebSocket address of a command in an agent's pod, with the credentials of the kubeconfig. */
-  async execTarget(pod: string, node: string, command: readonly string[]): Promise<ExecTarget> {
+  async execTarget(
+    pod: string,
+    node: string,
+    command: readonly string[],
+    inNamespace = agentNamespace,
+  ): Promise<ExecTarget> {
     const url = new URL(
-      `${this.server.replace(/\/$/, '')}/api/v1/namespaces/${agentNamespace}/pods/${encodeURIComponent(pod)}/exec`.replace(
+      `${this.server.replace(/\/$/, '')}/api/v1/namespaces/${inNamespace}/pods/${encodeURIComponent(pod)}/exec`.replace(
         /^http/,
         'ws',
       ),
@@ -251,11 +274,6 @@ function nodeView(name: string, node: Node, pods: readonly Pod[]): ClusterNodeIn
     .filter((candidate) => candidate.spec?.nodeName === name && candidate.metadata?.deletionTimestamp === undefined)
     .sort((one, other) => Number(isReady(other)) - Number(isReady(one)))[0];
   if (pod?.metadata?.name === undefined) return { name, addresses };
-  const waiting = pod.status?.containerStatuses?.[0]?.state?.waiting;
-  const why =
-    waiting === undefined
-      ? pod.status?.phase
-      : `${waiting.reason ?? 'waiting'}${waiting.message === undefined ? '' : `: ${waiting.message}`}`;
   return {
     name,
     addresses,
@@ -265,11 +283,14 @@ function nodeView(name: string, node: Node, pods: readonly Pod[]): ClusterNodeIn
       version: pod.metadata.labels?.[versionLabel],
       template: pod.metadata.labels?.[podTemplateLabelKey],
       program: pod.metadata.labels?.[agentBinaryLabelKey],
-      ...(isReady(pod) ? {} : { reason: why ?? 'not ready' }),
+      ...(isReady(pod) ? {} : { reason: describePod(pod) }),
     },
   };
 }
 
-function isReady(pod: Pod): boolean {
-  return pod.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True') ?? false;
+function describePod({ status }: Pod): string {
+  const state = status?.containerStatuses?.[0]?.state;
+  const { reason = status?.phase ?? 'not ready', message = status?.message } =
+    state?.waiting ?? state?.terminated ?? {};
+  return message === undefined ? reason : `${reason}: ${message}`;
 }

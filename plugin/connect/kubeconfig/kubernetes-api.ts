@@ -110,9 +110,10 @@ export class KubernetesApi {
     this.#resources.clear();
   }
 
-  /** Deletes the object and its dependents. @returns false if it didn't exist. */
-  async remove(object: NamedObject): Promise<boolean> {
-    const deleted = this.#ofObject('delete', object, '?propagationPolicy=Background', { method: 'DELETE' });
+  /** Deletes the object and its dependents; with `now`, without waiting for a kubelet. @returns false if it didn't exist. */
+  async remove(object: NamedObject, { now = false }: { readonly now?: boolean } = {}): Promise<boolean> {
+    const query = `?propagationPolicy=Background${now ? '&gracePeriodSeconds=0' : ''}`;
+    const deleted = this.#ofObject('delete', object, query, { method: 'DELETE' });
     return (await ignoreNotFound(deleted)) !== undefined;
   }
 

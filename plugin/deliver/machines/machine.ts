@@ -8,7 +8,12 @@ import {
   type SshLogin,
 } from '../../connect/ssh/agent-behind.ts';
 import { readKubeletApiServer } from '../node-api-server.ts';
-import { startTemporaryAgent, type TemporaryAgent, type TemporaryAgentOptions } from './temporary-agent.ts';
+import {
+  startTemporaryAgent,
+  type MachineLogin,
+  type TemporaryAgent,
+  type TemporaryAgentOptions,
+} from './temporary-agent.ts';
 import { controlPlaneMarkerFiles } from './this-machine.ts';
 
 const openWithinMs = 10_000;
@@ -35,7 +40,7 @@ export class Machine implements AsyncDisposable {
   }
 
   /** Connects to the machine's agent, and starts a temporary one if none is installed. */
-  static async open(destination: string, login: SshLogin, parts: TemporaryAgentOptions): Promise<Machine> {
+  static async open(destination: string, login: MachineLogin, parts: TemporaryAgentOptions): Promise<Machine> {
     const [isInstalled, apiServer] = await Promise.all([hasAgent(login), readKubeletApiServer(login.root)]);
     const temporary = isInstalled ? undefined : await startTemporaryAgent(login, parts);
     try {

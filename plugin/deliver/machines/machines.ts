@@ -5,6 +5,7 @@ import { SshLoginPool, getOrOpenSshLogin, type SshLogin } from '../../connect/ss
 import { Progress } from '../../report/progress.ts';
 import { ProgramCache } from '../program/program-cache.ts';
 import { Machine } from './machine.ts';
+import type { MachineLogin } from './temporary-agent.ts';
 import { isLocalDestination, createLocalShell } from './this-machine.ts';
 
 /** A machine that nobody named must not hold up the command for long. */
@@ -20,7 +21,7 @@ export class MachineConnections {
   readonly #logins = new Map<string, Promise<SshLogin | Failure>>();
   readonly #machines = new Map<SshLogin, Promise<Machine>>();
   readonly #local = createLocalShell();
-  readonly #stock = once(async () => this.#hold(await ProgramCache.open()));
+  readonly #stock = once(async () => this.hold(await ProgramCache.open()));
   readonly #noted = new Set<string>();
   /** Set once a machine had no enrolled agent. The agents' own list of nodes may then be incomplete. */
   isRescue = false;
@@ -59,7 +60,7 @@ export class MachineConnections {
   }
 
   /** The machine behind a login, with its agent's current state. */
-  async open(destination: string, login: SshLogin): Promise<Machine> {
+  async open(destination: string, login: MachineLogin): Promise<Machine> {
     const known = await this.#machines.get(login);
     if (known !== undefined) return await known.refresh(this.#context.signal).then(() => known);
     const opening = this.#machines.get(login) ?? this.#open(destination, login);
@@ -67,16 +68,21 @@ export class MachineConnections {
     return await opening;
   }
 
+  /** Starts packing the program, so that it is ready when a machine is. */
+  async packAhead(): Promise<void> {
+    (await this.#stock()).packAhead();
+  }
+
   noteOnce(text: string): void {
     if (!this.#noted.has(text)) this.#context.terminal.note(text);
     this.#noted.add(text);
   }
 
-  async #open(destination: string, login: SshLogin): Promise<Machine> {
+  async #open(destination: string, login: MachineLogin): Promise<Machine> {
     const { terminal, signal } = this.#context;
     using progress = new Progress(terminal, `connecting to ${login.isLocal === true ? login.host : destination}`);
     const onProgress = (sentBytes: number, totalBytes: number) => progress.bytes(sentBytes, totalBytes);
-    const machine = this.#hold(await Machine.open(destination, login, { stock: this.#stock, onProgress, signal }));
+    const machine = this.hold(await Machine.open(destination, login, { stock: this.#stock, onProgress, signal }));
     this.isRescue ||= !machine.isEnrolled;
     return machine;
   }
@@ -90,7 +96,8 @@ export class MachineConnections {
     return outcome;
   }
 
-  #hold<Resource extends AsyncDisposable>(resource: Resource): Resource {
+  /** Keeps a resource until the program ends. */
+  hold<Resource extends AsyncDisposable>(resource: Resource): Resource {
     const { held } = this.#context;
     // After a failure, the program may be exiting while another machine's agent is still starting.
     return held === undefined || held.disposed ? resource : held.use(resource);

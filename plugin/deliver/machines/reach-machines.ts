@@ -69,7 +69,9 @@ export async function connectToMachines(destinations: readonly string[], parts: 
 
 function nodesOf({ nodes, unknown }: FoundMachines, enrolled: readonly ClusterNodeInfo[]): ClusterNodeInfo[] {
   const viewOf = (name: string, addresses: readonly string[], ready: boolean) =>
-    enrolled.some((each) => each.name === name) ? [] : [{ name, addresses, agent: { pod: '', ready } }];
+    enrolled.some((each) => each.name === name)
+      ? []
+      : [{ name, addresses, agent: { pod: '', ready, isUnreachable: !ready } }];
   const sshToTry = [...nodes, ...unknown].map(({ destination }) => destination).join();
   return [
     ...enrolled,

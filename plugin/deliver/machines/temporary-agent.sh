@@ -1,14 +1,13 @@
 # Runs an agent in a folder of its own, and deletes the folder when the agent ends. This is the remote end of
 # temporary-agent.ts: it prints the folder, reads the path of the program, and starts that. The agent ends when the
-# standard input closes. Argument: the free space to look for, in KiB.
+# standard input closes. Arguments: the free space to look for and the least that a disk must have, both in KiB, and
+# the folders to try.
 set -eu
 export PATH="/usr/sbin:/usr/bin:/sbin:/bin:${PATH:-}" LC_ALL=C
 unset HOME XDG_CACHE_HOME NODE_OPTIONS NODE_COMPILE_CACHE
 umask 077
 name=kubectl-etcd-temporary folder=
-# /var/lib comes first: an installed agent would have its files there, so checks of the disk give the same result.
-# Hardening guides mount the first four with noexec.
-parents='/var/lib /tmp /run /dev/shm /opt /root'
+wanted=$1 least=$2 parents=$3
 trap 'code=$?; [ -z "$folder" ] || rm -rf "$folder"; exit $code' EXIT
 trap 'exit 1' HUP INT TERM PIPE
 
@@ -29,11 +28,17 @@ try() {
   folder=
   return 1
 }
-for least in "$1" 0; do
-  for parent in $parents; do
-    if try "$parent" "$least"; then break 2; fi
-  done
+for parent in $parents; do
+  if try "$parent" "$wanted"; then break; fi
 done
+# Otherwise take the folder with the most room, but never a disk's last free space, which etcd may need.
+if [ -z "$folder" ]; then
+  for each in $(for parent in $parents; do echo "$(free_kib "$parent"):$parent"; done | sort -rn); do
+    parent=${each#*:} needed=$least
+    [ "$(stat -f -c %T "$parent" 2> /dev/null)" != tmpfs ] || needed=0
+    if try "$parent" "$needed"; then break; fi
+  done
+fi
 [ -n "$folder" ] || { echo "each of these folders is full, read-only or mounted with noexec: $parents" >&2; exit 1; }
 
 echo "$folder"

@@ -18,10 +18,23 @@ import script from './temporary-agent.sh';
 
 /** Room for our program and etcd's. */
 const wantedKib = 400 * 1024;
+/** Room for our program, and for the next file of etcd's write-ahead log, which may be on the same disk. */
+const leastForUploadKib = (160 + 64) * 1024;
+/**
+ * /var/lib comes first: an installed agent would have its files there, so checks of the disk give the same result.
+ * Hardening guides mount the first four with noexec.
+ */
+const usualFolders = ['/var/lib', '/tmp', '/run', '/dev/shm', '/opt', '/root'];
 const endsWithinMs = 10_000;
 const linkProgram = 'umask 022; mkdir -p "$2" && cp -Rpl "$1" "$2"';
 /** A copy, because the unpacked archive may belong to a user other than root. */
 const copyNode = 'umask 022; [ -f "$1" ] && mkdir -p "$2" && cp -n "$1" "$2"';
+
+/** A root shell: over SSH, on this machine, or in a pod. */
+export interface MachineLogin extends SshLogin {
+  /** Where a temporary agent may put its files, if not in the usual folders. */
+  readonly scratchFolders?: readonly string[];
+}
 
 /** An agent that runs for one command. It ends and deletes its files when this program ends, even if it is killed. */
 export interface TemporaryAgent extends AsyncDisposable {
@@ -36,10 +49,11 @@ export interface TemporaryAgentOptions extends Pick<ProgramUpload, 'onProgress'>
 }
 
 /** @throws {Failure} `agent-not-started`, `program-not-delivered`. */
-export async function startTemporaryAgent(login: SshLogin, parts: TemporaryAgentOptions): Promise<TemporaryAgent> {
-  const { host, root, isLocal = false } = login;
+export async function startTemporaryAgent(login: MachineLogin, parts: TemporaryAgentOptions): Promise<TemporaryAgent> {
+  const { host, root, isLocal = false, scratchFolders = usualFolders } = login;
   const { signal } = parts;
-  const control = await root.open(['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', `${wantedKib}`]);
+  const room = [`${wantedKib}`, `${isLocal ? 0 : leastForUploadKib}`, scratchFolders.join(' ')];
+  const control = await root.open(['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', ...room]);
   control.on('error', () => undefined);
   const lines = readStreamLines(control);
   const streams = new Set<Duplex>();

@@ -34,7 +34,11 @@ function member(text: string): MemberWithStatus {
   };
 }
 
-function choose(members: readonly string[], withoutAgent: readonly string[] = []): string {
+function choose(
+  members: readonly string[],
+  withoutAgent: readonly string[] = [],
+  unreachable: readonly string[] = [],
+): string {
   const memberList: MembersReply = {
     node: '',
     etcdClusterId: '1',
@@ -44,7 +48,13 @@ function choose(members: readonly string[], withoutAgent: readonly string[] = []
   };
   const nodes = members.map((text) => {
     const name = text.split(' ')[0] ?? '';
-    return { name, addresses: [], ...(withoutAgent.includes(name) ? {} : { agent: { pod: name, ready: true } }) };
+    return {
+      name,
+      addresses: [],
+      ...(withoutAgent.includes(name)
+        ? {}
+        : { agent: { pod: name, ready: true, isUnreachable: unreachable.includes(name) } }),
+    };
   });
   return pickBestSnapshotNode(memberList, nodes).name;
 }
@@ -70,6 +80,10 @@ describe('choosing the member to save from', () => {
     ['a learner as a last resort', ['cp1 silent', 'cp2 learner 100', 'cp3 unstarted'], 'cp2'],
   ])('picks %s', (_what, members, expected) => {
     expect(choose(members)).toBe(expected);
+  });
+
+  test('picks the leader if the followers cannot be logged in to', () => {
+    expect(choose(['cp1 leader 100', 'cp2 follower 100', 'cp3 follower 100'], [], ['cp2', 'cp3'])).toBe('cp1');
   });
 
   test('picks only a node that has an agent', () => {

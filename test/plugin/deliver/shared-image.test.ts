@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { chooseImageCommonToNodes } from '../../../../plugin/commands/install/shared-image.ts';
+import { chooseImageCommonToNodes } from '../../../plugin/deliver/pods/shared-image.ts';
 
 const api = (version: string) => `registry.k8s.io/kube-apiserver:${version}`;
 const kubeadm = (version: string, pause = '3.10') => ({

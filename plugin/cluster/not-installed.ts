@@ -1,0 +1,32 @@
+/** What to tell a user whose cluster has no agents. Pure. */
+import type { ApiServerView } from '../connect/agent/reach.ts';
+import { guessSshDestinations } from '../connect/ssh/guess-destinations.ts';
+import { formatCount } from '../report/counted.ts';
+import type { NodeAddresses } from './join-nodes.ts';
+
+export function describeApiServerView({ etcdCheckFails, nodes, whyNoPods }: ApiServerView): string[] {
+  return [
+    `the API server answers, ${etcdCheckFails ? 'but its own check of etcd fails' : 'and can read from etcd'}`,
+    ...nodes.map(({ name, ready, etcdPod }) => {
+      // The status of its pods is stale.
+      if (!ready) return `node ${name} is NOT ready`;
+      if (etcdPod === null) return `node ${name} is ready; no etcd pod is visible there`;
+      const restarts = etcdPod.restarts === 0 ? '' : ` (${formatCount(etcdPod.restarts, 'restart')})`;
+      return `node ${name} is ready; its etcd pod is ${etcdPod.ready ? 'ready' : 'NOT ready'}${restarts}`;
+    }),
+    ...(whyNoPods === null ? [] : [`cannot use temporary pods: ${whyNoPods}`]),
+  ];
+}
+
+/** The ways to run a command after all. Doesn't advise pods if they have just failed. */
+export function waysToRun(
+  command: readonly string[],
+  { whyNoPods }: ApiServerView,
+  nodes: readonly NodeAddresses[],
+): { readonly note: string; readonly args: readonly string[] }[] {
+  const flags = whyNoPods === null ? ['--temporary-pods'] : ['--ssh', guessSshDestinations(nodes)];
+  return [
+    { note: 'without installing anything', args: [...command, ...flags] },
+    { note: 'or install the agents, as cluster-admin', args: ['install'] },
+  ];
+}

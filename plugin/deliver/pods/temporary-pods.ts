@@ -1,0 +1,101 @@
+import { randomBytes } from 'node:crypto';
+import * as v from 'valibot';
+import { Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { raceAbort } from '../../../core/store/until-aborted.ts';
+import { openExecStream } from '../../connect/agent/exec-stream.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { KubernetesClusterClient, type NodePlatform } from '../../connect/kubeconfig/cluster.ts';
+import type { KubeConfig } from '../../connect/kubeconfig/connection.ts';
+import type { MachineLogin } from '../machines/temporary-agent.ts';
+import { graceSeconds, ownerJob, podNamespace, temporaryPod } from './pod-objects.ts';
+import { createPodShell } from './pod-shell.ts';
+
+const startsWithinMs = 30_000;
+const execWithinMs = 10_000;
+const pollEveryMs = 200;
+const renewEveryMs = (graceSeconds * 1000) / 4;
+const withUid = v.object({ metadata: v.object({ name: v.string(), uid: v.string() }) });
+type Created = ReturnType<typeof ownerJob | typeof temporaryPod>;
+
+/** The pods of one command. Disposing deletes them. If this program is killed, Kubernetes does: see `ownerJob`. */
+export class TemporaryPods implements AsyncDisposable {
+  readonly #name = `kubectl-etcd-temporary-${randomBytes(4).toString('hex')}`;
+  readonly #api: KubernetesClusterClient;
+  readonly #context: CommandContext;
+  readonly #created = new Map<Created, Promise<unknown>>();
+  #owner: Promise<v.InferOutput<typeof withUid>> | undefined;
+  #renewal: NodeJS.Timeout | undefined;
+
+  constructor(config: KubeConfig, context: CommandContext) {
+    // Ctrl-C must cancel neither a deletion nor a creation, whose outcome would then be unknown.
+    this.#api = new KubernetesClusterClient(config, new AbortController().signal);
+    this.#context = context;
+  }
+
+  /** Starts a pod, and returns a root shell on its node. @throws {Failure} `agent-not-started`, or the API server's. */
+  async logIn(node: NodePlatform): Promise<MachineLogin> {
+    const { signal } = this.#context;
+    if (!node.isReady) throw notStarted(node.name, 'the node is not Ready');
+    const owner = await (this.#owner ??= this.#createOwner(node));
+    const name = `${this.#name}-${this.#created.size}`;
+    await this.#create(temporaryPod(name, node, owner.metadata));
+    await raceAbort(this.#untilRunning(name, node.name), signal);
+    return createPodShell(node.name, async (argv) => {
+      const target = await this.#api.execTarget(name, node.name, argv, podNamespace);
+      return await openExecStream(target, AbortSignal.any([signal, AbortSignal.timeout(execWithinMs)]));
+    });
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    clearInterval(this.#renewal);
+    const removals = [...this.#created].map(async ([object, creation]) => {
+      if ((await catchFailure(creation)) instanceof Failure) return false;
+      return await catchFailure(this.#api.remove(object, { now: true }));
+    });
+    this.#created.clear();
+    const failure = (await Promise.all(removals)).find((each) => each instanceof Failure);
+    if (failure === undefined) return;
+    const command = quotedCommand`kubectl -n ${podNamespace} delete job ${this.#name}`;
+    this.#context.terminal.note(
+      `warning: ${formatFailureSummary(failure)}\nThe temporary pods expire in a minute. To delete them now: ${command}`,
+    );
+  }
+
+  #create(object: Created): Promise<unknown> {
+    this.#context.signal.throwIfAborted();
+    const creation = this.#api.create(object, { dryRun: false });
+    this.#created.set(object, creation);
+    return creation;
+  }
+
+  async #createOwner(node: NodePlatform): Promise<v.InferOutput<typeof withUid>> {
+    const job = ownerJob(this.#name, node);
+    const startedMs = performance.now();
+    const created = v.parse(withUid, await this.#create(job));
+    const renew = () => {
+      const activeDeadlineSeconds = Math.ceil((performance.now() - startedMs) / 1000) + graceSeconds;
+      return this.#api.merge(job, { spec: { activeDeadlineSeconds } }, { dryRun: false });
+    };
+    // A missing permission must show now, not in the middle of a long transfer. Later, a few renewals may fail.
+    await renew();
+    this.#renewal = setInterval(() => void renew().catch(() => undefined), renewEveryMs).unref();
+    return created;
+  }
+
+  async #untilRunning(pod: string, node: string): Promise<void> {
+    const polling = { timeoutMs: startsWithinMs, intervalMs: pollEveryMs, signal: this.#context.signal };
+    await pollUntil(polling, async (hasTimedOut) => {
+      const { phase, why } = await this.#api.podState(podNamespace, pod);
+      if (phase === 'Running') return undefined;
+      if (phase !== 'Pending') throw notStarted(node, `the pod has ended: ${why}`);
+      if (hasTimedOut()) throw notStarted(node, `the pod did not start within ${startsWithinMs / 1000} s: ${why}`);
+      return keepPolling;
+    });
+  }
+}
+
+function notStarted(node: string, why: string): Failure {
+  return new Failure({ reason: 'agent-not-started', what: 'cannot start a temporary pod', node, why });
+}

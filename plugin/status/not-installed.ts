@@ -1,0 +1,20 @@
+import { quotedCommand } from '../../core/shell.ts';
+import { describeApiServerView, waysToRun } from '../cluster/not-installed.ts';
+import type { ClusterConnection } from '../connect/agent/reach.ts';
+import type { StatusAssessment } from './assess.ts';
+
+/** Without agents, reports what the API server shows. The health stays unknown. */
+export function withApiServerView(assessed: StatusAssessment, reach: ClusterConnection): StatusAssessment {
+  const { apiServerView, nodes } = reach;
+  if (apiServerView === undefined) return assessed;
+  const facts = ['there is no agent on any control-plane node', ...describeApiServerView(apiServerView)];
+  const problems = [
+    ...facts.map((what) => ({ node: null, what, next: null })),
+    ...waysToRun(['status'], apiServerView, nodes).map((way) => ({
+      node: null,
+      what: way.note,
+      next: quotedCommand`kubectl etcd ${way.args}`,
+    })),
+  ];
+  return { ...assessed, document: { ...assessed.document, apiServerView, problems } };
+}

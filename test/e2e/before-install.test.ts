@@ -1,0 +1,146 @@
+/** A new user tries the plugin on a healthy cluster, with only a kubeconfig. */
+import type { ChildProcess } from 'node:child_process';
+import { join } from 'node:path';
+import { expect } from '@jest/globals';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { currentState } from '../lab/state.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { runAtTerminal } from '../local/run-at-terminal.ts';
+import { testAll } from '../local/tier.ts';
+import { useOwnLab } from './own-lab.ts';
+import { sshToNodes } from './ssh-to-nodes.ts';
+import { caseTimeoutMs } from './stage.ts';
+import type { Stranger } from './stranger.ts';
+
+let user: Stranger;
+useOwnLab(
+  (usual) => ({ ...usual, count: 3 }),
+  (ready) => (user = ready),
+);
+
+const flag = '--temporary-pods';
+const story = (title: string, run: () => Promise<void>) => testAll(title, run, caseTimeoutMs);
+const kubectl = (line: string) => user.kubectl(...line.split(' '));
+const objects = (kinds = 'jobs,pods') =>
+  kubectl(`get ${kinds} -A -l app.kubernetes.io/name=kubectl-etcd-temporary -o name`);
+const onNode = `find /var/lib/kubelet/pods /var/lib /tmp /run /dev/shm -maxdepth 5 -name 'kubectl-etc[d]*' 2>/dev/null
+  grep -ls 'kubectl-etc[d]-temporary' /proc/[0-9]*/cmdline; true`;
+
+function until(what: string, isSo: () => Promise<boolean> | boolean): Promise<void> {
+  return pollUntil({ timeoutMs: 100_000, intervalMs: 500 }, async (hasTimedOut) => {
+    if (await isSo()) return undefined;
+    if (hasTimedOut()) throw new Error(`timed out waiting for ${what}`);
+    return keepPolling;
+  });
+}
+
+async function expectNothingLeft(): Promise<void> {
+  expect(await objects()).toBe('');
+  for (const node of user.names)
+    await until(`${node} to be clean`, async () => (await user.shell(node, onNode)) === '');
+}
+
+function atTerminal(argv: readonly string[], answer: string) {
+  const environment = { ...process.env, KUBECONFIG: user.lab.kubeconfig, HOME: join(user.work, 'home'), NO_COLOR: '1' };
+  return runAtTerminal(argv, { environment, cwd: user.work, types: [{ when: /\[y\/N\]/, type: `${answer}\n` }] });
+}
+
+function startWatching() {
+  const started = Promise.withResolvers<{ child: ChildProcess; output: { stdout: string } }>();
+  const ended = user.plugin(['status', '--watch', flag], {
+    meanwhile: (child, output) => started.resolve({ child, output }),
+  });
+  return started.promise.then((running) => ({ ...running, ended }));
+}
+
+story('without consent, reports what the API server shows', async () => {
+  const status = await user.status();
+  expectCode(status, 1);
+  expect(status.document.health).toBe('unknown');
+  expect(status.document.apiServerView?.nodes).toMatchObject(user.names.map((name) => ({ name, ready: true })));
+  const save = await user.plugin(['snapshot', 'save']);
+  expectCode(save, 1);
+  expect(save.stderr).toContain(`add ${flag}`);
+  const { code, screen } = await atTerminal(['doctor'], 'n');
+  expect(screen).toMatch(/node cp1 is ready; its etcd pod is/);
+  expect(screen).not.toMatch(/CRITICAL|rebuild/);
+  expect(code).toBe(1);
+  expect(await objects()).toBe('');
+});
+
+story('names the missing permission, or the policy that forbids the pods', async () => {
+  await kubectl('create clusterrole viewer --verb=get,list --resource=nodes,namespaces,pods');
+  await kubectl('create clusterrolebinding viewer --clusterrole=viewer --user=viewer');
+  const viewer = await user.plugin(['doctor', flag, '--as', 'viewer']);
+  await kubectl('create clusterrole starter --verb=create,patch,delete --resource=jobs,pods');
+  await kubectl('create clusterrolebinding starter --clusterrole=starter --user=viewer');
+  const starter = await user.plugin(['doctor', flag, '--as', 'viewer']);
+  await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce=baseline');
+  const policy = await user.plugin(['doctor', flag]);
+  await kubectl('label namespace kube-system pod-security.kubernetes.io/enforce-');
+  expect(viewer.stdout).toContain('cannot create resource "jobs"');
+  expect(starter.stdout).toContain('resource "pods/exec"');
+  expect(policy.stdout).toContain('violates PodSecurity');
+  for (const ran of [viewer, starter, policy]) {
+    expectCode(ran, 1);
+    expect(ran.stdout).toContain('the API server answers');
+    expect(ran.stdout).not.toMatch(/CRITICAL|rebuild/);
+  }
+  await expectNothingLeft();
+});
+
+story('doctor checks all nodes', async () => {
+  const ran = await user.plugin(['doctor', flag, '-o', 'json']);
+  expectCode(ran, 0);
+  expect(JSON.parse(ran.stdout)).toMatchObject({ quorum: { voting: 3 }, controlPlaneWorks: true });
+  await expectNothingLeft();
+});
+
+story('snapshot save asks, and then saves the cluster', async () => {
+  expect(await atTerminal(['snapshot', 'save', 'first.db'], 'y')).toMatchObject({ code: 0 });
+  expect((await user.plugin(['snapshot', 'objects', 'first.db', 'configmaps', '-n', 'default'])).stdout).toContain(
+    'kept',
+  );
+  await expectNothingLeft();
+});
+
+story('Ctrl-C deletes pods that are still starting', async () => {
+  const { child, ended } = await startWatching();
+  await until('a pod', async () => (await objects('pods')) !== '');
+  child.kill('SIGINT');
+  await ended;
+  await expectNothingLeft();
+});
+
+story('Kubernetes deletes the pods of a plugin that was killed', async () => {
+  const { child, output, ended } = await startWatching();
+  try {
+    await until('the status', () => output.stdout !== '');
+    expect(output.stdout).toContain('3 of 3 healthy');
+    expect(await user.shell('cp1', onNode)).toMatch(/kubectl-etcd-temporary[^]*cmdline/);
+    const deadline = () => kubectl('get jobs -n kube-system -o jsonpath={.items[0].spec.activeDeadlineSeconds}');
+    await until('a renewal', async () => Number(await deadline()) > 70);
+  } finally {
+    child.kill('SIGKILL');
+    await ended;
+  }
+  if ((await currentState()).kubernetes === '1.20') {
+    // It doesn't delete finished Jobs.
+    await until('the pods to stop', async () => (await objects('pods --field-selector=status.phase=Running')) === '');
+    await kubectl('delete jobs -n kube-system --all');
+  }
+  await until('the pods to expire', async () => (await objects()) === '');
+  await expectNothingLeft();
+});
+
+story('snapshot save over SSH needs a login on only one node', async () => {
+  await using ssh = await sshToNodes(user);
+  // A follower would be the first choice, so leave only the leader's node open.
+  const { members } = (await user.status([flag])).document;
+  const leader = members.find((member) => member.leader)?.node ?? '';
+  for (const node of user.names) if (node !== leader) await ssh.stop(node);
+  const argv = ['snapshot', 'save', 'ssh.db', '--ssh', `root@${leader}`];
+  const ran = await user.plugin(argv, { environment: { PATH: ssh.PATH } });
+  expectCode(ran, 0);
+  expect(ran.stderr).toContain(`saving from ${leader}`);
+});

@@ -1,0 +1,29 @@
+import { expect, test } from '@jest/globals';
+import { Failure } from '../../../core/failure.ts';
+import type { ApiServerView } from '../../../plugin/connect/agent/reach.ts';
+import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { inspected } from './inspections.ts';
+
+const none = new Failure({ reason: 'no-agent', what: 'there is no agent' });
+const nodes = [
+  { name: 'cp1', ready: true, etcdPod: { ready: true, restarts: 0 } },
+  { name: 'cp2', ready: true, etcdPod: { ready: false, restarts: 4 } },
+  { name: 'cp3', ready: false, etcdPod: { ready: true, restarts: 0 } },
+];
+
+test.each<[string, Partial<ApiServerView>, string, string]>([
+  ['pods were not tried', {}, 'warning', 'doctor --temporary-pods'],
+  ['pods are forbidden', { whyNoPods: 'violates PodSecurity' }, 'warning', 'doctor --ssh'],
+  ['the API server cannot reach etcd', { etcdCheckFails: true, whyNoPods: 'timeout' }, 'critical', 'doctor --ssh'],
+])('reports only what the API server shows if %s', (_title, more, severity, command) => {
+  const apiServerView = { etcdCheckFails: false, nodes, whyNoPods: null, ...more };
+  const { diagnosis, exit } = diagnose({ ...inspected([none, none, none]), apiServerView });
+  expect(exit).toBe(1);
+  expect(diagnosis.findings).toMatchObject([{ rule: 'not-installed', severity }]);
+  expect(diagnosis.findings[0]?.commands[0]).toContain(command);
+  expect(diagnosis.findings[0]?.evidence.slice(1, 4)).toEqual([
+    'node cp1 is ready; its etcd pod is ready',
+    'node cp2 is ready; its etcd pod is NOT ready (4 restarts)',
+    'node cp3 is NOT ready',
+  ]);
+});
