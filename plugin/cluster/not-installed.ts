@@ -7,12 +7,11 @@ import type { NodeAddresses } from './join-nodes.ts';
 export function describeApiServerView({ etcdCheckFails, nodes, whyNoPods }: ApiServerView): string[] {
   return [
     `the API server answers, ${etcdCheckFails ? 'but its own check of etcd fails' : 'and can read from etcd'}`,
-    ...nodes.map(({ name, ready, etcdPod }) => {
-      // The status of its pods is stale.
-      if (!ready) return `node ${name} is NOT ready`;
-      if (etcdPod === null) return `node ${name} is ready; no etcd pod is visible there`;
+    ...nodes.map(({ name, kubeletReports, etcdPod }) => {
+      if (!kubeletReports) return `${name}: its kubelet has stopped reporting`;
+      if (etcdPod === null) return `${name}: no etcd pod is visible there`;
       const restarts = etcdPod.restarts === 0 ? '' : ` (${formatCount(etcdPod.restarts, 'restart')})`;
-      return `node ${name} is ready; its etcd pod is ${etcdPod.ready ? 'ready' : 'NOT ready'}${restarts}`;
+      return `${name}: its etcd pod is ${etcdPod.ready ? 'ready' : 'NOT ready'}${restarts}`;
     }),
     ...(whyNoPods === null ? [] : [`cannot use temporary pods: ${whyNoPods}`]),
   ];

@@ -26,6 +26,8 @@ interface Opening {
 
 /** Set once this machine had to stand in, so that later connections don't wait for the API server again. */
 const startedFrom = new WeakMap<object, readonly string[]>();
+/** Later connections use the same pods, also those of the dry runs with which `doctor` checks its advice. */
+const throughPods = new WeakMap<object, ClusterConnection>();
 
 /**
  * Connects to the cluster by whatever works: the machines in --ssh, else the installed agents, else a temporary agent
@@ -40,6 +42,8 @@ export async function openCluster({
   context,
 }: Opening): Promise<ClusterConnection> {
   const program = context.held ?? context;
+  const known = throughPods.get(program);
+  if (known !== undefined) return withSelectedEtcd(known, flags);
   const machines = named.length > 0 ? named : (startedFrom.get(program) ?? []);
   if (machines.length > 0) {
     const { connectToMachines } = await import('../deliver/machines/reach-machines.ts');
@@ -62,7 +66,9 @@ export async function openCluster({
   if (pods === undefined || found.unsupported !== undefined || found.fromNode !== undefined)
     return withSelectedEtcd(found, flags);
   const { connectBeforeInstall } = await import('../deliver/pods/before-install.ts');
-  return withSelectedEtcd(await connectBeforeInstall(found, { wanted: pods, flags, context }), flags);
+  const reach = await connectBeforeInstall(found, { wanted: pods, flags, context });
+  if (hasAgents(reach)) throughPods.set(program, reach);
+  return withSelectedEtcd(reach, flags);
 }
 
 /**

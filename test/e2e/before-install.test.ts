@@ -57,12 +57,12 @@ story('without consent, reports what the API server shows', async () => {
   const status = await user.status();
   expectCode(status, 1);
   expect(status.document.health).toBe('unknown');
-  expect(status.document.apiServerView?.nodes).toMatchObject(user.names.map((name) => ({ name, ready: true })));
+  expect(status.document.apiServerView?.nodes).toMatchObject(user.names.map((name) => ({ name, kubeletReports: true })));
   const save = await user.plugin(['snapshot', 'save']);
   expectCode(save, 1);
   expect(save.stderr).toContain(`add ${flag}`);
   const { code, screen } = await atTerminal(['doctor'], 'n');
-  expect(screen).toMatch(/node cp1 is ready; its etcd pod is/);
+  expect(screen).toMatch(/cp1: its etcd pod is/);
   expect(screen).not.toMatch(/CRITICAL|rebuild/);
   expect(code).toBe(1);
   expect(await objects()).toBe('');
@@ -143,4 +143,13 @@ story('snapshot save over SSH needs a login on only one node', async () => {
   const ran = await user.plugin(argv, { environment: { PATH: ssh.PATH } });
   expectCode(ran, 0);
   expect(ran.stderr).toContain(`saving from ${leader}`);
+});
+
+story('doctor finds a broken member, and says to install before the repair', async () => {
+  await user.shell('cp3', 'mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/');
+  await until('etcd to stop', async () => (await user.shell('cp3', 'pidof etcd; true')) === '');
+  const ran = await user.plugin(['doctor', flag]);
+  expect(ran.stdout).toMatch(/kubectl etcd config repair/);
+  expect(ran.stderr).toContain('Before other commands: kubectl etcd install');
+  expect(await objects()).toBe('');
 });

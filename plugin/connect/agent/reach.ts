@@ -34,7 +34,8 @@ export interface ApiServerView {
   readonly etcdCheckFails: boolean;
   readonly nodes: readonly {
     readonly name: string;
-    readonly ready: boolean;
+    /** If not, the pod's status is stale. */
+    readonly kubeletReports: boolean;
     /** Null if there is none, or if the user may not list it. */
     readonly etcdPod: { readonly ready: boolean; readonly restarts: number } | null;
   }[];

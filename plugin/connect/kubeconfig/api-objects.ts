@@ -48,8 +48,13 @@ export const podObject = v.object({
 export type Pod = v.InferOutput<typeof podObject>;
 export const podList = listOf(podObject);
 
-export function isReady(object: Node | Pod): boolean {
-  return object.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True') ?? false;
+/** A node that is merely not Ready, for example without a pod network, still runs pods on the host's network. */
+export function kubeletReports(node: Node): boolean {
+  return node.status?.conditions?.some(({ type, status }) => type === 'Ready' && status !== 'Unknown') ?? false;
+}
+
+export function isReady(pod: Pod): boolean {
+  return pod.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True') ?? false;
 }
 
 export const agentsDaemonSet = v.object({

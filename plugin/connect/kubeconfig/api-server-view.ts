@@ -1,7 +1,7 @@
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { ApiServerView } from '../agent/reach.ts';
 import { isEtcdFailing } from '../etcd-behind.ts';
-import { isReady, podList } from './api-objects.ts';
+import { isReady, kubeletReports, podList } from './api-objects.ts';
 import type { KubernetesClusterClient } from './cluster.ts';
 
 /** kubeadm and RKE2 give etcd's static pods this label. */
@@ -22,7 +22,7 @@ export async function readApiServerView(
     nodes: [...nodes].map(([name, node]) => {
       const pod = pods instanceof Failure ? undefined : pods.items.find(({ spec }) => spec?.nodeName === name);
       const restarts = pod?.status?.containerStatuses?.[0]?.restartCount ?? 0;
-      return { name, ready: isReady(node), etcdPod: pod === undefined ? null : { ready: isReady(pod), restarts } };
+      return { name, kubeletReports: kubeletReports(node), etcdPod: pod === undefined ? null : { ready: isReady(pod), restarts } };
     }),
   };
 }

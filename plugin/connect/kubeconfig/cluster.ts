@@ -9,7 +9,7 @@ import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../etc
 import {
   agentsDaemonSet,
   eventList,
-  isReady,
+  isReady, kubeletReports,
   namespace,
   nodeList,
   podList,
@@ -63,7 +63,7 @@ export interface DiscoveredCluster {
 /** What it takes to start a pod on a control-plane node. */
 export interface NodePlatform {
   readonly name: string;
-  readonly isReady: boolean;
+  readonly kubeletReports: boolean;
   /** The architecture, by its Go name: `amd64`. */
   readonly machine: string;
   /** The distribution, as /etc/os-release names it. */
@@ -163,7 +163,7 @@ export class KubernetesClusterClient extends KubernetesApi {
         );
         return {
           name,
-          isReady: isReady({ status }),
+          kubeletReports: kubeletReports({ status }),
           machine: status?.nodeInfo?.architecture ?? '',
           system: status?.nodeInfo?.osImage ?? '',
           images: status?.images?.flatMap(({ names = [] }) => names) ?? [],

@@ -41,7 +41,7 @@ export async function connectThroughPods(listed: ClusterConnection, parts: Parts
     context.signal.throwIfAborted();
     return connectionTo(listed, opened);
   };
-  const first = platforms.find(({ isReady }) => isReady);
+  const first = platforms.find(({ kubeletReports }) => kubeletReports);
   if (wanted === 'any' && first !== undefined) {
     const reach = await add([first]);
     if (await hasHealthyMember(reach, first.name, context.signal))

@@ -37,7 +37,7 @@ export class TemporaryPods implements AsyncDisposable {
   /** Starts a pod, and returns a root shell on its node. @throws {Failure} `agent-not-started`, or the API server's. */
   async logIn(node: NodePlatform): Promise<MachineLogin> {
     const { signal } = this.#context;
-    if (!node.isReady) throw notStarted(node.name, 'the node is not Ready');
+    if (!node.kubeletReports) throw notStarted(node.name, 'the kubelet has stopped reporting');
     const owner = await (this.#owner ??= this.#createOwner(node));
     const name = `${this.#name}-${this.#created.size}`;
     await this.#create(temporaryPod(name, node, owner.metadata));

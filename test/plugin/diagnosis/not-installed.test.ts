@@ -6,9 +6,9 @@ import { inspected } from './inspections.ts';
 
 const none = new Failure({ reason: 'no-agent', what: 'there is no agent' });
 const nodes = [
-  { name: 'cp1', ready: true, etcdPod: { ready: true, restarts: 0 } },
-  { name: 'cp2', ready: true, etcdPod: { ready: false, restarts: 4 } },
-  { name: 'cp3', ready: false, etcdPod: { ready: true, restarts: 0 } },
+  { name: 'cp1', kubeletReports: true, etcdPod: { ready: true, restarts: 0 } },
+  { name: 'cp2', kubeletReports: true, etcdPod: { ready: false, restarts: 4 } },
+  { name: 'cp3', kubeletReports: false, etcdPod: { ready: true, restarts: 0 } },
 ];
 
 test.each<[string, Partial<ApiServerView>, string, string]>([
@@ -22,8 +22,8 @@ test.each<[string, Partial<ApiServerView>, string, string]>([
   expect(diagnosis.findings).toMatchObject([{ rule: 'not-installed', severity }]);
   expect(diagnosis.findings[0]?.commands[0]).toContain(command);
   expect(diagnosis.findings[0]?.evidence.slice(1, 4)).toEqual([
-    'node cp1 is ready; its etcd pod is ready',
-    'node cp2 is ready; its etcd pod is NOT ready (4 restarts)',
-    'node cp3 is NOT ready',
+    'cp1: its etcd pod is ready',
+    'cp2: its etcd pod is NOT ready (4 restarts)',
+    'cp3: its kubelet has stopped reporting',
   ]);
 });
