@@ -57,7 +57,9 @@ story('without consent, reports what the API server shows', async () => {
   const status = await user.status();
   expectCode(status, 1);
   expect(status.document.health).toBe('unknown');
-  expect(status.document.apiServerView?.nodes).toMatchObject(user.names.map((name) => ({ name, kubeletReports: true })));
+  expect(status.document.apiServerView?.nodes).toMatchObject(
+    user.names.map((name) => ({ name, kubeletReports: true })),
+  );
   const save = await user.plugin(['snapshot', 'save']);
   expectCode(save, 1);
   expect(save.stderr).toContain(`add ${flag}`);

@@ -56,7 +56,8 @@ export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode
       const outside =
         flags.from === undefined ? Promise.resolve(undefined) : whyMemberOutsideCluster(reach, node, signal);
       // A temporary agent doesn't write to stores. The PKI never passes through this machine.
-      const isRelayed = reach.toInstall?.nodes.includes(node.name) === true && kind !== 'node' && flags.withPki !== true;
+      const isRelayed =
+        reach.toInstall?.nodes.includes(node.name) === true && kind !== 'node' && flags.withPki !== true;
       return (kind === 'file' || isRelayed ? byThisMachine : byItsAgent)(save, {
         found,
         reach,

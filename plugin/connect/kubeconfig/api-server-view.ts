@@ -22,7 +22,11 @@ export async function readApiServerView(
     nodes: [...nodes].map(([name, node]) => {
       const pod = pods instanceof Failure ? undefined : pods.items.find(({ spec }) => spec?.nodeName === name);
       const restarts = pod?.status?.containerStatuses?.[0]?.restartCount ?? 0;
-      return { name, kubeletReports: kubeletReports(node), etcdPod: pod === undefined ? null : { ready: isReady(pod), restarts } };
+      return {
+        name,
+        kubeletReports: kubeletReports(node),
+        etcdPod: pod === undefined ? null : { ready: isReady(pod), restarts },
+      };
     }),
   };
 }

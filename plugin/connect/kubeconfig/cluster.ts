@@ -9,7 +9,8 @@ import { etcdEmptyFailure, etcdUnresponsiveFailure, isEtcdFailing } from '../etc
 import {
   agentsDaemonSet,
   eventList,
-  isReady, kubeletReports,
+  isReady,
+  kubeletReports,
   namespace,
   nodeList,
   podList,
