@@ -1,5 +1,6 @@
 /** A new user tries the plugin on a healthy cluster, with only a kubeconfig. */
 import type { ChildProcess } from 'node:child_process';
+import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from '@jest/globals';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
@@ -7,6 +8,7 @@ import { currentState } from '../lab/state.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
 import { testAll } from '../local/tier.ts';
+import { startSftp } from '../stores/sftp-server.ts';
 import { useOwnLab } from './own-lab.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import { caseTimeoutMs } from './stage.ts';
@@ -104,6 +106,22 @@ story('snapshot save asks, and then saves the cluster', async () => {
     'kept',
   );
   await expectNothingLeft();
+});
+
+story('snapshot save sends the named member to a store through this machine', async () => {
+  const server = await startSftp();
+  try {
+    const keys = join(user.work, 'home/.ssh');
+    await mkdir(keys, { recursive: true });
+    await writeFile(join(keys, 'id_ed25519'), server.privateKey, { mode: 0o600 });
+    await writeFile(join(keys, 'known_hosts'), `[${server.address}]:${server.port} ${server.hostKey}\n`);
+    const ran = await user.plugin(['snapshot', 'save', server.url('backups'), '--node', 'cp2', flag, '-o', 'json']);
+    expectCode(ran, 0);
+    expect(ran.stderr).toContain('saving from cp2');
+    expect(JSON.parse(ran.stdout)).toHaveProperty('verified');
+  } finally {
+    await server.stop();
+  }
 });
 
 story('Ctrl-C deletes pods that are still starting', async () => {
