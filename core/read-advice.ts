@@ -7,7 +7,7 @@ import type { AdviceStep } from './advice.ts';
 /** The programs that our advice names. Any other command stays part of its sentence. */
 const programs =
   `age age-keygen aws az chattr chmod chown cp crictl ctr date df dmesg du etcdctl etcdutl findmnt gcloud hostnamectl ip
-  journalctl kubeadm kubectl kubectl-etcd ls mkdir mount mv nc npm openssl ps repquota rm ss ssh ssh-keygen ssh-keyscan sudo
+  journalctl k8s kubeadm kubectl kubectl-etcd ls mkdir mount mv nc npm openssl ps repquota rm snap ss ssh ssh-keygen ssh-keyscan sudo
   swapoff systemctl talosctl tar timedatectl unzip xz zstd`.split(/\s+/);
 const commandStart = new RegExp(`(?<=^|^then |: )(?:${programs.join('|')})(?= |$)`);
 

@@ -10,7 +10,7 @@ import { listAllPids, pidsOfUnit, readProcStrings } from '../host/proc.ts';
 import { readContainerState } from '../runtime/etcd-container.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
-import { apiServerUnit, apiServerFlagsOf } from './api-server.ts';
+import { apiServerUnitOn, apiServerFlagsOf } from './api-server.ts';
 
 const program = 'kube-apiserver';
 /** Relative to the state directory: the copy of the program, and the scratch clusters that run it. */
@@ -94,13 +94,14 @@ async function keepCopy(executable: string, folder: string): Promise<void> {
 }
 
 async function ofUnit({ root, node }: HostNode): Promise<ApiServerProgram | undefined> {
-  const unit = await findSystemdUnitFile(root, apiServerUnit);
+  const name = await apiServerUnitOn(root);
+  const unit = await findSystemdUnitFile(root, name);
   const service = unit === undefined ? undefined : await readSystemdService(unit, { root, node });
   if (service === undefined) return undefined;
   const { argv, workingDirectory } = service;
   const hostPath = (path: string) => posix.resolve(workingDirectory, path);
   const named = argv.findLast((word) => word.startsWith('/') && posix.basename(word) === program);
-  const running = await executableAmong(await pidsOfUnit(apiServerUnit, root), { root, node });
+  const running = await executableAmong(await pidsOfUnit(name, root), { root, node });
   return {
     path: running ?? (await root.here(named ?? `/usr/local/bin/${program}`)),
     flags: apiServerFlagsOf(argv),

@@ -6,13 +6,20 @@ import type { ApiServerEndpoint } from '../../core/operation/plan.ts';
 import { findFlags, type EtcdOptions } from '../config-files/flags.ts';
 import type { ApiServerTls } from '../config-files/read-certificates.ts';
 import { findContainerByProgram } from '../config-files/static-manifest.ts';
-import type { HostNode } from '../host/fs/root.ts';
+import type { HostFilesystem, HostNode } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
 import { findSystemdUnitFile, readSystemdService } from '../runtime/service.ts';
+import { readCanonicalCommand } from '../runtime/snap.ts';
 import { hasSingleEtcdServersFlag } from './etcd-servers.ts';
 
 const program = 'kube-apiserver';
 export const apiServerUnit = `${program}.service`;
+
+/** The unit that runs the API server, if a unit does. */
+export async function apiServerUnitOn(root: HostFilesystem): Promise<string> {
+  const ofSnap = `snap.k8s.${apiServerUnit}`;
+  return (await readCanonicalCommand(ofSnap, root)) === undefined ? apiServerUnit : ofSnap;
+}
 
 /** A node's API server, as configured in its manifest or unit. */
 export interface DetectedApiServerConfig {
@@ -57,7 +64,7 @@ export async function findApiServer(
         version: kubernetesVersionOfImage(container.image),
       };
   }
-  const unit = await findSystemdUnitFile(root, apiServerUnit);
+  const unit = await findSystemdUnitFile(root, await apiServerUnitOn(root));
   const service = unit === undefined ? undefined : await readSystemdService(unit, { root, node }).catch(ignoreFailure);
   if (service === undefined) return undefined;
   const found = readApiServer(apiServerFlagsOf(service.argv), (path) => posix.resolve(service.workingDirectory, path));

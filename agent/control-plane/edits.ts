@@ -9,6 +9,7 @@ import { isSameFile } from '../host/fs/durable.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { readProcStrings } from '../host/proc.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
+import { findImageId } from '../runtime/image-id.ts';
 import { kubeletContainerLabels, type PodContainerRef } from '../runtime/logs/pod-logs.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { ConfiguredComponent } from './components.ts';
@@ -53,5 +54,5 @@ async function runsAsDescribed(running: RunningPod, root: HostFilesystem): Promi
   using runtime = new ContainerRuntime(await findRuntimeSocket(root));
   const [newest] = await runtime.containers(kubeletContainerLabels(running));
   const used = (await runtime.containerStatus(newest?.id ?? '')).image?.image ?? image;
-  return used === image || (await runtime.imageId(used)) === (await runtime.imageId(image));
+  return used === image || (await runtime.imageId(used)) === (await findImageId(image, runtime, root));
 }

@@ -12,6 +12,7 @@ import { inspectApiServer } from '../inspect/api-server.ts';
 import { findCgroupMismatch } from '../runtime/cgroup-drivers.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
+import { snapServiceOf } from '../runtime/snap.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
 import type { LocalEtcdAccessor } from '../serve/routes.ts';
 import {
@@ -62,6 +63,7 @@ export async function shouldDiagnoseComponent(host: ControlPlaneContext): Promis
   const { installers = [], etcds = [] } = (await host.etcd.survey?.()) ?? {};
   return (
     installers.length === 0 &&
+    etcds.every(({ source }) => snapServiceOf(source) === undefined) &&
     etcds.every(({ found }) => found instanceof Failure || found.etcd.managedBy === undefined)
   );
 }

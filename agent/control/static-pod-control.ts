@@ -12,6 +12,7 @@ import { readProcessStartTime, pidsOfUnit } from '../host/proc.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import type { RuntimeContainer } from '../runtime/cri-messages.ts';
 import { readContainerState } from '../runtime/etcd-container.ts';
+import { findImageId } from '../runtime/image-id.ts';
 import { kubeletContainerLabels } from '../runtime/logs/pod-logs.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
 import { restoreOriginal, editFileWithBackup } from './edit-file.ts';
@@ -300,7 +301,7 @@ export async function findMissingImage(
     const manifest = parseManifest(await root.readFile(file, yamlLimitBytes), file);
     const image = manifest?.spec.containers.find(({ name }) => name === container)?.image ?? undefined;
     using runtime = new ContainerRuntime(await findRuntimeSocket(root));
-    return image === undefined || (await runtime.imageId(image)) !== undefined ? undefined : image;
+    return image === undefined || (await findImageId(image, runtime, root)) !== undefined ? undefined : image;
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     return undefined;

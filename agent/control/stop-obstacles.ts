@@ -11,6 +11,7 @@ import { findKubeletCommandLine, readKubeletSetting } from '../runtime/kubelet.t
 import { staticPodPathSetting } from '../runtime/manifest-directory.ts';
 import { mismatchedKubeletNodeName } from '../runtime/other-node-name.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
+import { snapRefusal } from '../setups/distributions/installer-of.ts';
 
 interface Parts extends HostNode {
   readonly run: HostCommandRunner;
@@ -27,6 +28,8 @@ export async function findWorkloadStopBlockers(
   parts: Parts,
   { forGood = false }: { readonly forGood?: boolean } = {},
 ): Promise<readonly Failure[]> {
+  const [ofSnap] = workloads.flatMap((each) => snapRefusal(each, parts.node) ?? []);
+  if (ofSnap !== undefined) return [ofSnap];
   const pods = workloads.flatMap((each) => (each.by === 'static-pod' ? [each] : []));
   const units = workloads.flatMap((each) => (each.by === 'systemd' ? [each.unit] : []));
   const checks = [

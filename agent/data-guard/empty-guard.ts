@@ -6,6 +6,7 @@ import type { WalEndState } from '../../core/wal/log-end.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
 import { sortedSegments } from '../../core/wal/segments.ts';
 import type { TlsFiles } from '../config-files/options.ts';
+import { snapServiceOf } from '../runtime/snap.ts';
 import {
   blockEtcdStart,
   isStartBlocked,
@@ -83,6 +84,7 @@ export class EmptyDataGuard {
   async #mayHold({ etcd }: Found, known: LastKnownMember, { log, now }: Log): Promise<boolean> {
     const { dataDir, walDir, managedBy, host } = etcd;
     if (known.dataDir !== dataDir || known.walDir !== walDir) return false;
+    if (snapServiceOf(etcd.source) !== undefined) return false;
     if (managedBy !== undefined || !['static-pod', 'systemd', 'process'].includes(host)) return false;
     if (!['exited', 'created', 'absent'].includes((await this.#parts.etcd.process()).state)) return false;
     const here = await this.#parts.root.here(dataDir);

@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
 import type { Workload } from '../../core/operation/workload.ts';
 import type { EtcdSetup } from '../../core/protocol/messages.ts';
-import { apiServerUnit, findApiServer } from '../api-server/api-server.ts';
+import { apiServerUnit, apiServerUnitOn, findApiServer } from '../api-server/api-server.ts';
 import { findContainerByProgram, type PodContainer } from '../config-files/static-manifest.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
@@ -97,7 +97,7 @@ export async function listControlPlaneWorkloads(
         return container === undefined ? [] : [podWorkload(component, file, container, node)];
       });
       if (pods.length > 0) return pods;
-      const unit = `${component}.service`;
+      const unit = component === 'kube-apiserver' ? await apiServerUnitOn(root) : `${component}.service`;
       if ((await findSystemdUnitFile(root, unit)) === undefined) return [];
       const file = unit === apiServerUnit ? (await findApiServer(undefined, { root, node }))?.source : undefined;
       return [{ by: 'systemd', component, unit, ...configuredBy(file) }];

@@ -46,6 +46,13 @@ export class ContainerRuntime implements Disposable {
     });
   }
 
+  /** A client for a separate image service. That has no Version call, so call the runtime first: it inherits the version. */
+  imageServiceAt(socketPath: string): Pick<ContainerRuntime, 'imageId'> & Disposable {
+    const service = new ContainerRuntime(socketPath);
+    service.#spoken = this.#spoken;
+    return service;
+  }
+
   async version(): Promise<v.InferOutput<typeof versionReply>> {
     return this.#call(versionReply, 'Version', {});
   }

@@ -2,6 +2,7 @@
 import { posix } from 'node:path';
 import { readEnvironmentFile } from '../config-files/environment-file.ts';
 import type { HostNode, HostFilesystem } from '../host/fs/root.ts';
+import { readCanonicalCommand } from './snap.ts';
 import { expandSystemdVariables, readUnit, createUnitSpecifierExpander } from './systemd-unit.ts';
 
 /** A unit in an earlier directory hides those in later ones (systemd.unit(5)). */
@@ -103,7 +104,8 @@ export async function readSystemdService(
   const environment = { ...unit.environment };
   for (const { text, isEnvironment } of files) if (isEnvironment) Object.assign(environment, readEnvironmentFile(text));
   for (const each of unit.unset) Reflect.deleteProperty(environment, each);
-  const { argv, before, workingDirectory } = unit;
+  const { before, workingDirectory } = unit;
+  const argv = (await readCanonicalCommand(name, root)) ?? unit.argv;
   return {
     argv: expandSystemdVariables(argv, environment),
     program: argv[0],

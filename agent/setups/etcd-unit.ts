@@ -80,8 +80,8 @@ export async function unitStartsEtcd(unit: SystemdUnitRef, pids: readonly number
   const service = await readSystemdService(unit.file, unit).catch(() => undefined);
   if (service === undefined) return false;
   const { invocation } = await parseServiceStartCommand(service, unit.root);
-  if (invocation.kind !== 'script') return invocation.kind !== 'other';
-  return callsEtcd.test(invocation.script) || (await findEtcdProcessInPids(pids, unit.root)) !== undefined;
+  const isEvident = invocation.kind === 'script' ? callsEtcd.test(invocation.script) : invocation.kind !== 'other';
+  return isEvident || (await findEtcdProcessInPids(pids, unit.root)) !== undefined;
 }
 
 /** How etcd is invoked, either directly or inside a container. */

@@ -3,6 +3,7 @@ import type { Advice } from '../../core/advice.ts';
 import { formatFailureSummary } from '../../core/failure.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import { etcdAuthHint } from '../../core/protocol/wants-user.ts';
+import { quotedCommand } from '../../core/shell.ts';
 import { diskCauseTexts } from '../../core/system-advice.ts';
 import { isOutOfSpace } from '../../core/system-errors.ts';
 import { formatCount } from '../report/counted.ts';
@@ -118,6 +119,7 @@ export function canRestartWithData(ailment: StopCause): boolean {
 /** The fix for this node, assuming that the cluster has quorum. */
 export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, details: NodeDetails): Advice[] {
   const { openOperation, etcd, noEtcd, lockedBy } = details;
+  const unit = /([^/]+)\.service$/.exec(etcd?.source ?? '')?.[1] ?? 'etcd';
   const rejoin = { args: ['member', 'rejoin', node] };
   switch (ailment) {
     case 'certificates':
@@ -157,7 +159,9 @@ export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, deta
     case 'stopped':
       return [
         { args: ['logs', node] },
-        ...(etcd?.host === 'systemd' ? [{ on: node, run: 'systemctl status etcd; systemctl start etcd' }] : []),
+        ...(etcd?.host === 'systemd'
+          ? [{ on: node, run: quotedCommand`systemctl status ${unit}; systemctl start ${unit}` }]
+          : []),
         ...(etcd?.host === 'static-pod' ? [{ on: node, run: 'journalctl -u kubelet -n 50' }] : []),
       ];
   }

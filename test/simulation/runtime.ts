@@ -17,6 +17,8 @@ export class SimulatedRuntime implements Runtime {
 
   version = outside(() => ({ runtimeName: 'simulated' }));
 
+  imageServiceAt = (): this => this;
+
   containers = outside((labels: Readonly<Record<string, string>>): readonly RuntimeContainer[] => {
     const found = containerNamed(labels[nameLabel]);
     if (found === undefined) return [];

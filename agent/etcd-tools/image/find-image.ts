@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { Failure, catchFailure } from '../../../core/failure.ts';
 import { HostFilesystem } from '../../host/fs/root.ts';
 import { ContainerRuntime } from '../../runtime/cri.ts';
+import { findImageId, findLastEtcdImageId } from '../../runtime/image-id.ts';
 import { findRuntimeSocket } from '../../runtime/socket.ts';
 import { dockerDataRoot } from '../../setups/docker.ts';
 import { findInContainerd } from './containerd-store.ts';
@@ -53,7 +54,9 @@ async function askRuntime(
     using runtime = new ContainerRuntime(await findRuntimeSocket(root));
     // CRI-O and dockershim measure their store before they report it, which can time out. The ID is still useful then.
     const [reported, folder] = await Promise.all([
-      runtime.imageId(image),
+      catchFailure(findImageId(image, runtime, root)).then((id) =>
+        typeof id === 'string' ? id : findLastEtcdImageId(image, runtime),
+      ),
       runtime.imageFolder().catch(() => undefined),
     ]);
     // CRI-O omits the prefix.

@@ -2,11 +2,13 @@
  * Detects whether a distribution manages the node's control plane. This is the last check before anything is stopped or
  * edited, and it applies regardless of the plan.
  */
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 import { containersOf, type Pod } from '../../config-files/static-manifest.ts';
 import type { HostFilesystem } from '../../host/fs/root.ts';
 import { readManifests } from '../../runtime/manifest-directory.ts';
+import { snapServiceOf } from '../../runtime/snap.ts';
 import { managedByDistributionRefusal } from './installer.ts';
 import { etcdManagerFlags } from './kops.ts';
 
@@ -40,6 +42,23 @@ export async function assertNotDistributionManaged(
   workload: Workload,
   { root, node }: { readonly root: HostFilesystem; readonly node?: string },
 ): Promise<void> {
+  const ofSnap = snapRefusal(workload, node);
+  if (ofSnap !== undefined) throw ofSnap;
   const installer = await installerOf(workload, root);
   if (installer !== undefined) throw managedByDistributionRefusal(installer, node);
+}
+
+/** snapd rewrites and restarts its units at each refresh, and the snap keeps its own record of members and certificates. */
+export function snapRefusal(workload: Workload, node: string | undefined): Failure | undefined {
+  const service = workload.by === 'systemd' ? snapServiceOf(workload.unit) : undefined;
+  if (service === undefined) return undefined;
+  const { snap, app } = service;
+  const tools =
+    snap === 'k8s' ? 'Canonical Kubernetes (refresh-certs, remove-node, join-cluster): k8s --help' : 'that snap';
+  return refusalFailure({
+    reason: 'managed-elsewhere',
+    what: `the snap ${snap} runs ${workload.component} here, so kubectl etcd cannot stop, start or change it`,
+    node,
+    next: `if it was only stopped, run on the node: snap start ${snap}.${app}; otherwise use the tools of ${tools}`,
+  });
 }

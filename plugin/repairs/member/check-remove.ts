@@ -3,7 +3,7 @@ import { refusalFailure, wrongUsageFailure, type Failure } from '../../../core/f
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumSize, keepsQuorum } from '../../../core/quorum.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
-import { openOperationRefusals, combineRefusals } from '../../safety/refusals.ts';
+import { obstaclesToRefusals, openOperationRefusals, combineRefusals } from '../../safety/refusals.ts';
 import { wouldSplitCluster } from '../../safety/start-guard.ts';
 import { learnerRestartBugWarnings } from './by-version.ts';
 import {
@@ -41,8 +41,13 @@ export function checkRemove(target: string, inspection: MembersInspection): Remo
   if (leaving.length === 0) throw unknownMember(target, members);
   const voters = members.filter(({ learner }) => !learner);
   const staying = voters.filter(({ id }) => !leaving.some((member) => member.id === id));
+  const obstacles = inspection.nodeStates.find((each) => each.node === node)?.obstacles ?? [];
   const reasons = [
     ...inspection.nodeStates.flatMap(openOperationRefusals),
+    ...obstaclesToRefusals(
+      node ?? target,
+      obstacles.filter(({ reason }) => reason === 'managed-elsewhere'),
+    ),
     ...(staying.length === 0 ? [onlyMember(target)] : []),
     ...leaving
       .filter(({ learner, id }) => !learner && staying.length > 0 && !keepsQuorum(voters, id))

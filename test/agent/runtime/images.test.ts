@@ -46,3 +46,18 @@ test('returns no image disk, without failing, on a host without a runtime', asyn
   await using scratch = await scratchRoot({});
   expect(await inspectImageFilesystem({ dataDir: '/' }, { root: scratch.root, stateDirectory: '/' })).toBeUndefined();
 });
+
+test.each([
+  ['has it', { ImageStatus: { image: { id: 'sha256:abc' } } }, undefined],
+  ['lacks it too', {}, image],
+])("asks a stopped kubelet's own image service, which %s", async (_, replies, missing) => {
+  await using scratch = await scratchRoot({
+    [file]: manifest,
+    '/etc/systemd/system/kubelet.service':
+      '[Service]\nEnvironment=MORE=--image-service-endpoint=unix:///run/shim.sock\nExecStart=/bin/kubelet $MORE\n',
+  });
+  await using _runtime = await fakeRuntime(join(scratch.folder, 'run/containerd/containerd.sock'), 'v1');
+  await using shim = await fakeRuntime(join(scratch.folder, 'run/shim.sock'), 'v1', replies);
+  expect(await findMissingImage({ file, container: 'etcd' }, scratch.root)).toBe(missing);
+  expect(shim.calls).toEqual(['runtime.v1.ImageService/ImageStatus']);
+});

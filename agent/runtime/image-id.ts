@@ -1,0 +1,42 @@
+/** Finds images as the kubelet does. sealos keeps them under its own registry's name, and gives the kubelet a service that translates. */
+import { posix } from 'node:path';
+import type { HostFilesystem } from '../host/fs/root.ts';
+import type { ContainerRuntime } from './cri.ts';
+import { findKubeletCommandLine, ignoreUnreadableConfig, readKubeletSetting } from './kubelet.ts';
+import { findSystemdUnitFile, readSystemdService } from './service.ts';
+
+const setting = { flag: 'image-service-endpoint', field: 'imageServiceEndpoint' } as const;
+
+/** Undefined if the kubelet would have to pull the image. @throws {Failure} `runtime-unavailable`. */
+export async function findImageId(
+  image: string,
+  runtime: ContainerRuntime,
+  root: HostFilesystem,
+): Promise<string | undefined> {
+  const id = await runtime.imageId(image);
+  const endpoint = id === undefined ? await imageEndpoint(root) : undefined;
+  if (endpoint === undefined) return id;
+  using service = runtime.imageServiceAt(await root.here(endpoint.replace(/^unix:(?:\/\/)?/, '')));
+  return await service.imageId(image);
+}
+
+async function imageEndpoint(root: HostFilesystem): Promise<string | undefined> {
+  const unit = await findSystemdUnitFile(root, 'kubelet.service');
+  const service =
+    unit === undefined ? undefined : await readSystemdService(unit, { root, node: '' }).catch(() => undefined);
+  const argv = (await findKubeletCommandLine(root)) ?? service?.argv;
+  return await readKubeletSetting(root, setting, argv).catch(ignoreUnreadableConfig);
+}
+
+/**
+ * The image of etcd's last container, if only the registry in its name differs. sealos can't translate names once the
+ * node with its registry is lost. @throws {Failure} `runtime-unavailable`.
+ */
+export async function findLastEtcdImageId(image: string, runtime: ContainerRuntime): Promise<string | undefined> {
+  const [last] = await runtime.containers({
+    'io.kubernetes.pod.namespace': 'kube-system',
+    'io.kubernetes.container.name': 'etcd',
+  });
+  const used = last && (await runtime.containerStatus(last.id)).image?.image;
+  return used !== undefined && posix.basename(used) === posix.basename(image) ? await runtime.imageId(used) : undefined;
+}
