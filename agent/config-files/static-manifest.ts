@@ -56,6 +56,7 @@ const pod = v.object({
   spec: v.object({
     containers: v.array(container),
     initContainers: v.fallback(v.optional(v.array(v.unknown())), undefined),
+    restartPolicy: v.optional(v.unknown()),
     hostNetwork: v.optional(v.unknown()),
     securityContext,
     volumes: list(v.object({ name: v.string(), hostPath: v.nullish(v.object({ path: v.string() })) })),

@@ -21,6 +21,7 @@ import {
   type ControlPlaneContext,
   type ComponentObservation,
 } from './observe.ts';
+import { findOutdatedKubeconfig } from './outdated-kubeconfig.ts';
 import { mayHaveFailedFromBelow } from './untried-files.ts';
 import { wouldFailAgain } from './would-fail-again.ts';
 
@@ -36,7 +37,14 @@ export async function inspectControlPlane(host: ControlPlaneContext): Promise<Co
     askEndpoint(host.root),
   ]);
   const pods = observed.flatMap(({ runsAs }) => (runsAs.by === 'static-pod' ? runsAs : []));
-  const components = await Promise.all(observed.map((each) => describe(each, observed, host)));
+  const components = await Promise.all(
+    observed.map(async (each): Promise<Component> => {
+      const described = await describe(each, observed, host);
+      if (each.role !== 'load-balancer' || endpoint?.why === undefined || !isComponentHealthy(each)) return described;
+      const outdatedKubeconfig = await findOutdatedKubeconfig(each, host.root).catch(() => undefined);
+      return outdatedKubeconfig === undefined ? described : { ...described, state: 'unready', outdatedKubeconfig };
+    }),
+  );
   return {
     components,
     fullDisks,

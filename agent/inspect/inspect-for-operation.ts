@@ -23,6 +23,7 @@ import { readManifests, withStoppedManifests, type StaticPodManifests } from '..
 import type { DetectedEtcdConfig } from '../setups/host.ts';
 import { openEtcdInstanceCache } from '../setups/other-etcds.ts';
 import { filterEtcdManifests, readEtcdManifest } from '../setups/static-pod.ts';
+import { listAddOns } from './add-ons.ts';
 import { findInvalidCertificates } from './check-certificates.ts';
 import { inspectDataDirectories } from './data-places.ts';
 import { inspectImageFilesystem } from './disks.ts';
@@ -62,6 +63,7 @@ export async function inspectNodeState(parts: NodeStateDependencies): Promise<No
   ]);
   const common = {
     node,
+    addOns: await listAddOns(manifests, parts),
     ...omitUndefined({ openOperation, kubeadm }),
     ...(apiServer === undefined ? {} : { apiServer: apiServer.place, ...(await encryptionOf(parts)) }),
     ...omitUndefined({ etcdServers, kubernetesVersion: apiServer?.version }),

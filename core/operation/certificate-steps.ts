@@ -5,6 +5,7 @@
 import * as v from 'valibot';
 import { nodeName } from '../protocol/names.ts';
 import { absolutePath, shortText } from '../protocol/values.ts';
+import { addOnRestarts } from './add-ons.ts';
 import { certificateProfile } from './certificate-profile.ts';
 import { apiServerEndpoint } from './places.ts';
 
@@ -34,6 +35,7 @@ const issueCertificates = v.object({
 /** Keeps the old pairs and renames the new ones into place. */
 const exchangeCertificates = v.object({
   kind: v.literal('exchange-certificates'),
+  ...addOnRestarts,
   /** Records which files existed, so that undo can remove the files that are new. */
   pairs: v.array(v.object({ ...pairFiles, hadCert: v.boolean(), hadKey: v.boolean() })),
 });
@@ -62,6 +64,7 @@ const stageAuthorities = v.object({
 /** Keeps the old files and renames the staged ones into place. `had` records whether the file existed. */
 const exchangeFiles = v.object({
   kind: v.literal('exchange-files'),
+  ...addOnRestarts,
   files: v.array(v.object({ file: absolutePath, had: v.boolean() })),
 });
 /** Puts the extended Kubernetes CA into the ConfigMap cluster-info. */

@@ -13,6 +13,7 @@ import {
 import { nodeName } from '../protocol/names.ts';
 import type { NodeData } from '../protocol/node-data.ts';
 import { nonNegativeInt, shortText } from '../protocol/values.ts';
+import { addOn } from './add-ons.ts';
 import { journalRecord } from './journal.ts';
 import { apiServerEndpoint } from './places.ts';
 import { plan } from './plan.ts';
@@ -133,6 +134,8 @@ export const nodeStateReply = v.object({
   etcdVersion: v.optional(v.string()),
   /** etcd first, then any control-plane components. */
   workloads: v.array(workload),
+  /** Absent from older agents, which can't restart them. */
+  addOns: v.optional(v.array(addOn)),
   /** Why etcd's membership flags must be edited by hand. Absent if an operation can edit them. */
   etcdFlagsFixed: v.optional(v.string()),
   apiServer: v.optional(apiServerEndpoint),

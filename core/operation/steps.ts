@@ -5,6 +5,7 @@
 import * as v from 'valibot';
 import { previousFileVersion, componentSupervisor } from '../protocol/control-plane.ts';
 import { memberFolder } from '../protocol/node-data.ts';
+import { addOnRestarts } from './add-ons.ts';
 import { addressMappings } from './address-moves.ts';
 import { certificateSteps } from './certificate-steps.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
@@ -308,6 +309,7 @@ const memberUpdate = v.object({
 /** Replaces addresses in files, and keeps the originals. */
 const replaceAddresses = v.object({
   kind: v.literal('replace-addresses'),
+  ...addOnRestarts,
   moves: addressMappings,
   files: v.array(absolutePath),
   /** Set if systemd reads any of the files. */
@@ -335,7 +337,13 @@ const putBackFiles = v.object({
   reloadsUnits: v.boolean(),
 });
 /** Restarts a unit, or ends the back-off of a static pod. */
-const startComponent = v.object({ kind: v.literal('start-component'), runsAs: componentSupervisor, startsEtcdOn });
+const startComponent = v.object({
+  kind: v.literal('start-component'),
+  runsAs: componentSupervisor,
+  startsEtcdOn,
+  /** Set if the pod's container runs, and must be stopped first. */
+  isRunning: v.optional(v.boolean()),
+});
 
 export const step = v.variant('kind', [
   putBackFiles,

@@ -133,6 +133,8 @@ const component = v.object({
   isLoading: v.optional(v.boolean()),
   /** Set if it has exited with a complaint about its settings, and none of its files has changed since. */
   wouldFailAgain: v.optional(v.boolean()),
+  /** Set on a load balancer whose address is down, if it has been running since before this file was renewed. */
+  outdatedKubeconfig: v.optional(absolutePath),
   /** An edit that removes the cause, if there is no version to go back to. `before` is the new content. */
   proposedEdit: v.optional(fileChange),
 });

@@ -31,6 +31,7 @@ import { recordClusterUidStep } from './record-cluster.ts';
 import { saveFlagsToKubeadmConfigStep } from './record-settings.ts';
 import { dryRunDataSwapStep } from './rehearse.ts';
 import { replaceAddressesStep } from './replace-addresses.ts';
+import { restartingAddOns } from './restart-add-ons.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import { safetySnapshotStep } from './safeguard.ts';
 import { moveOldMemberDataStep } from './set-aside.ts';
@@ -59,7 +60,7 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   'member-remove': memberRemoveStep,
   'member-add': memberAddStep,
   'member-update': whileEtcdRuns(memberUpdateStep),
-  'replace-addresses': replaceAddressesStep,
+  'replace-addresses': restartingAddOns(replaceAddressesStep),
   'move-records': updateConfigMapAddressesStep,
   'catch-up': waitForMemberCatchUpStep,
   'member-promote': memberPromoteStep,
@@ -74,10 +75,10 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | StepDriverWitho
   'record-cluster': recordClusterUidStep,
   'restart-kubelet': restartKubeletStep,
   'issue-certificates': issueCertificatesStep,
-  'exchange-certificates': swapInStagedCertificatesStep,
+  'exchange-certificates': restartingAddOns(swapInStagedCertificatesStep),
   'issue-kubeconfigs': issueKubeconfigsStep,
   'stage-authorities': stageCaCertificatesStep,
-  'exchange-files': swapInStagedFilesStep,
+  'exchange-files': restartingAddOns(swapInStagedFilesStep),
   'publish-authority': publishRenewedCaStep,
   'fetch-authority': copyCaFromPeerStep,
   'draft-configuration': writeDraftConfigStep,

@@ -66,7 +66,8 @@ export async function runRepair(
   const isBlocked = !firstBrokenLinks(report, hasEtcd).includes(component);
   const plan = planRepair({ ...made, ...inspection, report, component, isBlocked });
   const { earlier, proposedEdit } = component;
-  const action = proposedEdit ? 'Lengthen the startup probe of' : earlier ? 'Put back the earlier files of' : 'Start';
+  const start = component.outdatedKubeconfig === undefined ? 'Start' : 'Restart';
+  const action = proposedEdit ? 'Lengthen the startup probe of' : earlier ? 'Put back the earlier files of' : start;
   const lines = joinWithNewlines([
     `${action} ${componentDisplayName(component)} on ${node} in ${cluster.name}`,
     ...[
@@ -102,7 +103,11 @@ function chooseComponent(
   if (report.components.length === 0) throw refuse('the node has no static pods or units that kubectl etcd may change');
   const candidates =
     wanted === undefined ? report.components : [requireComponentByName(report.components, wanted, node)];
-  if (candidates.every(isComponentHealthy)) return undefined;
+  if (candidates.every(isComponentHealthy)) {
+    const why = candidates.flatMap((each) => whyNotServing(each, report) ?? [])[0];
+    if (why !== undefined) throw refuse(why);
+    return undefined;
+  }
   const broken = rootCauseComponents(report, hasEtcd);
   const chosen = broken.find((each) => candidates.includes(each));
   if (chosen !== undefined) return chosen;
@@ -111,6 +116,12 @@ function chooseComponent(
       ? 'the cause is not in its configuration'
       : `${componentDisplayName(broken[0])} must be repaired first`,
   );
+}
+
+/** A load balancer that runs doesn't work until its address answers. */
+function whyNotServing({ name, role }: Component, { endpoint }: ControlPlaneReport): string | undefined {
+  if (role !== 'load-balancer' || endpoint?.why === undefined) return undefined;
+  return `${name} runs, but ${endpoint.url} does not answer`;
 }
 
 const worksWithinMs = 120_000;
@@ -129,7 +140,8 @@ async function untilWorking(
   using _ = new Progress(terminal, `waiting for ${componentDisplayName(repaired)}`);
   const begunMs = performance.now();
   await pollUntil({ timeoutMs: worksWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
-    const { components } = await fetchControlPlaneReport(reach, node, signal);
+    const report = await fetchControlPlaneReport(reach, node, signal);
+    const { components } = report;
     const now = components.find(({ name }) => name === repaired.name) ?? repaired;
     const isLate = hasTimedOut() || (now.state === 'exiting' && performance.now() - begunMs > exitsForMs);
     // Also wait for the etcd that a kubelet brings back, so that it isn't taken for another failure.
@@ -138,13 +150,15 @@ async function untilWorking(
     );
     // The container that was to be replaced may still be running.
     const isOldRun = isUnstable(repaired) && now.startedAt === repaired.startedAt;
-    if (isComponentHealthy(now) && !isOldRun && (isLate || !isEtcdDue)) return undefined;
+    // After other repairs, a second load balancer may still have to be repaired before the address answers.
+    const notServing = repaired.outdatedKubeconfig === undefined ? undefined : whyNotServing(now, report);
+    if (isComponentHealthy(now) && notServing === undefined && !isOldRun && (isLate || !isEtcdDue)) return undefined;
     if (!isLate) return keepPolling;
     throw new Failure({
       reason: 'not-started',
       node,
       what: `${componentDisplayName(now)} still does not work`,
-      why: describeFailureCauses(now).join('; ') || undefined,
+      why: describeFailureCauses(now).join('; ') || notServing,
       next: quotedCommand`kubectl etcd logs ${node} ${now.name} --tail 30`,
     });
   });

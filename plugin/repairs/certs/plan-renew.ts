@@ -8,6 +8,7 @@ import { withPreconditions, votersServingAssumptions } from '../../operation/ass
 import { createPhase, mutatingPhaseOptions } from '../../operation/plan-parts.ts';
 import { electionWaitPhases } from '../member/settle-first.ts';
 import { participatingNodes } from '../participating-nodes.ts';
+import { withAddOnRestarts } from '../restart-add-ons.ts';
 import { apiServerNodes } from './external-etcd.ts';
 import { findLeftStopped } from './left-stopped.ts';
 import { extendedKubernetesCa, renewalFollowUps } from './renew-aftermath.ts';
@@ -44,7 +45,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
   const keptDown = nodes.filter((each) => leftOf(each)?.isForGood);
   const restart = { started, keptDown, needed: second?.needed ?? votersNeeded(facts, seen) };
   const { name, uid } = inspection.cluster;
-  return {
+  const plan: Plan = {
     format: 1,
     id,
     kind: 'certs-renew',
@@ -90,6 +91,7 @@ export function planRenew(facts: RenewPlanInput): Plan {
         })),
     ],
   };
+  return withAddOnRestarts(plan, facts.nodeStates);
 }
 
 function mayServe({ alsoNeeds }: NodeRenewal): boolean {

@@ -46,7 +46,8 @@ export function faultText(fault: ComponentFault): string {
 
 /** The component's own error, then what the agent has found. */
 export function describeFailureCauses(component: Component): string[] {
-  const { state, error, faults, restartLoop } = component;
+  const { state, error, faults, restartLoop, outdatedKubeconfig } = component;
+  if (outdatedKubeconfig !== undefined) return [`it has not been restarted since ${outdatedKubeconfig} changed`];
   const said =
     error === undefined || restartLoop !== undefined
       ? []

@@ -40,7 +40,7 @@ export function whyNotRepairable(component: Component): string | undefined {
   if (lasting.length > 0) return lasting.map(faultText).join('; ');
   if (earlier !== undefined)
     return predatesEdit(component) ? 'it has not been restarted since its files changed' : undefined;
-  if (component.proposedEdit !== undefined) return undefined;
+  if (component.proposedEdit !== undefined || component.outdatedKubeconfig !== undefined) return undefined;
   if (isUnstable(component)) return 'a restart would not remove the cause, and no edit is known to be to blame';
   // It may only be overloaded, and a restart would make that worse.
   if (state === 'unready') return 'it is running, and no change to its files is known';
@@ -85,6 +85,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
   const phase = (called: string, text: string, does: Step) =>
     createPhase(called, text, [{ node, does }], mutatingPhaseOptions);
   const guard = omitUndefined({ startsEtcdOn: etcdToStart(facts) && own.etcd?.dataDir });
+  const running = component.outdatedKubeconfig === undefined ? {} : { isRunning: true };
   const putBack: Step = {
     kind: 'put-back-files',
     ...guard,
@@ -118,7 +119,7 @@ export function planRepair(facts: RepairPlanInput): Plan {
         ]),
     ...(staysDown
       ? []
-      : [phase('start', componentDisplayName(component), { kind: 'start-component', ...guard, runsAs })]),
+      : [phase('start', componentDisplayName(component), { kind: 'start-component', ...guard, ...running, runsAs })]),
   ];
   const mayWaitForApiServer = component.role === 'etcd' && !staysDown && hasHangingApiServer(report);
   const phases = mayWaitForApiServer ? withApiServerPaused(id, own, repair) : repair;

@@ -6,6 +6,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import { createPhase, mutatingPhaseOptions, type PhaseSteps, planHeader } from '../../operation/plan-parts.ts';
 import { planRecover, type RecoverPlanInput } from '../recover/plan-recover.ts';
 import type { RecoveryInput } from '../recover/refusals.ts';
+import { withAddOnRestarts } from '../restart-add-ons.ts';
 import type { RestorableNode } from '../restore/ready-node.ts';
 import { hasUnusableData } from '../unusable-data.ts';
 import { rollingReaddressPhases, type RollingReaddressInput } from './in-turn.ts';
@@ -46,7 +47,7 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
     ...(recovered?.phases ?? rollingReaddressPhases(facts)),
     createPhase('move-records', "kubeadm's ConfigMaps and kube-proxy", records, final),
   ];
-  return {
+  const plan: Plan = {
     ...planHeader('readdress', 'move nodes to their new addresses', facts),
     // A recovery also rejoins nodes that have nothing to move, such as one that serves a separate cluster.
     nodes: [...new Set([...changes.map(({ node }) => node.name), ...(recovered?.nodes ?? [])])].sort(),
@@ -71,6 +72,10 @@ export function planReaddress(facts: ReaddressPlanInput): Plan {
       ...aftermathOf(facts),
     ],
   };
+  return withAddOnRestarts(
+    plan,
+    changes.map(({ node }) => node.nodeState),
+  );
 }
 
 /** Builds a `recover` plan for the nodes' new configuration, and makes the edits while everything is stopped. */

@@ -22,13 +22,21 @@ export const apiEndpointDownRule: Rule = (inspection) => {
   );
   if (isOfNode || isExplained) return [];
   const servers = ready.map(({ details }) => hostAndPort(details.apiServer?.url ?? '')).join(', ');
+  const { name: node = '', chain } = ready[0] ?? {};
+  const balancers = (chain?.components ?? []).filter(({ role }) => role === 'load-balancer');
   return {
     severity: 'critical',
     rule: 'endpoint-down',
     what: `the API servers work, but the cluster's address ${url} does not answer`,
     where: [],
     evidence: [why, "it is the server in the nodes' admin.conf; kubelets that use it are cut off too"],
-    commands: [`repair the load balancer, virtual IP or DNS name, so that ${hostAndPort(url)} leads to ${servers}`],
+    commands: [
+      ...balancers.map(({ name }) => ({
+        note: `see why ${name} does not serve it`,
+        args: ['logs', node, name, '--tail', '30'],
+      })),
+      `repair the load balancer, virtual IP or DNS name, so that ${hostAndPort(url)} leads to ${servers}`,
+    ],
   };
 };
 

@@ -54,6 +54,7 @@ function nodeState(at: number): NodeState {
     node,
     workloads,
     obstacles: [],
+    addOns: [],
     apiServer: { url: 'https://x:6443' },
     ...(etcd === undefined ? {} : { etcd }),
   };

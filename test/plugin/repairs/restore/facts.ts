@@ -74,6 +74,7 @@ export function nodeStateOf(node: string, more: Partial<NodeState> = {}): NodeSt
   const components = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
   return {
     node,
+    addOns: [],
     etcd: {
       host: 'static-pod',
       source: '/etc/kubernetes/manifests/etcd.yaml',

@@ -1,0 +1,37 @@
+import type { AddOn } from '../../core/operation/add-ons.ts';
+import { containersOf, findEtcdContainer, type PodContainer } from '../config-files/static-manifest.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { StaticPodManifests } from '../runtime/manifest-directory.ts';
+import { listControlPlaneWorkloads } from './workloads.ts';
+
+/** The containers of the other static pods. Leaves out every etcd, because a restart could cost it its quorum. */
+export async function listAddOns(
+  manifests: StaticPodManifests | undefined,
+  { root, node }: HostNode,
+): Promise<AddOn[]> {
+  const controlPlane = await listControlPlaneWorkloads(manifests, { root, node });
+  const found: AddOn[] = [];
+  for (const { file, pod } of manifests?.pods ?? []) {
+    const isControlPlane = controlPlane.some((each) => each.by === 'static-pod' && each.file === file);
+    if (isControlPlane || findEtcdContainer(pod, node) !== undefined) continue;
+    for (const container of containersOf(pod, node)) {
+      const { namespace, podName, name } = container;
+      const paths = pathsReadBy(container);
+      const real = await Promise.all(paths.map((path) => root.canonical(path).catch(() => path)));
+      found.push({
+        file,
+        namespace,
+        pod: `${podName}-${node}`,
+        container: name,
+        reads: [...new Set([...paths, ...real])],
+      });
+    }
+  }
+  return found;
+}
+
+/** The host paths that a container mounts, or that its arguments and variables name inside a mounted folder. */
+export function pathsReadBy({ mounted, argv, environment, hostPath }: PodContainer): string[] {
+  const named = [...argv, ...Object.values(environment)].flatMap((word) => word.match(/(?<![\w./-])\/[\w./-]+/g) ?? []);
+  return [...new Set([...mounted, ...named.flatMap((inside) => hostPath(inside) ?? [])])];
+}

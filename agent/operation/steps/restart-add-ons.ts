@@ -1,0 +1,80 @@
+import { Failure, catchFailure } from '../../../core/failure.ts';
+import type { AddOnContainer } from '../../../core/operation/add-ons.ts';
+import type { StepOfKind } from '../../../core/operation/plan.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { parseManifest } from '../../config-files/static-manifest.ts';
+import { findMissingImage } from '../../control/static-pod-control.ts';
+import { ContainerRuntime } from '../../runtime/cri.ts';
+import { findKubeletCommandLine } from '../../runtime/kubelet.ts';
+import { kubeletContainerLabels, type PodContainerRef } from '../../runtime/logs/pod-logs.ts';
+import { findRuntimeSocket } from '../../runtime/socket.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+/** Lets kube-vip give up its address. */
+const graceSeconds = 5;
+/** A working kubelet starts a pod within 3 s. */
+const startsWithinMs = 8_000;
+
+type Context = Pick<StepContext, 'root' | 'node' | 'signal' | 'progress'>;
+type Restarts = Pick<StepOfKind<Replacing>, 'restarts' | 'restartsWhenUndone'>;
+type Replacing = 'exchange-certificates' | 'exchange-files' | 'replace-addresses';
+
+export function restartingAddOns<Kind extends Replacing>({ apply, undo }: StepDriver<Kind>): StepDriver<Kind> {
+  return {
+    apply: async (step, context) => {
+      await apply(step, context);
+      return await restartAddOns((step as Restarts).restarts ?? [], context);
+    },
+    undo: async (step, context) => {
+      await undo(step, context);
+      const left = await restartAddOns((step as Restarts).restartsWhenUndone ?? [], context);
+      if (left !== undefined) context.progress(left.warning);
+    },
+  };
+}
+
+/** Warns instead of failing, because etcd may be stopped now, and must start again whatever happens to an add-on. */
+export async function restartAddOns(
+  containers: readonly AddOnContainer[],
+  context: Context,
+): Promise<{ readonly warning: string } | undefined> {
+  const lines = await Promise.all(
+    containers.map(async (each) => {
+      const trouble = await catchFailure(restart(each, context));
+      const why = trouble instanceof Failure ? trouble.what : trouble;
+      return why === undefined
+        ? []
+        : `check that ${each.container} on ${context.node} restarts and reads its new files: ${why}`;
+    }),
+  );
+  return lines.flat().length === 0 ? undefined : { warning: lines.flat().join('\n') };
+}
+
+/** @returns why the container hasn't restarted. It is left running if it could not start again. */
+async function restart(addOn: AddOnContainer, context: Context): Promise<string | undefined> {
+  const { root, progress } = context;
+  const policy = parseManifest(await root.readFile(addOn.file), addOn.file)?.spec.restartPolicy ?? 'Always';
+  if (policy !== 'Always') return 'it was left alone, because its restartPolicy is not Always';
+  if ((await findKubeletCommandLine(root)) === undefined)
+    return 'it was left alone, because the kubelet is not running';
+  if ((await findMissingImage(addOn, root)) !== undefined)
+    return 'it was left alone, because its image is not on the node';
+  progress(`restarting ${addOn.container}`);
+  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  for (const { id, state } of await runtime.containers(kubeletContainerLabels(addOn)))
+    if (state === 'running') await runtime.stopContainer(id, graceSeconds);
+  return (await startsWithoutBackOff(addOn, context)) ? undefined : 'the kubelet has not started it yet';
+}
+
+/** The kubelet delays a start only while it sees a container that has exited. */
+export async function startsWithoutBackOff(pod: PodContainerRef, { root, signal }: Context): Promise<boolean> {
+  using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+  const exited = (await runtime.containers(kubeletContainerLabels(pod)))
+    .filter(({ state }) => state === 'exited')
+    .map(({ id }) => id);
+  await Promise.allSettled(exited.map((id) => runtime.removeContainer(id)));
+  return await pollUntil({ timeoutMs: startsWithinMs, intervalMs: 200, signal }, async (hasTimedOut) => {
+    if ((await runtime.containers(kubeletContainerLabels(pod))).some(({ id }) => !exited.includes(id))) return true;
+    return hasTimedOut() ? false : keepPolling;
+  });
+}

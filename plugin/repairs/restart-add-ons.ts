@@ -1,0 +1,51 @@
+/** Adds to a plan the restart of the static pods, such as kube-vip, that read a file which the plan replaces. Pure. */
+import type { NodeState } from '../../core/operation/messages.ts';
+import { allSteps, type NodeStep, type Phase, type Plan } from '../../core/operation/plan.ts';
+
+/**
+ * An add-on restarts once, when the last file on its node is replaced. If a plan takes one node at a time, the other
+ * nodes' load balancers therefore keep serving. In a rollback, it restarts when all of its own files are back.
+ */
+export function withAddOnRestarts(plan: Plan, nodeStates: readonly NodeState[]): Plan {
+  const replacing = allSteps(plan).filter((step) => replacedFiles(step).length > 0);
+  const affected = nodeStates.flatMap(({ node, addOns = [] }) => {
+    const own = replacing.filter((step) => step.node === node);
+    return addOns.flatMap(({ reads, ...container }) => {
+      const first = own.find((step) => replacedFiles(step).some((file) => reads.includes(file)));
+      return first === undefined ? [] : [{ container, first, last: own.at(-1) }];
+    });
+  });
+  const at = (end: 'first' | 'last', step: NodeStep) =>
+    affected.filter((each) => each[end] === step).map(({ container }) => container);
+  const phases = plan.phases.map((phase): Phase => {
+    const names = new Set(phase.steps.flatMap((step) => at('last', step)).map(({ container }) => container));
+    const steps = phase.steps.map((step) => {
+      const added = { restarts: at('last', step), restartsWhenUndone: at('first', step) };
+      return Object.values(added).flat().length === 0 ? step : { ...step, does: { ...step.does, ...added } };
+    });
+    const what = names.size === 0 ? phase.what : `${phase.what}; restart ${[...names].join(', ')}`.slice(0, 300);
+    return { ...phase, what, steps };
+  });
+  const older = nodeStates.filter(({ node, addOns }) => addOns === undefined && plan.nodes.includes(node));
+  const withPods = nodeStates.filter(
+    ({ node, workloads }) =>
+      workloads.some(({ by }) => by === 'static-pod') && replacing.some((step) => step.node === node),
+  );
+  if (older.length === 0 || withPods.length === 0) return { ...plan, phases };
+  // An older agent that coordinates drops the restarts of the other nodes too.
+  const byHand = {
+    what: `the agent on ${namesOf(older)} is too old to restart other static pods, such as kube-vip; on ${namesOf(withPods)}, restart each one that mounts a replaced file`,
+    next: 'crictl stop $(crictl ps -q --name NAME)',
+  };
+  return { ...plan, phases, aftermath: [byHand, ...(plan.aftermath ?? [])] };
+}
+
+function namesOf(states: readonly NodeState[]): string {
+  return states.map(({ node }) => node).join(', ');
+}
+
+function replacedFiles({ does }: NodeStep): readonly string[] {
+  if (does.kind === 'exchange-certificates') return does.pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile]);
+  if (does.kind === 'exchange-files') return does.files.map(({ file }) => file);
+  return does.kind === 'replace-addresses' ? does.files : [];
+}
