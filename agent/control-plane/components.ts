@@ -9,7 +9,7 @@ import {
   type ComponentFault,
   type ComponentSupervisor,
 } from '../../core/protocol/control-plane.ts';
-import { apiServerFlagsOf } from '../api-server/api-server.ts';
+import { apiServerFlagsOf, apiServerUnitOn } from '../api-server/api-server.ts';
 import { containersOf, parseManifest, type Pod, type PodContainer } from '../config-files/static-manifest.ts';
 import { pathExists } from '../host/fs/durable.ts';
 import type { HostNode } from '../host/fs/root.ts';
@@ -125,7 +125,7 @@ async function staticPod(
 
 async function service(name: string, role: ComponentRole, host: HostNode): Promise<ConfiguredComponent | undefined> {
   const { root } = host;
-  const unit = `${name}.service`;
+  const unit = role === 'kube-apiserver' ? await apiServerUnitOn(root) : `${name}.service`;
   const bare = { name, role, runsAs: { by: 'systemd', unit } as const, reads: [], flags: new Map<string, string>() };
   const file = await findSystemdUnitFile(root, unit);
   if (file === undefined) {

@@ -6,7 +6,7 @@ import {
   type ComponentFault,
   type ComponentRole,
 } from '../../core/protocol/control-plane.ts';
-import { findApiServer } from '../api-server/api-server.ts';
+import { apiServerUnitOn, findApiServer } from '../api-server/api-server.ts';
 import { hasMemberFolder } from '../host/fs/durable.ts';
 import { inspectApiServer } from '../inspect/api-server.ts';
 import { findCgroupMismatch } from '../runtime/cgroup-drivers.ts';
@@ -60,6 +60,7 @@ const reconnectsWithinMs = 60_000;
 export async function shouldDiagnoseComponent(host: ControlPlaneContext): Promise<boolean> {
   if (host.processDirectory !== undefined) return false;
   if ((await host.isHeld()) && (await host.stalled?.()) === undefined) return false;
+  if (snapServiceOf(await apiServerUnitOn(host.root)) !== undefined) return false;
   const { installers = [], etcds = [] } = (await host.etcd.survey?.()) ?? {};
   return (
     installers.length === 0 &&

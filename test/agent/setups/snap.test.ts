@@ -1,5 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { findApiServer } from '../../../agent/api-server/api-server.ts';
+import { findComponents } from '../../../agent/control-plane/components.ts';
 import { createWorkloadControl } from '../../../agent/control/control.ts';
 import { findWorkloadStopBlockers } from '../../../agent/control/stop-obstacles.ts';
 import { detectEtcd } from '../../../agent/setups/detect.ts';
@@ -25,6 +26,11 @@ test("reads a stopped etcd and API server from Canonical Kubernetes' argument fi
     program: '/snap/k8s/current/bin/etcd',
   });
   expect((await findApiServer(undefined, on))?.etcdServers).toBe('http://localhost:2379');
+  const components = await findComponents({ ...on, etcd: await detectEtcd(on) });
+  expect(components.map(({ runsAs }) => runsAs)).toContainEqual({
+    by: 'systemd',
+    unit: 'snap.k8s.kube-apiserver.service',
+  });
 });
 
 test('finds no etcd on a worker, which has the units but no arguments', async () => {
