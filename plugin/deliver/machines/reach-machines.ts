@@ -82,12 +82,16 @@ function nodesOf({ nodes, unknown }: FoundMachines, enrolled: readonly ClusterNo
   ];
 }
 
-function notLoggedIn({ name, why }: UnknownNode, found: FoundMachines): Failure {
+function notLoggedIn({ name, why, needsLogin }: UnknownNode, found: FoundMachines): Failure {
+  const step =
+    needsLogin === true
+      ? 'SSH answers there, so name a user who can log in and use sudo'
+      : 'if the node is up, run this from a machine with SSH access to that node';
   return new Failure({
     reason: 'no-agent',
     what: "cannot log in over SSH, so the node's state is unknown",
     node: name,
     why,
-    next: `if the node is up, run this from a machine with SSH access to that node: kubectl etcd doctor ${suggestedSshFlag(found)}`,
+    next: `${step}: kubectl etcd doctor ${suggestedSshFlag(found)}`,
   });
 }
