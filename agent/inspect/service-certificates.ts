@@ -67,8 +67,12 @@ export async function filesNamedByService(service: Service): Promise<CopiedFile[
 async function issueLike(
   certFile: string,
   caFiles: readonly string[],
-  { root, names, hosts }: Service,
+  { root, names, hosts, settings }: Service,
 ): Promise<CertificateAndKey | undefined> {
+  // With these options, the other members reject a certificate that lacks a name that they already know.
+  const isSet = (option: string) => (settings.get(option) ?? '') !== '';
+  const keepsSubject = isSet('peer-cert-allowed-cn');
+  const keepsHosts = isSet('peer-cert-allowed-hostname') || isSet('client-cert-allowed-hostname');
   for (const caFile of caFiles) {
     const keyFile = await findCaKey(caFile, root, false);
     const authority = keyFile === undefined ? undefined : await readPair(caFile, keyFile, root);
@@ -80,11 +84,11 @@ async function issueLike(
     const { certificate, key } = issueKeyPair({
       authority,
       old: String(leaf),
-      renameSubject: (commonName) => renamed(commonName, names),
+      renameSubject: (commonName) => (keepsSubject ? commonName : renamed(commonName, names)),
       names:
         leaf.subjectAltName === undefined
           ? undefined
-          : { remove: own.map(([from]) => from), add: [...new Set(own.map(([, to]) => to))] },
+          : { remove: keepsHosts ? [] : own.map(([from]) => from), add: [...new Set(own.map(([, to]) => to))] },
     });
     return { certificate: certificate + chain.join(''), key };
   }

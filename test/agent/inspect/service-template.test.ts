@@ -104,10 +104,11 @@ ETCDCTL_KEY=/ssl/admin-cp1-key.pem
 `;
 
   /** Returns the archive's files, after checking that /ssl has exactly those that its settings name. */
-  async function archived(more: Record<string, string>): Promise<Map<string, string>> {
+  async function archived(more: Record<string, string>, setting = ''): Promise<Map<string, string>> {
     await using scratch = await scratchRoot({
       ...host,
-      '/etc/etcd/etcd.conf': host['/etc/etcd/etcd.conf'].replace(/^ETCD_(NAME|\w+_FILE)=.*\n/gm, '') + settings,
+      '/etc/etcd/etcd.conf':
+        host['/etc/etcd/etcd.conf'].replace(/^ETCD_(NAME|\w+_FILE)=.*\n/gm, '') + settings + setting,
       '/ssl/ca.pem': authority.certificate,
       '/ssl/revoked.crl': 'none',
       ...pair('member-cp1', ours),
@@ -132,6 +133,14 @@ ETCDCTL_KEY=/ssl/admin-cp1-key.pem
     expect(certificate.subjectAltName).toMatch(/lb\.example.*db3.*10\.0\.0\.3/);
     expect(certificate.subjectAltName).not.toMatch(/cp1|10\.0\.0\.1/);
     expect(certificate.checkPrivateKey(createPrivateKey(files.get('/ssl/member-db3-key.pem') ?? ''))).toBe(true);
+  });
+
+  test.each([
+    ['ETCD_PEER_CERT_ALLOWED_CN=other,etcd-member-cp1', 'subject', 'CN=etcd-member-cp1'],
+    ['ETCD_PEER_CERT_ALLOWED_HOSTNAME=cp1', 'subjectAltName', 'DNS:cp1'],
+  ] as const)('keep the name that the other members require with %s', async (setting, field, name) => {
+    const files = await archived(pair('ca', authority), setting);
+    expect(new X509Certificate(files.get('/ssl/member-db3.pem') ?? '')[field]).toContain(name);
   });
 
   test.each([
