@@ -8,6 +8,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 
 export interface VersionGap {
   readonly isOtherMinor: boolean;
+  readonly isSnapshotNewer: boolean;
   /** For the plan. */
   readonly warning: string;
   readonly followUp: { readonly what: string; readonly next: string };
@@ -25,7 +26,12 @@ export function kubernetesVersionGap(
   if (minorsBehind === 0 && saved.patch >= running.patch) return undefined;
   const gap = (effect: string, before: string, next: string): VersionGap => {
     const what = `the snapshot is from ${minorsBehind < 0 ? 'a newer' : 'an older'} Kubernetes, v${then}, and the control plane stays at v${now}`;
-    return { isOtherMinor: minorsBehind !== 0, warning: `${what}. ${effect}; ${before}`, followUp: { what, next } };
+    return {
+      isOtherMinor: minorsBehind !== 0,
+      isSnapshotNewer: minorsBehind < 0,
+      warning: `${what}. ${effect}; ${before}`,
+      followUp: { what, next },
+    };
   };
   if (minorsBehind < 0)
     return gap(
@@ -58,12 +64,14 @@ export function kubernetesVersionGap(
  */
 export function separateBuiltInRoles(
   document: DataLossDocument,
-  gap: Pick<VersionGap, 'isOtherMinor'> | undefined,
+  gap: Pick<VersionGap, 'isOtherMinor' | 'isSnapshotNewer'> | undefined,
 ): { readonly rest: DataLossDocument; readonly builtInRoles: readonly string[] } {
   if (document.live === null || gap?.isOtherMinor !== true) return { rest: document, builtInRoles: [] };
   const { broughtBack, setBack } = document;
+  // An upgrade deletes no role. So if only an older snapshot has one, somebody has withdrawn it, whatever its name.
+  const added = gap.isSnapshotNewer ? broughtBack.permissions : [];
   const builtInRoles = [
-    ...broughtBack.permissions.filter((name) => /^clusterrole(?:binding)?s\/system:controller:/.test(name)),
+    ...added.filter((name) => /^clusterrole(?:binding)?s\/system:controller:/.test(name)),
     ...(setBack?.permissions ?? []).filter((name) => /^clusterroles\/(?:system:.*|admin|edit|view)$/.test(name)),
   ];
   const without = (summary: KeyDiffSummary): KeyDiffSummary => ({

@@ -59,6 +59,12 @@ test('separates built-in roles only across minor versions, and still warns about
   expect(separateBuiltInRoles(lost, gapOf('1.34.1', ['1.34.3'])).rest).toBe(lost);
 });
 
+test("warns about a deleted binding that only has a name like a controller's", () => {
+  const backDoor = ['clusterrolebindings', 'clusterroles'].map((kind) => `${kind}/system:controller:kube-controller`);
+  const lost = comparison({ broughtBack: differenceOf(...backDoor) });
+  expect(separateBuiltInRoles(lost, gapOf('1.33.4', ['1.34.3'])).builtInRoles).toEqual([]);
+});
+
 test.each([
   [['kube-system/new-controller'], 0],
   [['kube-system/new-controller', 'kube-system/velero'], 1],
