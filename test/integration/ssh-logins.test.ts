@@ -338,6 +338,27 @@ testAll(
 );
 
 testAll(
+  "under sudo, reports the caller's changed host key if root doesn't know the host",
+  async () => {
+    const { pid, port } = await setUp({ config: ['UserKnownHostsFile WORK/known-%u', 'User other'] });
+    chmodSync(file('config'), 0o644);
+    write('known-jane', `[127.0.0.1]:${port} ${read('host.pub')}`, 0o644);
+    const sudo = `nsenter -t ${pid} -m setpriv --reuid jane sudo env PATH=${work}`;
+    expect((await startProgram(sudo, 'cp1')).who).toMatch(/the host key of \S+ has changed/);
+  },
+  caseMs,
+);
+
+testAll(
+  'logs in with a key file that ssh ignores because others can read it',
+  async () => {
+    await setUp({ sshd: ['PasswordAuthentication no'], prepare: () => chmodSync(file('key'), 0o644) });
+    await expectRootShell(await loginsWith([]).logins.to('jane@cp1'));
+  },
+  caseMs,
+);
+
+testAll(
   'logs in without an ssh program',
   async () => {
     const { port } = await setUp({});

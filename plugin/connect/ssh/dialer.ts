@@ -1,7 +1,7 @@
 import { catchFailure, Failure } from '../../../core/failure.ts';
 import { BuiltInClient } from './built-in/client.ts';
 import type { SshConnection } from './connection.ts';
-import { isDistrusted } from './failures.ts';
+import { hasSkippedKey, isDistrusted } from './failures.ts';
 import { findSudoCaller, sudoCallerName } from './local-user.ts';
 import { logInShared, logInUnshared } from './program-login.ts';
 import type { Prompter } from './prompter.ts';
@@ -53,6 +53,8 @@ export class SshDialer implements Disposable {
     if (isDistrusted(one)) throw one;
     const other = await catchFailure(this.#logIn(second, this.#nobody));
     if (!(other instanceof Failure)) return other;
+    // Nor may such a key be offered to the user as a new one.
+    if (isDistrusted(other) && one.reason === 'ssh-host-key') throw other;
     const [settings, failure] =
       stages.indexOf(other.reason) > stages.indexOf(one.reason) ? [second, other] : [first, one];
     if (!this.#people.mayAsk || failure.reason === 'ssh-unreachable') throw failure;
@@ -63,7 +65,12 @@ export class SshDialer implements Disposable {
     const signal = this.#signal;
     signal.throwIfAborted();
     if (!settings.hasProgram) return await this.#logInBuiltIn(settings, people);
-    return (await logInShared(settings, { people, signal })) ?? (await this.#logInWithoutSharing(settings, people));
+    const shared = await catchFailure(logInShared(settings, { people, signal }));
+    if (!(shared instanceof Failure)) return shared ?? (await this.#logInWithoutSharing(settings, people));
+    if (!hasSkippedKey(shared) || settings.localUser.uid !== undefined) throw shared;
+    const builtIn = await catchFailure(this.#logInBuiltIn(settings, this.#nobody));
+    if (builtIn instanceof Failure) throw shared;
+    return builtIn;
   }
 
   /**

@@ -43,6 +43,11 @@ export function isDistrusted({ reason, what }: Failure): boolean {
   return reason === 'ssh-host-key' && !what.endsWith(notKnown);
 }
 
+/** Whether ssh has skipped a key file that the built-in client may accept, such as a mounted Secret with mode 0644. */
+export function hasSkippedKey({ reason, why = '' }: Failure): boolean {
+  return reason === 'ssh-refused' && /^Load key/m.test(why);
+}
+
 export function loginRefused({ host, user, destination }: SshSettings, why: string, cause?: unknown): Failure {
   return refusalFailure({
     reason: 'ssh-refused',
