@@ -4,6 +4,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../../core/protocol/messages.ts';
 
 interface ControlPlaneAnswers {
+  readonly nodes: readonly NodeAddresses[];
   readonly reports: readonly (Pick<AgentReport, 'etcd' | 'noEtcd'> | Failure)[];
   readonly lists: readonly (Pick<MembersReply, 'members'> | Failure)[];
 }
@@ -15,12 +16,15 @@ interface ControlPlaneAnswers {
  */
 export function departedNodes<Node extends NodeAddresses>(
   unlisted: readonly Node[],
-  { reports, lists }: ControlPlaneAnswers,
+  { nodes, reports, lists }: ControlPlaneAnswers,
 ): readonly Node[] {
   const mayBeOutside = reports.flatMap((report) => (report instanceof Failure ? [] : [mayHaveEtcdMachines(report)]));
   if (mayBeOutside.length > 0 && !mayBeOutside.includes(true)) return unlisted;
   const members = lists.flatMap((list) => (list instanceof Failure ? [] : list.members));
-  if (members.length === 0) return [];
+  const hasMachine = (member: (typeof members)[number]) =>
+    [...nodes, ...unlisted].some((node) => node.name === member.name || nodeByAddress(member, [node]) !== undefined);
+  // A member that goes by a DNS alias could be on any of them.
+  if (members.length === 0 || !members.every(hasMachine)) return [];
   const withMember = new Set(members.flatMap((member) => [member.name, nodeByAddress(member, unlisted)]));
   return unlisted.filter(({ name }) => !withMember.has(name));
 }

@@ -152,7 +152,11 @@ async function withoutLeft(
     askEachAgent(reach, { target: agentApiPath.agent, schema: agentReport }, signal),
     askEachAgent(reach, { target: membersFromAnyEndpointPath, schema: membersReply }, signal),
   ]);
-  return departedNodes(unlisted, { reports: [...reports.values()], lists: [...lists.values()] }).reduce(
+  return departedNodes(unlisted, {
+    nodes: reach.nodes,
+    reports: [...reports.values()],
+    lists: [...lists.values()],
+  }).reduce(
     (all, { name, addresses, port }) => upsertNodeRecord(all, { name, addresses, port, removed: true }),
     register,
   );
