@@ -44,7 +44,7 @@ async function askForPods(listed: ClusterConnection, wanted: WantedNodes, contex
   const question = [
     `No agent is installed in ${listed.cluster.name}. This command can use temporary pods instead.`,
     `They run in ${podNamespace} with root access to their node, and are deleted when it ends.`,
-    `Start a pod on ${wanted === 'any' ? 'a healthy control-plane node' : names.join(', ')}? [y/N] `,
+    `Start a pod on ${wanted === 'any' ? 'one control-plane node, or on all if its member is unhealthy' : names.join(', ')}? [y/N] `,
   ];
   return /^y(es)?$/i.test((await askLine(question.join('\n'), context)) ?? '');
 }

@@ -16,7 +16,7 @@ export const graceSeconds = 60;
 const labels = { 'app.kubernetes.io/name': 'kubectl-etcd-temporary' };
 
 /** Ends once the agent's folder is gone, so that the pod stops even if no controller deletes it. */
-const waitForAgent = `trap 'exit 0' TERM
+export const waitForAgent = `trap 'exit 0' TERM
 while sleep "$1" & wait; do
   ls "$2" "$3" | grep -q kubectl-etcd-temporary || exit 0
 done`;

@@ -21,3 +21,19 @@ export function createPodShell(node: string, exec: (argv: readonly string[]) => 
   };
   return { host: node, scratchFolders, root: { open, run } };
 }
+
+/** A pod ends unless it finds a temporary agent's folder. For an installed agent, this keeps an empty one until disposal. */
+export async function keepPodRunning(
+  { root }: MachineLogin,
+  parent: string = scratchFolders[1],
+): Promise<AsyncDisposable> {
+  const stream = await root.open([
+    '/bin/sh',
+    '-c',
+    'mkdir "$1"; read -r _; rmdir "$1"',
+    'sh',
+    `${parent}/kubectl-etcd-temporary`,
+  ]);
+  stream.on('error', () => undefined);
+  return { [Symbol.asyncDispose]: () => Promise.resolve(void stream.destroy()) };
+}

@@ -7,6 +7,7 @@ import type { CommandContext } from '../../connect/context.ts';
 import type { KubernetesClusterClient, NodePlatform } from '../../connect/kubeconfig/cluster.ts';
 import type { Machine } from '../machines/machine.ts';
 import { MachineConnections } from '../machines/machines.ts';
+import { keepPodRunning } from './pod-shell.ts';
 import { TemporaryPods } from './temporary-pods.ts';
 
 /** Where a command needs agents: on all nodes, on any node with a healthy member, or on the one that the user named. */
@@ -31,7 +32,9 @@ export async function connectThroughPods(listed: ClusterConnection, parts: Parts
   const open = async (node: NodePlatform) => {
     try {
       const [login] = await Promise.all([pods.logIn(node), machines.packAhead()]);
-      opened.set(node.name, await machines.open(node.name, login));
+      const machine = await machines.open(node.name, login);
+      if (machine.temporary === undefined) machines.hold(await keepPodRunning(login));
+      opened.set(node.name, machine);
     } catch (thrown) {
       opened.set(node.name, noAgentOn(node.name, thrown));
     }
