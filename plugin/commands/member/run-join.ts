@@ -2,15 +2,18 @@
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import { inspectNodes } from '../../cluster/inspect-nodes.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
+import { dataHashMismatchRule, revisionsDifferRule } from '../../diagnosis/rules/same-data.ts';
 import { handOverToInstaller, type HandoverRequest } from '../../distributions/hand-over.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { fetchOperationRecords } from '../../operation/session.ts';
 import { checkRejoin, type RejoinCheckResult, givenUpClusterIds } from '../../repairs/member/check-rejoin.ts';
 import { inspectJoiningNode, type JoiningNode } from '../../repairs/member/inspect-joining-node.ts';
+import { controlPlaneKeepsServing } from '../../repairs/member/keeps-serving.ts';
 import { inspectMembers, type MembersInspection } from '../../repairs/member/membership.ts';
 import { planJoin, type JoinSpec } from '../../repairs/member/plan-join.ts';
 import { findLeavingMember } from '../../repairs/member/plan-replace.ts';
@@ -107,10 +110,12 @@ async function planned(
   const nodeState = inspection.nodeStates.find((each) => each.node === node);
   const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, { flags, context });
   const { name, uid } = reach.cluster;
+  const mayCacheItsData = nodeState?.status !== undefined && controlPlaneKeepsServing(checked, host.inspection);
   const plan = planJoin(joins, {
     checked,
     inspection: host.inspection,
     apart,
+    hasDifferentData: mayCacheItsData && (await membersDiffer(reach, context)),
     now: new Date(),
     id: newOperationId(joins.kind),
     by: defaultAccessFileOwner(),
@@ -130,6 +135,12 @@ async function planned(
   };
   const advice = await clusterApiPauseAdvice(reach, context.signal);
   return { reach, plan, cluster: host.inspection, consent, lines: lines + advice, warning };
+}
+
+async function membersDiffer(reach: ClusterConnection, { terminal, signal }: CommandContext): Promise<boolean> {
+  using _ = new Progress(terminal, "comparing the members' data");
+  const inspection = await inspectNodes(reach, signal, { hashes: 'all' });
+  return [dataHashMismatchRule, revisionsDifferRule].flatMap((rule) => rule(inspection)).length > 0;
 }
 
 async function inspectAllNodes(

@@ -32,16 +32,19 @@ export interface JoinPlanInput extends PlanOrigin {
   readonly inspection: MembersInspection;
   /** Sentences describing writes that only this node has. */
   readonly apart: readonly string[];
+  /** Set if the members hold different data, so that the node's API server may have cached wrong objects. */
+  readonly hasDifferentData?: boolean;
 }
 
 /** Plans the join. Every answering node takes part, so that none of them can start another operation meanwhile. */
 export function planJoin(
   { kind, leaving }: JoinSpec,
-  { checked, inspection, now, apart, id, by, cluster }: JoinPlanInput,
+  { checked, inspection, now, apart, hasDifferentData = false, id, by, cluster }: JoinPlanInput,
 ): Plan {
   const target = checked.facts.node.name;
   const { told, truth } = updateOthers({ checked, inspection, id, leaving, kind });
-  const onlyEtcd = told.etcdServers === undefined && controlPlaneKeepsServing(checked, inspection);
+  const needsRestart = told.etcdServers !== undefined || hasDifferentData || apart.length > 0;
+  const onlyEtcd = !needsRestart && controlPlaneKeepsServing(checked, inspection);
   const workloads = checked.facts.node.workloads.filter((each) => !onlyEtcd || isEtcd(each));
   const facts = { ...checked.facts, node: { ...checked.facts.node, workloads }, id, by, etcdServers: told.etcdServers };
   // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, because a

@@ -1,7 +1,7 @@
 /** Tests how --etcd-servers changes with the membership, and when plans apply the change. */
 import { describe, expect, test } from '@jest/globals';
 import type { NodeState } from '../../../../core/operation/messages.ts';
-import type { Plan } from '../../../../core/operation/plan.ts';
+import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
 import { isControlPlane } from '../../../../core/operation/workload.ts';
 import { checkRejoin } from '../../../../plugin/repairs/member/check-rejoin.ts';
 import { checkRemove } from '../../../../plugin/repairs/member/check-remove.ts';
@@ -145,4 +145,15 @@ test.each<[what: string, stops: boolean, nodeState: Partial<NodeState>]>([
     steps.flatMap(({ does }) => ('workloads' in does ? does.workloads : [])),
   );
   expect(touched.some(isControlPlane)).toBe(stops);
+});
+
+test.each([
+  ['the same data', false, {}],
+  ['different data', true, { hasDifferentData: true }],
+  ['writes of its own', true, { apart: ['cp3 has 2 writes that the others lack'] }],
+])('a rejoin of a running member with %s restarts its API server: %s', (_, stops, found) => {
+  const inspection = inspectionOf({ nodeStates: { cp3: told('cp3', list(1, 2, 3)) } });
+  const checked = checkRejoin('cp3', inspection);
+  const plan = planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, checked, inspection, ...found });
+  expect(allSteps(plan).some(({ does }) => does.kind === 'stop' && does.workloads.some(isControlPlane))).toBe(stops);
 });
