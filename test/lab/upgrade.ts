@@ -26,9 +26,6 @@ export async function prepareUpgrade(lab: Lab, release: KubernetesRelease): Prom
   const { binaries } = await etcdBinaries('testing');
   const etcdTag = `${/etcd Version: (\S+)/.exec(await run([binaries[0] ?? '', '--version']))?.[1] ?? ''}-0`;
   await setConfiguredEtcdTag(lab, etcdTag);
-  // kubeadm waits for each new mirror pod, which the kubelet may not create until its next sync, a minute later.
-  const syncOften = "sed -i 's/^syncFrequency:.*/syncFrequency: 5s/' /var/lib/kubelet/config.yaml";
-  for (const node of lab.nodes) await runOnNode(node, ['sh', '-c', `${syncOften} && systemctl restart kubelet`]);
   const loadImages = async () => {
     await loadImage(lab, `etcd:${etcdTag}`, binaries);
     for (const name of controlPlaneBinaries)
