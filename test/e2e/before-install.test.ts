@@ -165,11 +165,13 @@ story('snapshot save over SSH needs a login on only one node', async () => {
   expect(ran.stderr).toContain(`saving from ${leader}`);
 });
 
-story('doctor finds a broken member, and says to install before the repair', async () => {
+story('doctor finds a broken member, and advises SSH because its node starts no pods', async () => {
   await user.shell('cp3', 'mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/');
   await until('etcd to stop', async () => (await user.shell('cp3', 'pidof etcd; true')) === '');
   const ran = await user.plugin(['doctor', flag]);
-  expect(ran.stdout).toMatch(/kubectl etcd config repair/);
-  expect(ran.stderr).toContain('Before other commands: kubectl etcd install');
+  expectCode(ran, 1);
+  expect(ran.stdout).toMatch(/etcd on cp3 does not answer[^]*kubectl etcd doctor --ssh/);
+  expect(ran.stdout).not.toContain('member replace');
+  expect(ran.stderr).toContain('or first run: kubectl etcd install');
   expect(await objects()).toBe('');
 });

@@ -71,6 +71,7 @@ export function isForbidden(thrown: unknown): thrown is Failure & { readonly rea
 /** Failures specific to one agent, such as being unreachable or not enrolled. Another agent may succeed. */
 const isWorthAskingAnother = new Set([
   'no-agent',
+  'no-pod',
   'agent-unreachable',
   'agent-silent',
   'agent-gone',

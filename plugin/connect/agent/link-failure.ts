@@ -14,7 +14,9 @@ export function isPodWaitingForAgentBinary(answer: unknown): boolean {
 
 /** Whether `install` would help. */
 export function isAgentMissing(answer: unknown): boolean {
-  return isPodWaitingForAgentBinary(answer) || (answer instanceof Failure && answer.reason === 'no-agent');
+  return (
+    isPodWaitingForAgentBinary(answer) || (answer instanceof Failure && ['no-agent', 'no-pod'].includes(answer.reason))
+  );
 }
 
 const statusObject = v.object({

@@ -88,14 +88,14 @@ function connectionTo(listed: ClusterConnection, opened: ReadonlyMap<string, Mac
       nodes: listed.nodes.map((node) => node.name).filter((node) => machineOf(node)?.isEnrolled !== true),
       install: () => Promise.reject(notInstalled()),
       hint: () =>
-        'Only status, doctor and snapshot save work through temporary pods. Before other commands: kubectl etcd install',
+        'Only status, doctor and snapshot save work through temporary pods. For other commands, add --ssh, or first run: kubectl etcd install',
     },
   };
 }
 
 /** Keeps only the cause, because the advice of exec failures is about the installed agents' pods. */
 function noAgentOn(node: string, thrown: unknown): Failure {
-  const details = { reason: 'no-agent', what: 'cannot use a temporary pod', node };
+  const details = { reason: 'no-pod', what: 'cannot use a temporary pod', node };
   const { why, what } = asFailure(thrown, details);
   return new Failure({ ...details, why: why ?? what, cause: thrown });
 }

@@ -15,6 +15,7 @@ import {
 import type { Inspection } from '../../cluster/inspection.ts';
 import { guessSshDestination } from '../../connect/ssh/guess-destinations.ts';
 import { evenMemberCountWarning } from '../../report/even-count.ts';
+import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { votersDownAdvice, safetySnapshotAdvice, powerOnAdvice } from '../first-steps.ts';
 import { findPreviousClusterEvidence } from '../older-cluster.ts';
@@ -56,6 +57,13 @@ function ofMember(member: MemberObservation, inspection: Inspection, facts: Clus
         `switch ${name} on or reconnect it: its etcd rejoins by itself`,
         { when: 'if it is gone for good', args: ['member', 'remove', member.id] },
       ],
+    };
+  if (node.details instanceof Failure && node.details.reason === 'no-pod')
+    return {
+      ...common,
+      what: `etcd on ${name} does not answer, and no pod starts there to find out why`,
+      evidence: [node.details.message, "the machine may be up: a kubelet often depends on its own node's etcd", quorum],
+      commands: [...first, { args: ['doctor', '--ssh', guessSshDestinations(inspection.nodes)] }],
     };
   if (node.details instanceof Failure)
     return {

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { ApiServerView } from '../../../plugin/connect/agent/reach.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { inspected } from './inspections.ts';
+import { found, inspected } from './inspections.ts';
 
 const none = new Failure({ reason: 'no-agent', what: 'there is no agent' });
 const nodes = [
@@ -25,5 +25,13 @@ test.each<[string, Partial<ApiServerView>, string, string]>([
     'cp1: its etcd pod is ready',
     'cp2: its etcd pod is NOT ready (4 restarts)',
     'cp3: its kubelet has stopped reporting',
+  ]);
+});
+
+test('does not take a node that starts no pod for a machine that is off', () => {
+  const noPod = new Failure({ reason: 'no-pod', what: 'cannot use a temporary pod' });
+  expect(found(inspected([undefined, undefined, noPod]), 'member-down').commands).toEqual([
+    expect.stringContaining('snapshot save'),
+    expect.stringMatching(/^kubectl etcd doctor --ssh/),
   ]);
 });
