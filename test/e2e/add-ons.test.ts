@@ -11,6 +11,7 @@ import { renewSelfSigned } from '../../core/access/sign-certificate.ts';
 import setUpService from '../../plugin/commands/member/set-up-service.sh';
 import { withFiles } from '../../plugin/deliver/send-files.ts';
 import { until, type CommandResult } from '../lab/command.ts';
+import { initOf } from '../lab/machine.ts';
 import { nodeNumber } from '../lab/where.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 import { testAll } from '../local/tier.ts';
@@ -37,13 +38,6 @@ async function recorded(running: Promise<CommandResult>): Promise<CommandResult>
 }
 const onNode = (...argv: string[]) => recorded(user.onNode(argv));
 const overSsh = (...argv: string[]) => recorded(user.onLaptop([...argv, '--ssh', 'root@cp1']));
-
-/** cp1's files with its own mounts, as an agent sees them. */
-async function nodeFilesystem(): Promise<HostFilesystem> {
-  const supervisor = parseInt(await readFile(join(cp1.directory, 'process'), 'utf8'));
-  const init = parseInt(await readFile(`/proc/${supervisor}/task/${supervisor}/children`, 'utf8'));
-  return new HostFilesystem(`/proc/${init}/root`);
-}
 
 useOwnLab(
   (usual) => ({ ...usual, count: 1, worker: false }),
@@ -115,7 +109,7 @@ testAll(
       const { stdout } = await onNode('doctor');
       expect(stdout).toContain('peer.key');
       expect(stdout).not.toContain('crictl pull');
-      const root = await nodeFilesystem();
+      const root = new HostFilesystem(`/proc/${(await initOf(cp1)) ?? ''}/root`);
       const image = (await shell("sed -n 's/.*image: //p' /etc/kubernetes/manifests/etcd.yaml")).trim();
       using runtime = new ContainerRuntime(await root.here('/run/containerd/containerd.sock'));
       expect(await runtime.imageId(image)).toBeUndefined();
