@@ -6,7 +6,6 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { until } from '../lab/command.ts';
 import { down } from '../lab/down.ts';
 import { certificateFolder, sudoUser } from '../lab/kubespray.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
@@ -73,24 +72,18 @@ story('installs on all three machines over SSH, with sudo', async () => {
 });
 
 story('replaces a machine while the agents have no pods, and gives it its own certificates', async () => {
-  const list = "ss -Htn state established dst 10.99.0.23:2379 | awk '{ print $3 }'";
-  const connections = async () => (await stage.shell('cp1', list)).split('\n').filter(Boolean);
-  const old = await connections();
   await stage.lab.happens('wipe', 'etcd3');
   await run('member', 'replace', 'etcd3', '--ssh', 'etcd3', ...consent);
   await expectMembers('cp1', 'etcd2', 'etcd3');
   await expectOwnCertificates('etcd3');
-  // The API server still has connections to the wiped machine, one per resource, and a write on each would fail once.
-  await until(
-    'the API server to reconnect',
-    async () => (await connections()).every((each) => !old.includes(each)) || 'old connections remain',
-    { timeoutMs: 60_000 },
-  );
 });
 
 story('an install with only a kubeconfig keeps the name and the etcd machines', async () => {
   const colleague = { environment: { HOME: join(stage.work, 'colleague') } };
-  const installed = await stage.plugin(['install'], colleague);
+  let installed = await stage.plugin(['install'], colleague);
+  // The API server still has a connection to the wiped machine for each resource, and a write on it fails once.
+  for (let left = 5; left > 0 && installed.stderr.includes('10.99.0.23:2379: read: connection reset'); left -= 1)
+    installed = await stage.plugin(['install'], colleague);
   expectCode(installed, 0);
   expect(installed.stderr).toContain(`${clusterName}.json: connects to cp1, etcd2, etcd3`);
   expect((await stage.plugin(['doctor'], colleague)).stdout).not.toMatch(/CRITICAL|etcd install$/m);
