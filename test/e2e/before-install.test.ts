@@ -73,8 +73,12 @@ story('without consent, reports what the API server shows', async () => {
 });
 
 story('names the missing permission, or the policy that forbids the pods', async () => {
-  await kubectl('create clusterrole viewer --verb=get,list --resource=nodes,namespaces,pods');
-  await kubectl('create clusterrolebinding viewer --clusterrole=viewer --user=viewer');
+  await kubectl('create clusterrole lister --verb=list --resource=nodes,pods');
+  await kubectl('create clusterrolebinding lister --clusterrole=lister --user=viewer');
+  const { stderr } = await user.plugin(['doctor', '--as', 'viewer']);
+  const [, ...advice] = /aren't installed:\s+kubectl (.+) && kubectl (.+)/.exec(stderr) ?? [];
+  for (const line of advice) await kubectl(line);
+  expect((await user.plugin(['member', 'list'])).stderr).toContain('it is unknown whether etcd has a quorum');
   const viewer = await user.plugin(['doctor', flag, '--as', 'viewer']);
   await kubectl('create clusterrole starter --verb=create,patch,delete --resource=jobs,pods');
   await kubectl('create clusterrolebinding starter --clusterrole=starter --user=viewer');

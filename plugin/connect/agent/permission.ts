@@ -24,5 +24,11 @@ export function rbacAdvice(why: string): string | undefined {
   if (!ofClusterRole.test(`${verb} ${resource}`))
     return `this needs cluster-admin; the role ${role} only allows status, logs, version and snapshot save`;
   const bindClusterRole = quotedCommand`kubectl create clusterrolebinding ${name} --clusterrole=${role} --user=${user}`;
-  return [`an administrator can allow it: ${bindClusterRole}`, bindRole].join('\n');
+  const viewer = `${name}-etcd-view`;
+  const beforeInstall = quotedCommand`kubectl create clusterrole ${viewer} --verb=get,list --resource=namespaces,nodes,pods && kubectl create clusterrolebinding ${viewer} --clusterrole=${viewer} --user=${user}`;
+  return [
+    `an administrator can allow it: ${bindClusterRole}`,
+    bindRole,
+    `or, if the agents aren't installed: ${beforeInstall}`,
+  ].join('\n');
 }

@@ -88,7 +88,7 @@ function connectionTo(listed: ClusterConnection, opened: ReadonlyMap<string, Mac
       nodes: listed.nodes.map((node) => node.name).filter((node) => machineOf(node)?.isEnrolled !== true),
       install: () => Promise.reject(notInstalled()),
       hint: () =>
-        'Only status, doctor and snapshot save work through temporary pods. For other commands, add --ssh, or first run: kubectl etcd install',
+        'Temporary pods only diagnose, and save snapshots off the nodes. For anything else, add --ssh, or first run: kubectl etcd install',
     },
   };
 }

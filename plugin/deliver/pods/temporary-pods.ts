@@ -90,7 +90,8 @@ export class TemporaryPods implements AsyncDisposable {
       const { phase, why } = await this.#api.podState(podNamespace, pod);
       if (phase === 'Running') return undefined;
       if (phase !== 'Pending') throw notStarted(node, `the pod has ended: ${why}`);
-      if (hasTimedOut()) throw notStarted(node, `the pod did not start within ${startsWithinMs / 1000} s: ${why}`);
+      if (hasTimedOut())
+        throw notStarted(node, `the kubelet did not start the pod within ${startsWithinMs / 1000} s: ${why}`);
       return keepPolling;
     });
   }

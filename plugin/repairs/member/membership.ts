@@ -166,7 +166,10 @@ function noQuorum(inspection: MembersInspection, without: string | undefined): F
   const others = nodeStates.filter(({ node }) => node !== without);
   return refusalFailure({
     reason: 'no-quorum',
-    what: `no member${without === undefined ? '' : ' on another node'} serves consistent reads: changing members requires a quorum`,
+    what:
+      nodeStates.length + memberLists.size === 0
+        ? 'no agent answers, so it is unknown whether etcd has a quorum'
+        : `no member${without === undefined ? '' : ' on another node'} serves consistent reads: changing members requires a quorum`,
     why:
       others.length === 0
         ? undefined

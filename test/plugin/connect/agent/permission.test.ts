@@ -9,6 +9,8 @@ const denied = (verb: string, resource: string, user = 'anna') =>
   `${resource} is forbidden: User "${user}" cannot ${verb} resource "${resource}" in API group ""`;
 const bindRole = 'kubectl -n kubectl-etcd create rolebinding anna --role=kubectl-etcd-operator --user=anna';
 const bindClusterRole = 'kubectl create clusterrolebinding anna --clusterrole=kubectl-etcd-operator --user=anna';
+const beforeInstall =
+  "or, if the agents aren't installed: kubectl create clusterrole anna-etcd-view --verb=get,list --resource=namespaces,nodes,pods && kubectl create clusterrolebinding anna-etcd-view --clusterrole=anna-etcd-view --user=anna";
 
 const roles = v.looseObject({
   kind: v.picklist(['ClusterRole', 'Role']),
@@ -25,7 +27,7 @@ const rights = parseAllDocuments(manifest).flatMap((document) => {
 });
 
 test.each(rights)('suggests binding the %s when "%s %s" is denied', (kind, verb, resource) => {
-  const commands = kind === 'Role' ? [bindRole] : [bindClusterRole, bindRole];
+  const commands = kind === 'Role' ? [bindRole] : [bindClusterRole, bindRole, beforeInstall];
   expect(rbacAdvice(denied(verb, resource))).toBe(`an administrator can allow it: ${commands.join('\n')}`);
 });
 
