@@ -80,7 +80,10 @@ export async function inspectAddressChanges(
   const members: MemberIdentity[] = lists.toSorted((one, other) => other.length - one.length)[0] ?? [];
   // Without any usable data, only the files are changed. A salvage or a restore then starts etcd at the new addresses.
   const hasData = !nodes.every(({ node }) => hasUnusableData(node.nodeState));
-  const needsRecovery = hasData && serving.length === 0 && (members.length !== 1 || reach.nodes.length > 1);
+  // A member that was added just before etcd was killed is only in the log.
+  const hasPeerInLog = startable.some(({ nodeState }) => (nodeState.data?.own?.members?.length ?? 0) > 1);
+  const isAlone = members.length === 1 && reach.nodes.length === 1 && !hasPeerInLog;
+  const needsRecovery = hasData && serving.length === 0 && !isAlone;
   for (const [node, failure] of unreached)
     if (given.has(node) || (serving.length === 0 && !dead.includes(node))) reasons.push(notReached(node, failure));
   for (const node of given.keys())

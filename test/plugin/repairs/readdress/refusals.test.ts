@@ -9,6 +9,7 @@ import { inspectAddressChanges } from '../../../../plugin/repairs/readdress/insp
 import { parseAddresses } from '../../../../plugin/repairs/readdress/moves.ts';
 import { planReaddress } from '../../../../plugin/repairs/readdress/plan-readdress.ts';
 import { certificate } from '../../diagnosis/inspections.ts';
+import { copy } from '../nodes-with-data.ts';
 import { raftOf, wiped } from '../recover/facts.ts';
 import { prod } from '../restore/facts.ts';
 import { connectTo, peerUrl, serving, type Agent } from './agents.ts';
@@ -206,4 +207,22 @@ test.each([
   const own = planned && allSteps(planned).filter(({ node }) => node === 'cp3');
   expect(own).toMatchObject([{ does: { kind: 'stop', startsAgain: false } }]);
   expect(planned?.unrecordedMoves).toEqual(unrecordedMoves);
+});
+
+test.each([
+  ['updates the list of a lone member', [], true],
+  [
+    'recovers a lone member whose log has a failed join',
+    [{ id: 'b', name: '', peerUrls: [peerUrl('10.0.0.2')] }],
+    false,
+  ],
+])('%s', async (_, added, isUpdated) => {
+  const alone = stopped(serving(1, [1]));
+  const { memberId, clusterId } = raftOf('cp1', '5000/7.5000');
+  const members = [...(alone.state.members ?? []), ...added];
+  const own = { ...copy(0, { 7: 5000 }), memberId, clusterId, members };
+  const planned = await plan('cp1=10.1.0.1', [
+    { ...alone, data: { own, setAside: [], listenPeerUrls: [], peers: [] } },
+  ]);
+  expect(planned?.phases.map(({ name }) => name)).toContain(isUpdated ? 'update-member-cp1' : 'force-new-cluster');
 });
