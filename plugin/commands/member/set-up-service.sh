@@ -29,6 +29,19 @@ done < $new/accounts
 while read -r mode uid gid folder; do
   [ -d "$folder" ] || { (umask 022 && mkdir -p "$folder") && chown "$uid:$gid" "$folder" && chmod "$mode" "$folder" && label "$folder" "$folder"; }
 done < $new/folders
+# Each run brings newly issued keys, so a certificate and its key must come from the same run. No file is renamed until
+# all are complete and listed, and the renames of an interrupted run are finished first.
+ready=/var/lib/kubectl-etcd/service.ready
+rename_ready_files() {
+  [ -e $ready ] || return 0
+  while read -r to; do
+    [ -e "$to" ] || [ ! -e "$to.kubectl-etcd.part" ] || mv "$to.kubectl-etcd.part" "$to"
+    rm -f "$to.kubectl-etcd.part"
+  done < $ready
+  rm $ready
+}
+rename_ready_files
+: > $new/ready
 (cd $new/root && find . -type f) | while read -r file; do
   to=${file#.}
   if [ ! -e "$to" ]; then
@@ -36,9 +49,12 @@ done < $new/folders
     cp -a "$new/root$to" "$to.kubectl-etcd.part"
     label "$to" "$to.kubectl-etcd.part"
     sync "$to.kubectl-etcd.part"
-    mv "$to.kubectl-etcd.part" "$to"
+    printf '%s\n' "$to" >> $new/ready
   fi
 done
+sync $new/ready
+mv $new/ready $ready
+rename_ready_files
 rm -rf $new
 systemctl daemon-reload
 systemctl enable --quiet "$unit"
