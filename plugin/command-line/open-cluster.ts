@@ -89,7 +89,7 @@ export async function withCluster(
     if (hint === undefined || next?.includes('kubectl etcd') !== true) throw outcome;
     throw new Failure({ reason, what, why, node, exit, cause: outcome, next: `${next}\n${hint}` });
   }
-  if (hint !== undefined && outcome !== exitCode.done) terminal.note(`\n${hint}`);
+  if (hint !== undefined && outcome !== exitCode.done && terminal.hasShownCommand) terminal.note(`\n${hint}`);
   return outcome;
 }
 

@@ -51,6 +51,7 @@ export class Terminal {
   #stderrGone = false;
   #live: readonly string[] = [];
   #held = false;
+  #hasShownCommand = false;
   #drawn: readonly string[] = [];
 
   constructor(options: TerminalOptions) {
@@ -83,6 +84,11 @@ export class Terminal {
     return this.input.isTTY === true && this.#stderr.isTTY === true;
   }
 
+  /** Whether a result or a message has named one of our commands. */
+  get hasShownCommand(): boolean {
+    return this.#hasShownCommand;
+  }
+
   /** Whether `takeScreen` is usable: the input and standard output are both terminals. */
   get canTakeScreen(): boolean {
     return this.isTerminal && this.input.isTTY === true;
@@ -107,6 +113,7 @@ export class Terminal {
   print(result: string | Uint8Array): void {
     if (this.#closed.signal.aborted) return;
     const isText = typeof result === 'string';
+    this.#hasShownCommand ||= isText && result.includes('kubectl etcd');
     const shown =
       isText || this.isTerminal
         ? stripControlCharacters(isText ? result : Buffer.from(result).toString('utf8'))
@@ -139,6 +146,7 @@ export class Terminal {
    */
   note(message: string): void {
     if (this.#stderrGone) return;
+    this.#hasShownCommand ||= message.includes('kubectl etcd');
     const text = this.#stderr.isTTY === true ? putCommandsOnOwnLines(message) : message;
     this.#aroundLive(true, () =>
       this.#stderr.write(stripControlCharacters(adaptGlyphsToLocale(text.endsWith('\n') ? text : `${text}\n`))),

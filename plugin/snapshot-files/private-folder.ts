@@ -1,7 +1,7 @@
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { refusalFailure, type Failure } from '../../core/failure.ts';
+import { Failure, messageOf, refusalFailure, systemErrorCode } from '../../core/failure.ts';
 import { requireFreeSpace, getFreeDiskSpace } from '../../core/files/room.ts';
 import { isCurrentUser } from '../connect/agent/file-owner.ts';
 
@@ -25,12 +25,16 @@ export class PrivateTempDirectory implements AsyncDisposable {
 
   /**
    * @param neededBytes the space needed; 0 if unknown.
-   * @throws {Failure} `disk-full`, exit code 5, before anything is written.
+   * @throws {Failure} `disk-full`, exit code 5, before anything is written; `directory-missing`, `file-unwritable`.
    */
   static async create(neededBytes: number, directory = tmpdir()): Promise<PrivateTempDirectory> {
     await removeLeftBehind(directory);
-    requireFreeSpace(await getFreeDiskSpace(directory), { bytes: neededBytes }, (why) => diskFull(directory, why));
-    return new PrivateTempDirectory(await mkdtemp(join(directory, `${prefix}${process.pid}-`)));
+    try {
+      requireFreeSpace(await getFreeDiskSpace(directory), { bytes: neededBytes }, (why) => diskFull(directory, why));
+      return new PrivateTempDirectory(await mkdtemp(join(directory, `${prefix}${process.pid}-`)));
+    } catch (thrown) {
+      throw thrown instanceof Failure ? thrown : unusable(directory, thrown);
+    }
   }
 
   file(name: string): string {
@@ -40,6 +44,17 @@ export class PrivateTempDirectory implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await rm(this.path, { recursive: true, force: true });
   }
+}
+
+function unusable(directory: string, cause: unknown): Failure {
+  const isMissing = systemErrorCode(cause) === 'ENOENT';
+  return new Failure({
+    reason: isMissing ? 'directory-missing' : 'file-unwritable',
+    what: `cannot write temporary files to ${directory} on this machine`,
+    why: isMissing ? 'the directory does not exist' : messageOf(cause),
+    next: 'name a writable directory: TMPDIR=/DIRECTORY kubectl etcd ...',
+    cause,
+  });
 }
 
 function diskFull(directory: string, why: string): Failure {

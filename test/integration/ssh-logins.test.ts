@@ -107,6 +107,7 @@ async function expectRootShell({ root }: SshLogin): Promise<void> {
 }
 
 const noKey = () => rmSync(file('key'));
+const lockKey = () => sh('ssh-keygen -q -p -N sesame -f key');
 const certify = () => sh("rm key; ssh-keygen -q -t ed25519 -N '' -f key; ssh-keygen -q -s ca -I jane -n jane key.pub");
 function moveKeyToAgent(asUser = ''): void {
   const pid = /SSH_AGENT_PID=(\d+)/.exec(sh(`${asUser} ssh-agent -a ${file('agent')}`))?.[1];
@@ -176,7 +177,7 @@ testRows<readonly [string, Site]>({
         dialog: [typesPassword],
       },
     ],
-    ['a passphrase', { prepare: () => sh('ssh-keygen -q -p -N sesame -f key'), dialog: [[/passphrase/, 'sesame']] }],
+    ['a passphrase', { prepare: lockKey, dialog: [[/passphrase/, 'sesame']] }],
     ['an unknown host key', { prepare: () => write('known', ''), dialog: [[/SHA256:[^]*yes\/no/, 'yes']] }],
     ['a password at a jump host', { config: ['ProxyJump jane@bastion'], prepare: noKey, dialog: [typesPassword] }],
     [
@@ -272,6 +273,50 @@ testRows<readonly [string, Site]>({
   await expectNothingLeft();
   await expect(root.run(['true'])).rejects.toMatchObject({ reason: 'ssh-unreachable' });
 });
+
+test.each([
+  ['is missing', noKey, /no such identity: \S+key/],
+  ['has a passphrase', lockKey, /key has a passphrase/],
+])(
+  'without a terminal, says that the key %s',
+  async (_title, prepare, why) => {
+    await setUp({ prepare });
+    const terminal = new Terminal({
+      stdin: new PassThrough(),
+      stdout: new PassThrough(),
+      stderr: new PassThrough(),
+      env: {},
+    });
+    const logins = stack.use(new SshLoginPool({ terminal, signal: new AbortController().signal }));
+    await expect(logins.to('jane@cp1')).rejects.toMatchObject({
+      reason: 'ssh-refused',
+      why: expect.stringMatching(why),
+    });
+  },
+  caseMs,
+);
+
+test(
+  "never reuses a passphrase if ssh is too old to mark the server's questions",
+  async () => {
+    await setUp({ prepare: lockKey });
+    write('ssh', read('ssh').replace('exec', '[ "$1" != -V ] || { echo OpenSSH_8.4p1 >&2; exit; }\nexec'));
+    const { logins, asked } = loginsWith(['sesame', 'sesame']);
+    await Promise.all([logins.to('jane@cp1'), logins.to('jane@cp2')]);
+    expect(asked).toEqual([expect.stringContaining('passphrase'), expect.stringContaining('passphrase')]);
+  },
+  caseMs,
+);
+
+test(
+  'accepts an ssh:// URL',
+  async () => {
+    const { port } = await setUp({ config: ['Port 1'] });
+    const { root } = await loginsWith([]).logins.to(`ssh://jane@cp1:${port}`);
+    expect((await root.run(['printenv', 'SUDO_USER'])).stdout).toBe('jane\n');
+  },
+  caseMs,
+);
 
 /** The folders of this case's logins, and the ssh processes that use them. */
 function leftovers(): string[] {

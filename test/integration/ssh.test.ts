@@ -187,6 +187,9 @@ test.each([
   'a b',
   'root@cp1/x',
   'root@cp1:x',
+  'cp1:99999',
+  'cp1:0',
+  'ssh://-F@cp1',
 ])('rejects the destination %j', async (destination) => {
   await expect(whoIsThere(destination)).rejects.toMatchObject({ reason: 'bad-ssh-destination', exit: 2 });
 });

@@ -74,6 +74,39 @@ exec unshare --mount sh -c 'mount --bind ${varLib()} /var/lib && exec sh -c "$SS
     timeoutMs,
   );
 
+  testAll(
+    'a missing TMPDIR is reported once, as a problem of this machine',
+    async () => {
+      const environment = { ...node.environment, TMPDIR: join(work, 'none') };
+      const { stderr } = expectCode(await plugin(['status'], { environment }), 1);
+      expect(stderr.match(/^error: .*/gm)).toEqual([
+        `error: cannot write temporary files to ${work}/none on this machine`,
+      ]);
+    },
+    timeoutMs,
+  );
+
+  testAll(
+    'without etcd, advice keeps the destination, and mentions --ssh only for our commands',
+    async () => {
+      const bare = join(work, 'bare');
+      mkdirSync(bare);
+      await using machine = await startSshNode(
+        bare,
+        `export NODE_NAME=n1 KUBECTL_ETCD_HOST_ROOT=${bare}
+exec unshare --mount sh -c 'mount --bind ${varLib()} /var/lib && sh -c "$SSH_ORIGINAL_COMMAND"'`,
+      );
+      const { environment } = machine;
+      const status = await plugin(['status'], { environment });
+      expect(status.stdout + status.stderr).toContain('kubectl get nodes');
+      expect(status.stderr).not.toContain('In these commands');
+      const doctor = await plugin(['doctor'], { environment });
+      expect(doctor.stdout).toContain('rebuild --snapshot BACKUP --ssh root@n1');
+      expect(doctor.stderr).toContain('add --ssh root@n1');
+    },
+    timeoutMs,
+  );
+
   for (const signal of ['SIGINT', 'SIGKILL'] as const)
     testAll(
       `the agent and its files are gone after ${signal}`,

@@ -18,7 +18,8 @@ export function loginFailure(settings: SshSettings, stderr: string): Failure {
     return hostKeyFailure({ ...settings, host }, state, why);
   }
   const denied = matching(/Permission denied \(|Too many authentication failures/);
-  if (denied !== '') return loginRefused(settings, `${matching(/^Load key|signing failed/)}\n${denied}`.trim());
+  if (denied !== '')
+    return loginRefused(settings, `${matching(/^Load key|^no such identity|signing failed/)}\n${denied}`.trim());
   return unreachable(settings.destination, lines.slice(-4).join('\n') || 'it closed the connection');
 }
 
@@ -75,5 +76,5 @@ export function commandFailed(host: string, why: string): Failure {
 /** The ssh command for one of our destinations. ssh itself accepts neither HOST:PORT nor brackets. */
 export function sshTo(destination: string): string {
   const port = /:(\d+)$/.exec(destination)?.[1];
-  return quotedCommand`ssh ${[...(port === undefined ? [] : ['-p', port]), destination.replace(/:\d+$|[[\]]/g, '')]}`;
+  return quotedCommand`ssh ${[...(port === undefined ? [] : ['-p', port]), destination.replace(/^ssh:\/\/|:\d+$|[[\]]/g, '')]}`;
 }

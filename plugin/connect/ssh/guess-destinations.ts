@@ -2,6 +2,12 @@ import { nodeCommand } from '../../../core/shell.ts';
 import { sudoCallerName } from './local-user.ts';
 
 let workingLogin: string | undefined;
+const workingDestinations = new Map<string, string>();
+
+/** Makes later advice name a node as it was reached, because an alias may stand for a port, a key or a jump host. */
+export function rememberWorkingDestination(node: string, destination: string): void {
+  workingDestinations.set(node, destination);
+}
 
 /** Makes later advice use the first user that got a root shell. */
 export function rememberWorkingLogin(user: string): void {
@@ -10,7 +16,7 @@ export function rememberWorkingLogin(user: string): void {
 
 /** `USER@`, or nothing if the destination leaves the user to ssh. */
 export function loginOf(destination: string): string {
-  return /^.*@/.exec(destination)?.[0] ?? '';
+  return /^.*@/.exec(destination.replace(/^ssh:\/\//, ''))?.[0] ?? '';
 }
 
 /** The logins to try from a node to its peers. Cloud images turn root away, so the user who ran sudo comes first. */
@@ -28,8 +34,9 @@ export function guessSshDestinations(
   nodes: readonly { readonly name: string; readonly addresses: readonly string[] }[],
 ): string {
   return nodes
-    .map(({ name, addresses: [address = name] }) =>
-      guessSshDestination(address.includes(':') ? `[${address}]` : address),
+    .map(
+      ({ name, addresses: [address = name] }) =>
+        workingDestinations.get(name) ?? guessSshDestination(address.includes(':') ? `[${address}]` : address),
     )
     .join(',');
 }

@@ -1,9 +1,11 @@
 /** Logs in with the user's ssh program. */
 import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
 import { raceAbort } from '../../../core/store/until-aborted.ts';
 import { answersWithinMs, type SshConnection } from './connection.ts';
 import { loginFailure, unreachable } from './failures.ts';
+import { mentionLockedKey } from './locked-key.ts';
 import { ProgramConnection, type SshProcess } from './program-connection.ts';
 import type { Prompter } from './prompter.ts';
 import { SshQuestions } from './questions.ts';
@@ -26,7 +28,7 @@ interface LoginOptions {
  */
 export async function logInShared(settings: SshSettings, options: LoginOptions): Promise<SshConnection | undefined> {
   const { people } = options;
-  const questions = new SshQuestions(settings, people);
+  const questions: SshQuestions = new SshQuestions(settings, people, () => versionOf(connection));
   const unanswered = new AbortController();
   const supervisor = await startSupervisor(settings.localUser, (question) =>
     questions.answer(question).catch((thrown: unknown) => {
@@ -62,7 +64,8 @@ export async function logInShared(settings: SshSettings, options: LoginOptions):
     return connection;
   } catch (thrown) {
     connection[Symbol.dispose]();
-    throw thrown;
+    const lacksTerminal = people.mayAsk && !people.canAsk && !usesOwnAskpass;
+    throw lacksTerminal && thrown instanceof Failure ? await mentionLockedKey(thrown, settings) : thrown;
   }
 }
 
@@ -106,7 +109,11 @@ async function waitForLogin(
 }
 
 async function canForceAskpass(connection: ProgramConnection): Promise<boolean> {
+  return !/OpenSSH_(?:[0-7]\.|8\.[0-3])/.test(await versionOf(connection));
+}
+
+async function versionOf(connection: ProgramConnection): Promise<string> {
   const { exitCode, stderr } = connection.start(['-V']);
   await exitCode;
-  return !/OpenSSH_(?:[0-7]\.|8\.[0-3])/.test(stderr());
+  return stderr();
 }

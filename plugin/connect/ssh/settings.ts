@@ -62,12 +62,18 @@ interface Destination {
  */
 function parseDestination(destination: string): Destination {
   const [, login, name, address, port] =
-    /^(?:(.+)@)?(?:([\w.][\w.-]*)|\[([0-9a-fA-F:.]+)\])(?::(\d+))?$/.exec(destination) ?? [];
+    /^(?:ssh:\/\/)?(?:(.+)@)?(?:([\w.][\w.-]*)|\[([0-9a-fA-F:.]+)\])(?::(\d+))?$/.exec(destination) ?? [];
   const [user, host] = [login && unescape(login), name ?? address];
-  if (host === undefined || (user !== undefined && !/^(?!-)[\p{L}\p{N}_.@\\+=#%^~-]+\$?(?<!\\)$/u.test(user)))
+  const hasBadPort = port !== undefined && (Number(port) < 1 || Number(port) > 65_535);
+  if (
+    host === undefined ||
+    hasBadPort ||
+    (user !== undefined && !/^(?!-)[\p{L}\p{N}_.@\\+=#%^~-]+\$?(?<!\\)$/u.test(user))
+  )
     throw wrongUsageFailure({
       reason: 'bad-ssh-destination',
       what: `${JSON.stringify(destination)} is not an SSH destination`,
+      why: hasBadPort ? 'the port must be between 1 and 65535' : undefined,
       next: 'use the form --ssh root@cp1,root@cp2,root@cp3; for another port, write root@cp1:2222',
     });
   return { user, host, port };

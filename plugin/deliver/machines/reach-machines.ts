@@ -4,6 +4,7 @@ import { once } from '../../../core/once.ts';
 import { connectThroughAgent } from '../../connect/agent/from-node.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
+import { rememberWorkingDestination } from '../../connect/ssh/guess-destinations.ts';
 import { defaultClusterName } from '../agent-flags.ts';
 import { chooseApiServerToRecord } from '../node-api-server.ts';
 import { findMachines, type FoundMachines } from './find-machines.ts';
@@ -44,6 +45,8 @@ export async function connectToMachines(destinations: readonly string[], parts: 
         name: defaultClusterName(chooseApiServerToRecord(first.apiServer, flags, context)?.clusterName, undefined),
         uid: undefined,
       };
+  for (const { node, destination, login } of nodes)
+    if (login.isLocal !== true) rememberWorkingDestination(node, destination);
   const reach: ClusterConnection = {
     cluster,
     nodes: nodesOf(found, first.isEnrolled ? byPort.nodes : []),

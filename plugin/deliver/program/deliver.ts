@@ -17,6 +17,8 @@ export interface ProgramUpload {
   /** @param machine the architecture, from `uname -m`. */
   readonly programFor: (machine: string) => Promise<PackedProgram>;
   readonly onProgress?: (sentBytes: number, totalBytes: number) => void;
+  /** The advice after a failure, if there is more to say than to try again. */
+  readonly next?: string;
 }
 
 /**
@@ -24,7 +26,7 @@ export interface ProgramUpload {
  * @returns whether anything was sent.
  * @throws {Failure} `program-not-delivered`, with the node's error.
  */
-export async function uploadProgram({ node, stream, programFor, onProgress }: ProgramUpload): Promise<boolean> {
+export async function uploadProgram({ node, stream, programFor, onProgress, next }: ProgramUpload): Promise<boolean> {
   const lines = readStreamLines(stream);
   try {
     const program = await programFor(await parseAnswer(lines, /^machine (\S+)$/));
@@ -49,7 +51,7 @@ export async function uploadProgram({ node, stream, programFor, onProgress }: Pr
       what: "could not install the agent's program on this node",
       node,
       why: thrown instanceof Failure ? (thrown.why ?? thrown.what) : messageOf(thrown),
-      next: 'to continue: kubectl etcd install; or get the program from an image: kubectl etcd install --image REF',
+      next: next ?? 'to try again, run the same command',
       cause: thrown,
     });
   } finally {

@@ -121,6 +121,7 @@ export class PodProgramUploader implements AsyncDisposable {
         node,
         stream,
         programFor: this.#stock.for,
+        next: 'to continue: kubectl etcd install; or get the program from an image: kubectl etcd install --image REF',
         onProgress: (sentBytes, totalBytes) => Object.assign(errand, { sentBytes, totalBytes }),
       });
     } finally {

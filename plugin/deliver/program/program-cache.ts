@@ -57,7 +57,8 @@ export class ProgramCache implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#ahead;
     for (const packed of this.#packed.values()) await packed.then((one) => one.quiet()).catch(() => undefined);
-    await (await this.#scratch)?.[Symbol.asyncDispose]();
+    // Whoever needed the directory has already reported a failure to create it.
+    await (await this.#scratch?.catch(() => undefined))?.[Symbol.asyncDispose]();
   }
 
   async #pack(machine: string): Promise<PackedProgram> {

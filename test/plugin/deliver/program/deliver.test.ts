@@ -154,7 +154,11 @@ describe('a delivery leaves no partial files on the node when', () => {
     const broken = send((child, bytes) => {
       if (bytes > 200_000) child.stdin?.destroy();
     });
-    await expect(broken).rejects.toMatchObject({ reason: 'program-not-delivered', node: 'cp1' });
+    await expect(broken).rejects.toMatchObject({
+      reason: 'program-not-delivered',
+      node: 'cp1',
+      next: 'to try again, run the same command',
+    });
     expect(programs()).toEqual([]);
   });
 
