@@ -87,12 +87,19 @@ async function repair(user: Stranger, injuries: readonly LabInjury[], say: Say):
     const first = await fix(await observe(user));
     const { code, stdout } = first.code === 5 ? await fix(first.after, '--allow-data-loss') : first;
     const chore = [...chores].find((each) => each?.[0].test(stdout));
-    const script = chore?.[1] ?? /only if the change was a mistake.*:\n +(.+)/.exec(stdout)?.[1];
+    const script = chore?.[1] ?? printedStep(stdout);
     if (code === 0 || script === undefined || done.has(script)) return visits;
     chores.delete(chore);
     done.add(script);
     say(`by hand: ${script}`);
-    await user.shell('cp1', script).catch((thrown: unknown) => say(`not possible: ${messageOf(thrown)}`));
+    say(await user.shell('cp1', script).catch((thrown: unknown) => `not possible: ${messageOf(thrown)}`));
     await sleep(takesEffectMs);
   }
+}
+
+/** A step whose condition only a person can confirm. Here every edit is a mistake, and no second machine exists. */
+function printedStep(report: string): string | undefined {
+  const [, repair] = /is gone for good and its machine is off:\n +kubectl etcd (.+)/.exec(report) ?? [];
+  if (repair !== undefined) return `cd /root; download/kubectl-etcd ${repair} ${confirmed.join(' ')} 2>&1`;
+  return /only if the change was a mistake.*:\n +(.+)/.exec(report)?.[1];
 }
