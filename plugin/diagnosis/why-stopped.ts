@@ -133,7 +133,7 @@ export function stoppedMemberRepairAdvice(node: string, ailment: StopCause, deta
       // etcd may be run in some way that the agent doesn't know.
       return [
         { args: ['logs', node] },
-        `on ${node}: put etcd's manifest back if it was moved; if it is lost, see docs/members.md for giving the node a new member`,
+        `on ${node}: put etcd's manifest back if it was moved; if it is lost, see "member --help" for giving the node a new member`,
       ];
     case 'unread':
       // Which of two manifests is the wrong one depends on which etcd is running.

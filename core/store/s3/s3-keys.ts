@@ -101,7 +101,7 @@ function incomplete(settings: readonly Setting[], prefix: string, present: Setti
 export function needsAwsToolsFailure({ name }: Setting): Error {
   return badCredentialsFailure(
     `it signs in through ${name}, which the nodes cannot do`,
-    'give the nodes keys of their own, or a role: see --node-credentials-file in docs/stores.md',
+    'give the nodes keys of their own, or a role with a web identity token in a file that --node-credentials-file names',
   );
 }
 

@@ -157,7 +157,7 @@ function newerSnapshotRefusals([node]: readonly RestorableNode[], { etcdVersion:
       why: "an older etcd cannot read a newer one's data",
       next: [
         `upgrade etcd to ${minorOf(written)}, then restore`,
-        `or let etcd ${minorOf(written)} rewrite the snapshot for ${running}: docs/restore.md, "A snapshot of a newer etcd"`,
+        `or let etcd ${minorOf(written)} rewrite the snapshot for ${running}: restore it to a temporary etcd on a private machine, run "etcdctl downgrade enable VERSION", and save a new snapshot once the storage version has changed (needs etcd 3.6 or later, and goes down one minor version at a time)`,
       ].join('\n'),
     }),
   ];
