@@ -98,7 +98,7 @@ export function fullCommandName(command: Command): string {
   return command.parent === null ? command.name() : `${fullCommandName(command.parent)} ${command.name()}`;
 }
 
-function operand(argument: Argument): string {
+export function operand(argument: Argument): string {
   return `${argument.name().toUpperCase()}${argument.variadic ? '...' : ''}`;
 }
 
@@ -107,19 +107,19 @@ function usage(argument: Argument): string {
 }
 
 /** `-o, --output FORMAT`, with the long names aligned. */
-function flag({ short, long, flags }: Option): string {
+export function flag({ short, long, flags }: Option): string {
   const value = / <(.*)>$/.exec(flags)?.[1];
   return `${short === undefined ? '   ' : `${short},`} ${long ?? ''}${value === undefined ? '' : ` ${value.toUpperCase()}`}`;
 }
 
-function flagText(option: Option): string {
+export function flagText(option: Option): string {
   const { description, envVar } = option;
   const isList = option instanceof Flag && option.isList;
   const text = !isList ? description : description.replace(/(?=; default: |$)/, '; repeatable');
   return `${withDefault(text, option.defaultValue)}${envVar === undefined ? '' : ` (or set ${envVar})`}`;
 }
 
-function argumentText({ description, defaultValue, argChoices = [] }: Argument): string {
+export function argumentText({ description, defaultValue, argChoices = [] }: Argument): string {
   return withDefault([description, argChoices.join(', ')].filter(Boolean).join(': '), defaultValue);
 }
 

@@ -1,11 +1,9 @@
 import { describe, expect, test } from '@jest/globals';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
-import { PassThrough } from 'node:stream';
 import type { Command } from 'commander';
 import { exitCode } from '../../core/failure.ts';
-import { kubectlEtcd } from '../../plugin/commands/program.ts';
-import { Terminal } from '../../plugin/report/terminal.ts';
+import { program, reference, referenceFile } from './reference.ts';
 
 /**
  * Checks the docs against the program: every command, flag, exit code, link and failure reason that they mention
@@ -22,12 +20,6 @@ const pages = [
   ),
 ].map((file) => ({ page: relative(root, file), file, text: readFileSync(file, 'utf8') }));
 
-const program = kubectlEtcd({
-  terminal: new Terminal({ stdin: new PassThrough(), stdout: new PassThrough(), stderr: new PassThrough(), env: {} }),
-  environment: {},
-  signal: new AbortController().signal,
-  run: () => Promise.resolve(),
-});
 const leaves = leavesOf(program, []);
 
 function leavesOf(command: Command, path: readonly string[]): { path: string; command: Command }[] {
@@ -104,8 +96,12 @@ describe.each(pages)('$page', ({ file, text }) => {
   });
 });
 
-test.each(leaves)('$path is documented', ({ path }) => {
-  const inDocs = pages.filter(({ page }) => page.startsWith('docs/'));
+test('docs/commands.md is up to date (regenerate it with hack/node test/docs/write-reference.ts)', () => {
+  expect(readFileSync(referenceFile, 'utf8')).toBe(reference());
+});
+
+test.each(leaves)('$path is documented outside the reference', ({ path }) => {
+  const inDocs = pages.filter(({ page, file }) => page.startsWith('docs/') && file !== referenceFile);
   expect(inDocs.some(({ text }) => text.includes(`kubectl etcd ${path}`))).toBe(true);
 });
 
