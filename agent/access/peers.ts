@@ -48,7 +48,7 @@ export class PeerAgentClient {
     return activeNodeRecords(this.#register()).filter(({ name }) => name !== this.#self);
   }
 
-  /** @throws {Failure} `unknown-node`, or errors from requestPeer. */
+  /** @throws {Failure} `unknown-node`, or errors from sendPeerRequest. */
   async request(node: string, request: PeerRequest, signal: AbortSignal): Promise<PeerReply> {
     const record = this.others().find(({ name }) => name === node);
     if (record === undefined)

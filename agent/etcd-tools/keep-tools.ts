@@ -20,7 +20,7 @@ const leaveFreeBytes = 64 * 1024 * 1024;
 const usualFolders = ['/usr/local/bin', '/usr/bin', '/bin'];
 
 /**
- * The files of a running etcd's container. Undefined if etcd runs from the host's file system, where findTool looks
+ * The files of a running etcd's container. Undefined if etcd runs from the host's file system, where findRestoreTool looks
  * anyway.
  * @param pid as the host sees it.
  * @throws {Failure} `tools-not-kept`

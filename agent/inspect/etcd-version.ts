@@ -8,7 +8,7 @@ import type { HostFilesystem } from '../host/fs/root.ts';
 
 export interface VersionSources {
   readonly root: HostFilesystem;
-  /** Copies etcd's programs out of its image or container, and returns their version. See `ToolKeeper.keepNow`. */
+  /** Copies etcd's programs out of its image or container, and returns their version. See `EtcdToolCache.keepNow`. */
   readonly keepTools: (etcd: EtcdSetup, answered: string | undefined) => Promise<string | undefined>;
   /** The version that etcd last reported to this agent. */
   readonly lastVersion: () => Promise<string | undefined>;

@@ -29,7 +29,7 @@ export interface EtcdUnit extends DetectedEtcdConfig {
 const initialCluster = ['initial-cluster', 'initial-cluster-state'];
 
 /**
- * @throws {Failure} `etcd-command-unreadable`; errors from readInvocation; `host-file-missing` if a required
+ * @throws {Failure} `etcd-command-unreadable`; errors from readConfigFromInvocation; `host-file-missing` if a required
  * environment file is missing.
  */
 export async function readEtcdUnit(unit: SystemdUnitRef): Promise<EtcdUnit> {

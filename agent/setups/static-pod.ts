@@ -36,7 +36,7 @@ export function filterEtcdManifests({ pods }: StaticPodManifests, node: string):
   });
 }
 
-/** @throws {Failure} errors from readInvocation. */
+/** @throws {Failure} errors from readConfigFromInvocation. */
 export async function readEtcdManifest(
   root: HostFilesystem,
   { file, container, managedBy }: EtcdManifest,

@@ -5,7 +5,7 @@
 import * as v from 'valibot';
 
 export const relayPath = {
-  /** POST: offers to relay for as long as the response lasts, which streams a relayCall for each new connection. */
+  /** POST: offers to relay for as long as the response lasts, which streams a relayConnectRequest for each new connection. */
   offer: '/v1/relay',
   /** POST with `?call=ID`: the calling end of a connection. The two bodies carry its bytes. */
   caller: '/v1/relay/caller',

@@ -13,13 +13,13 @@ export const fetchPath = {
   headers: '/v1/fetch/headers',
   /** POST fetchRequest, returns JSON lines (fetchEvent). The node keeps the database for as long as the request lasts. */
   fetch: '/v1/fetch',
-  /** POST compareRequest, returns dataLossDocumentSchema: compares the backup with this node's member. */
+  /** POST compareBackupRequest, returns dataLossDocumentSchema: compares the backup with this node's member. */
   compare: '/v1/fetch/compare',
   /** GET: the backup's keys, encoded like those of a running etcd. */
   keys: '/v1/fetch/keys',
-  /** POST stageRequest: hands the database to an operation, instead of an upload. */
+  /** POST stageBackupRequest: hands the database to an operation, instead of an upload. */
   stage: '/v1/fetch/stage',
-  /** POST searchRequest, returns JSON lines (searchResultLine). */
+  /** POST historySearchRequest, returns JSON lines (searchResultLine). */
   search: '/v1/fetch/search',
 } as const;
 

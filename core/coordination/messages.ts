@@ -9,10 +9,10 @@ import { nonNegativeInt, shortText } from '../protocol/values.ts';
 export const coordinatorCandidatePath = '/v1/coordinator';
 
 /**
- * - `claim`: POST with a claimRequest. Returns the stored operation.
+ * - `claim`: POST with a coordinatorClaimRequest. Returns the stored operation.
  * - `job`: POST with a Job, which this node then coordinates. Repeating the request changes nothing.
  * - `events`: GET. Streams CoordinatorEvents, from the start of the job.
- * - `answer`: POST with an answerRequest.
+ * - `answer`: POST with a promptAnswerRequest.
  * - `stop`: POST. Has the effect of Ctrl-C.
  *
  * The last three name the job by `?goal=GOAL&since=TERM`.

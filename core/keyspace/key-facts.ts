@@ -4,7 +4,7 @@ import { keyChangeRequest } from '../protocol/key-changes.ts';
 import { nonNegativeInt } from '../protocol/values.ts';
 import { encryptionConfiguration } from './decryptable.ts';
 
-/** POST keyQuestion, returns keyFacts. Changes nothing. Agents from the first release don't serve this path. */
+/** POST keyInspectionRequest, returns keyInspection. Changes nothing. Agents from the first release don't serve this path. */
 export const keyInspectionPath = '/v1/key/facts';
 
 export const keyInspectionRequest = v.object({

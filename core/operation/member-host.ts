@@ -62,13 +62,13 @@ export const memberTemplate = v.object({
 });
 export type MemberTemplate = v.InferOutput<typeof memberTemplate>;
 
-/** The response to POST authorityPath(id), for the agent that the plan names. Never shown or logged. */
+/** The response to POST operationCaPath(id), for the agent that the plan names. Never shown or logged. */
 export const caKeyPairsReply = v.object({
   authorities: v.array(v.object({ certificate: v.string(), key: v.string() })),
 });
 export type CaKeyPairsReply = v.InferOutput<typeof caKeyPairsReply>;
 
-/** The request to POST pairPath(id). `old` is the certificate to copy. */
+/** The request to POST keyPairPath(id). `old` is the certificate to copy. */
 export const keyPairRequest = v.object({ certFile: v.string(), old: v.optional(v.string()) });
 export type KeyPairRequest = v.InferOutput<typeof keyPairRequest>;
 

@@ -12,9 +12,9 @@ export const memberPath = {
   promote: '/v1/member/promote',
   /** POST with a memberHostRequest: what this node already has for running a member (member-host.ts). */
   host: '/v1/member/site',
-  /** POST with a templateRequest: this node's etcd configuration, adapted for another node. */
+  /** POST with a memberTemplateRequest: this node's etcd configuration, adapted for another node. */
   template: '/v1/member/template',
-  /** POST with a templateRequest: a tar of everything that systemd needs to run etcd here, adapted for another node. */
+  /** POST with a memberTemplateRequest: a tar of everything that systemd needs to run etcd here, adapted for another node. */
   service: '/v1/member/service',
 } as const;
 

@@ -36,7 +36,7 @@ export const snapshotPatchPath = (id: string, file: string) =>
 /** POST: checks on this node that the phase's assumptions still hold. @throws `cluster-changed`. */
 export const verifyPhasePath = (id: string, phase: string) =>
   `${operationsPrefix}${id}/verify/${encodeURIComponent(phase)}`;
-/** POST with a turnRequest: switches to rolling back, or forward again if nothing was undone yet. */
+/** POST with a setRunDirectionRequest: switches to rolling back, or forward again if nothing was undone yet. */
 export const setRunDirectionPath = (id: string) => `${operationsPrefix}${id}/turn`;
 /** PUT: replaces the plan, so that the operation can continue without a dead node. */
 export const planPath = (id: string) => `${operationsPrefix}${id}/plan`;
@@ -45,7 +45,7 @@ export const closeOperationPath = (id: string) => `${operationsPrefix}${id}/clos
 /** POST, from another node's agent only: returns the CAs that a fetch-authority step copies from this node. */
 export const operationCaPath = (id: string) => `${operationsPrefix}${id}/authority`;
 /**
- * POST with a pairRequest, from another node's agent only: issues the certificate and key that the plan assigns to that
+ * POST with a keyPairRequest, from another node's agent only: issues the certificate and key that the plan assigns to that
  * node.
  */
 export const keyPairPath = (id: string) => `${operationsPrefix}${id}/pair`;

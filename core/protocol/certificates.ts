@@ -4,7 +4,7 @@ import { nodeName } from './names.ts';
 import { nonNegativeInt, absolutePath, isoTimeString } from './values.ts';
 
 export const certificatesPath = {
-  /** POST with an authorityRequest: an authorityReply. */
+  /** POST with a caCertificateRequest: a caCertificateReply. */
   authority: '/v1/certificates/authority',
   /** POST with a clientCertificateRequest: a clientCertificateReply. */
   client: '/v1/certificates/client',

@@ -2,9 +2,9 @@
 import * as v from 'valibot';
 import { nonNegativeInt } from './values.ts';
 
-/** POST keyChange, returns keyChangeReply. Changes one key, unless the key was modified after it was read. */
+/** POST keyChangeRequest, returns keyChangeReply. Changes one key, unless the key was modified after it was read. */
 export const keyChangePath = '/v1/key';
-/** GET with one or more `prefix` (latin1): streams keyWrite JSON lines until the caller disconnects. */
+/** GET with one or more `prefix` (latin1): streams keyWriteEvent JSON lines until the caller disconnects. */
 export const watchWritesPath = '/v1/writes';
 
 export const keyChangeRequest = v.object({

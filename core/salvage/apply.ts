@@ -21,7 +21,7 @@ export const alarmType = { noSpace: 1, corrupt: 2 } as const;
 const longestTtlSeconds = 9_000_000_000n;
 const noValue = { create: 0, version: 0, lease: 0n, file: 0, offset: 0, lengthBytes: 0 };
 
-/** An alarm's name in `Keyspace.alarms`. */
+/** An alarm's name in `SalvagedKeyspace.alarms`. */
 export function alarmName({ alarm, member }: { readonly alarm: number; readonly member: bigint }): string {
   return `${alarm}/${member}`;
 }
@@ -34,7 +34,7 @@ type Doubt = 'keys' | 'revision' | 'refusal';
 
 export class RequestApplier {
   readonly #state: SalvagedKeyspace;
-  /** Whether `Keyspace.leases` has every lease. */
+  /** Whether `SalvagedKeyspace.leases` has every lease. */
   knowsLeases = true;
   /** Keys that an earlier guess may have left wrong. */
   readonly unsettled = new Set<number>();

@@ -44,7 +44,7 @@ export function createFullWalHistoryBuilder(records: ChangeTable, lastRevision: 
 
 /** The settings that make etcd refuse writes. */
 export interface WriteRestrictions {
-  /** As in `Keyspace.alarms`. */
+  /** As in `SalvagedKeyspace.alarms`. */
   readonly alarms: readonly string[];
   readonly isAuthEnabled: boolean;
 }

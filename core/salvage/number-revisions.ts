@@ -1,6 +1,6 @@
 /**
  * Works out the revisions of the writes in a log whose first revision is unknown. Pure. It doesn't look at requests:
- * `Applier` says what each one wrote. DESIGN.md explains the rules.
+ * `RequestApplier` says what each one wrote. DESIGN.md explains the rules.
  */
 
 /** A request that may have created a revision. */

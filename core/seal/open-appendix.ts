@@ -13,7 +13,7 @@ export interface EncodedBackupFile {
 
 export interface IndexTrailer {
   readonly index: Buffer;
-  /** The plain bytes from `number * frameBytes` on. */
+  /** The plain bytes from `number * compressionFrameSizeBytes` on. */
   readonly frame: (number: number) => Promise<Buffer>;
 }
 

@@ -33,7 +33,7 @@ export const maxParallelFetches = 8;
 /**
  * Joins a full snapshot and its increments into the snapshot that etcd would have produced at the last increment. First
  * downloads every link to a temporary file in `folder`, which needs room for a whole database.
- * @param links the chain, as returned by `Chains`.
+ * @param links the chain, as returned by `BackupChains`.
  * @throws {Failure} an `UnreadableChainFileFailure`, or an error from the store or the join.
  */
 export async function* mergeBackupChain<Each extends WantedLink>(

@@ -93,12 +93,12 @@ export function extractThirdPartySnapshot(
   };
 }
 
-/** @param beginning the file's first `telltaleBytes`. */
+/** @param beginning the file's first `formatProbeLengthBytes`. */
 export function isTar(beginning: Buffer): boolean {
   return beginning.toString('latin1', tarMagicAt, formatProbeLengthBytes) === 'ustar';
 }
 
-/** @param beginning the file's first `telltaleBytes`. */
+/** @param beginning the file's first `formatProbeLengthBytes`. */
 export function isArchive(beginning: Buffer): boolean {
   return isTar(beginning) || isZip(beginning);
 }

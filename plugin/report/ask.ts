@@ -66,7 +66,7 @@ async function typed(terminal: Terminal, question: string, cluster: string, sign
 
 /**
  * Fails early if confirmation will be impossible, for commands that prepare before prompting.
- * @throws {Failure} exit code 5 without a terminal or `--yes`; the errors of checkConsentFlags.
+ * @throws {Failure} exit code 5 without a terminal or `--yes`; the errors of validateConfirmationFlags.
  */
 export function assertCanConfirm(flags: ConfirmationFlags, terminal: Terminal, cluster: string): void {
   validateConfirmationFlags(flags, cluster);

@@ -37,7 +37,7 @@ export interface ResolvedStore {
 
 /**
  * Looks up the store that the user named.
- * @throws {Failure} `unknown-store`; the errors of knownStores and parseStoreUrl.
+ * @throws {Failure} `unknown-store`; the errors of loadKnownStores and parseStoreUrl.
  */
 export async function findStore(place: StoreLocation, parts: StoreContext): Promise<ResolvedStore> {
   if (place.kind === 'url') {

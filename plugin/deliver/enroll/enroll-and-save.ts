@@ -32,7 +32,7 @@ export interface EnrollmentResult {
  * The last step of `install`: enrols the nodes and makes sure the user has a valid access file. A file past two thirds
  * of its lifetime is replaced; a newer file is updated with the agents' current addresses. Another cluster's file with
  * the same name is left alone.
- * @throws {Failure} `two-authorities`; failures of issueAccess and writeAccessFile.
+ * @throws {Failure} `two-authorities`; failures of issueAccessFile and writeAccessFile.
  */
 export async function enrollNodesAndSaveAccessFile(options: {
   readonly reach: ClusterConnection;

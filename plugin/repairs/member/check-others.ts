@@ -42,7 +42,7 @@ export interface AdditionInput {
 
 /**
  * etcd allows one learner at a time, and the member that gets the request must be connected to enough voters
- * (`mayAddMember` in etcdserver/server.go). A voter that it can't dial counts as disconnected, even if that voter serves
+ * (etcd's `mayAddMember` in etcdserver/server.go). A voter that it can't dial counts as disconnected, even if that voter serves
  * over the connections that it opened itself.
  */
 export function additionReasons({ others, stale, through, view }: AdditionInput): Failure[] {

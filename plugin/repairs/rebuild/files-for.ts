@@ -29,7 +29,7 @@ const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, 
 export function filesForMachine(machine: MachineAddress, target: RebuildTarget) {
   const { files, old } = target;
   const manifests = listBundledStaticPods(files).flatMap(({ path, name, text }) => {
-    // The restore writes etcd's manifest: see etcdDraftFor.
+    // The restore writes etcd's manifest: see draftEtcdManifest.
     if (name === 'etcd') return [];
     // Park the control plane's manifests, so that the kubelet starts no API server before the data is checked.
     const folder = controlPlaneComponents.includes(name) ? stagedManifestsFolder : manifestFolder;
