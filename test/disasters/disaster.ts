@@ -1,7 +1,7 @@
 /** An entry of the catalogue. docs/disasters.md is generated from its texts. */
 import type { Scene } from './scene.ts';
 
-export type Described = Pick<Disaster, 'symptom' | 'error' | 'cure' | 'lost'>;
+export type Described = Pick<Disaster, 'symptom' | 'error' | 'cure' | 'lost' | 'lostByHand'>;
 
 export type Course = Pick<Disaster, 'lost' | 'person' | 'advised' | 'byHand' | 'runs' | 'dead'>;
 
@@ -19,6 +19,8 @@ export interface Disaster {
    * `--allow-data-loss`.
    */
   readonly lost?: string;
+  /** Describes what is lost in a repair that `--fix` leaves to the user. Only the docs use it. */
+  readonly lostByHand?: string;
   /**
    * Set if there is no automatic fix. `--fix` may then only try to start etcd, and its output must match this pattern.
    */

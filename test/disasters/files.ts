@@ -228,6 +228,7 @@ export const oddData: readonly Disaster[] = [
     symptom: 'The API server cannot decode an object, so it cannot list its resource',
     members: 1,
     cure: 'Names the object, and leaves `del` to you.',
+    lostByHand: 'That object. `del` saves its bytes to a file.',
     person: /cannot list configmaps/,
     advised: ['del', `${prefix}torn`],
     injure: async (scene) => {

@@ -74,6 +74,7 @@ export const lostMachines: readonly Disaster[] = [
     symptom: 'All data is gone, and no store has a backup',
     members: 1,
     cure: 'Asks you for a snapshot, and never starts an empty etcd.',
+    lostByHand: 'Everything written since your snapshot. Without one, everything.',
     person: /kubectl etcd restore SNAPSHOT/,
     injure: (scene) => scene.cluster.loseData('n1'),
   },

@@ -85,6 +85,7 @@ export const membership: readonly Disaster[] = [
     error: 'the member has been permanently removed from the cluster',
     members: 3,
     cure: 'Explains why the others exit, and lets you choose whose data to keep.',
+    lostByHand: 'Writes that exist only in the data that you give up.',
     person:
       /removed n1, n2, which exit as long as it runs[^]*only the data of n1, n2:\s+kubectl etcd recover --node n[12]\n/,
     byHand: async (scene) => {

@@ -45,6 +45,6 @@ function section(heading: string, rows: readonly string[]): string {
 }
 
 function row(disaster: Described | undefined, sizes: string): string {
-  const { symptom, error, cure, lost = 'Nothing.' } = disaster ?? {};
+  const { symptom, error, cure, lostByHand, lost = lostByHand ?? 'Nothing.' } = disaster ?? {};
   return `| ${[symptom, sizes, error === undefined ? '' : `\`${error}\``, cure, lost].join(' | ')} |\n`;
 }
