@@ -60,7 +60,7 @@ function windowsWord(text: string, shell: Shell): string {
   return shell === 'cmd' && /["%]/.test(text) ? quoted.replace(/["%^&|<>()]/g, '^$&') : quoted;
 }
 
-/** PowerShell takes curly quotes for quotes too. */
+/** PowerShell also treats curly quotes as quotes. */
 function powerShellString(text: string): string {
   return `'${text.replace(/['\u2018-\u201b]/g, '$&$&')}'`;
 }

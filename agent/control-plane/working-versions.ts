@@ -46,7 +46,7 @@ export class KnownGoodConfigStore {
   async beforeTrial(trialMs: number): ReturnType<KnownGoodConfigStore['newest']> {
     const [newest, [, previous, oldest]] = await Promise.all([this.newest(), this.#all()]);
     if (newest === undefined || previous?.workedAt === undefined) return undefined;
-    // The newest version is no trial if it has undone the previous one.
+    // Never go back to a version that the newest one has undone.
     if (isDeepStrictEqual(newest.files, oldest?.files)) return undefined;
     const { workedAt } = previous;
     return Date.parse(newest.workedAt) - Date.parse(workedAt) < trialMs ? { ...previous, workedAt } : undefined;

@@ -52,7 +52,7 @@ export async function filesNamedByService(service: Service): Promise<CopiedFile[
 
   const pathThere = (path: string) => posix.join(posix.dirname(path), renamed(posix.basename(path), names));
   for (const [certFile, keyFile] of pairs) {
-    // A file that serves twice, such as a key for two certificates, can't change for only one of them.
+    // A shared file, such as a key for two certificates, can't change for only one of them.
     const isSeparate = (file: string) => [...pairFiles, ...authorities].filter((each) => each === file).length === 1;
     if (![certFile, keyFile].every((file) => files.has(file) && isSeparate(file))) continue;
     const [certThere, keyThere] = [pathThere(certFile), pathThere(keyFile)];

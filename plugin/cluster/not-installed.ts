@@ -17,7 +17,7 @@ export function describeApiServerView({ etcdCheckFails, nodes, whyNoPods }: ApiS
   ];
 }
 
-/** The ways to run a command after all. Doesn't advise pods if they have just failed. */
+/** The ways to run a command despite the missing agents. Doesn't advise pods if they have just failed. */
 export function waysToRun(
   command: readonly string[],
   { whyNoPods }: ApiServerView,

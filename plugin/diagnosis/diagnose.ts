@@ -216,7 +216,7 @@ const notWorking = new Set([
 /** Applies all rules to an inspection. Pure. */
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = deriveClusterFacts(inspection);
-  // The other rules would take the missing agents for machines that are down.
+  // The other rules would mistake the missing agents for machines that are down.
   const found = (inspection.apiServerView === undefined ? rules : [notInstalledRule])
     .flatMap((rule) => rule(inspection))
     .filter((each) => !isCausedByKubeadm(each, inspection) && !isCausedByBlockedExec(each, inspection));

@@ -118,7 +118,7 @@ function chooseComponent(
   );
 }
 
-/** A load balancer that runs doesn't work until its address answers. */
+/** A running load balancer counts as working only once its address answers. */
 function whyNotServing({ name, role }: Component, { endpoint }: ControlPlaneReport): string | undefined {
   if (role !== 'load-balancer' || endpoint?.why === undefined) return undefined;
   return `${name} runs, but ${endpoint.url} does not answer`;

@@ -24,7 +24,7 @@ export interface ClusterNodeInfo {
     /** The program that `install` must copy to the node; absent if the pod's image contains it. */
     readonly program?: string | undefined;
     readonly reason?: string;
-    /** Set if we already know that this command has no way to the node. */
+    /** Set if we already know that this command can't reach the node. */
     readonly isUnreachable?: boolean;
   };
 }

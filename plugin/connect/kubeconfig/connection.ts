@@ -61,8 +61,8 @@ export function singleClusterKubeconfigPath(
 }
 
 /**
- * Whether KUBECONFIG selects a cluster. It doesn't if it names only the default file or this node's own, which an
- * outage may have taken.
+ * Whether KUBECONFIG selects a cluster. It doesn't if it names only the default file or this node's own, which
+ * may be missing in an outage.
  */
 export function isClusterNamedByVariable(environment: NodeJS.ProcessEnv): boolean {
   const { named, fallback } = filesFor({}, environment);

@@ -14,7 +14,7 @@ export function rememberWorkingLogin(user: string): void {
   workingLogin ??= `${user}@`;
 }
 
-/** `USER@`, or nothing if the destination leaves the user to ssh. */
+/** `USER@`, or empty if the destination names no user. */
 export function loginOf(destination: string): string {
   return /^.*@/.exec(destination.replace(/^ssh:\/\//, ''))?.[0] ?? '';
 }

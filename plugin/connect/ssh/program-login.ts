@@ -50,7 +50,7 @@ export async function logInShared(settings: SshSettings, options: LoginOptions):
   let connection = new ProgramConnection(settings, { flags, env, supervisor });
   const signal = AbortSignal.any([options.signal, unanswered.signal]);
   try {
-    // A connection that the user already has open may have cost a second factor.
+    // A connection that the user already has open saves asking for a second factor again.
     if (settings.options.has('controlpath') && (await raceAbort(connection.start(['-Ocheck']).exitCode, signal)) === 0)
       return connection;
     connection = new ProgramConnection(settings, { flags: [...flags, '-S', controlPath], env, supervisor });
@@ -69,7 +69,7 @@ export async function logInShared(settings: SshSettings, options: LoginOptions):
   }
 }
 
-/** Logs in again for each command, and so only in ways that need no question. */
+/** Logs in again for each command, so it supports only logins without a prompt. */
 export async function logInUnshared(settings: SshSettings, signal: AbortSignal): Promise<SshConnection> {
   const flags = ['-oBatchMode=yes', `-oConnectTimeout=${answersWithinMs / 1000}`, '-Snone'];
   const connection = new ProgramConnection(settings, { flags });

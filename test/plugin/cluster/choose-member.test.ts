@@ -82,7 +82,7 @@ describe('choosing the member to save from', () => {
     expect(choose(members)).toBe(expected);
   });
 
-  test('picks the leader if the followers cannot be logged in to', () => {
+  test('picks the leader if the login fails on every follower', () => {
     expect(choose(['cp1 leader 100', 'cp2 follower 100', 'cp3 follower 100'], [], ['cp2', 'cp3'])).toBe('cp1');
   });
 

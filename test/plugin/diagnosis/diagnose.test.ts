@@ -31,7 +31,7 @@ test('reports nothing for a healthy cluster', () => {
   expect(exit).toBe(0);
 });
 
-test('advises another login, not the power switch, for a node whose SSH server answers', () => {
+test('advises another login if the SSH server of an unreachable node answers', () => {
   const inspection = inspected([undefined, undefined, agentSilent]);
   const nodes = inspection.nodes.map((node) => (node.name === 'cp3' ? { ...node, sshToTry: 'jo@cp1,jo@cp3' } : node));
   const findings = JSON.stringify(diagnose({ ...inspection, nodes }).diagnosis.findings);

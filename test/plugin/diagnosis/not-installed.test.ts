@@ -28,7 +28,7 @@ test.each<[string, Partial<ApiServerView>, string, string]>([
   ]);
 });
 
-test('does not take a node that starts no pod for a machine that is off', () => {
+test('does not assume that a node is off because its pod stays pending', () => {
   const noPod = new Failure({ reason: 'no-pod', what: 'cannot use a temporary pod' });
   expect(found(inspected([undefined, undefined, noPod]), 'member-down').commands).toEqual([
     expect.stringContaining('snapshot save'),

@@ -67,7 +67,7 @@ test('advises salvage and no restore if the damaged files are readable, even wit
   expect(commands).toEqual([expect.stringContaining('kubectl etcd salvage'), expect.stringContaining('/s.db, taken')]);
 });
 
-test('an etcd that runs between two kills without answering is one finding, and is not offered a start', () => {
+test('reports an unresponsive etcd in a restart loop once, and does not offer to start it', () => {
   const inspection = onAll(
     { etcd: { restartLoop: { ...loop, endedBy: 'probe', probe } } },
     exits('', { process: { state: 'running' } }),
