@@ -6,10 +6,9 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { appendFile, copyFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { until } from '../lab/command.ts';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { untilWorkloadsWork } from '../lab/worker/workloads.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
@@ -96,8 +95,7 @@ beforeAll(async () => {
 afterAll(async () => {
   if (!everything) return;
   await user[Symbol.asyncDispose]();
-  await down();
-  await up(before);
+  await discardLab(before);
 }, storyMs);
 
 testAll(

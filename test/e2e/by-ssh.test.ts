@@ -1,7 +1,7 @@
 /** Recovers a cluster that has no agents, no quorum and no API server, using only SSH. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { testAll } from '../local/tier.ts';
-import { makeLabAnew } from './injuries.ts';
+import { discardLabOf } from './injuries.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import type { SshToNodes } from './ssh-to-nodes.ts';
 import { caseTimeoutMs, clusterName, openStage } from './stage.ts';
@@ -19,7 +19,7 @@ describe('install --ssh', () => {
   afterAll(async () => {
     await ssh[Symbol.asyncDispose]();
     await stage.close();
-    await makeLabAnew(stage);
+    await discardLabOf(stage);
   }, 2 * caseTimeoutMs);
   const plugin = (...argv: string[]) => stage.plugin(argv, { environment: { PATH: ssh.PATH } });
 

@@ -4,10 +4,9 @@ import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { clusterMishaps, edit, kill, mishaps } from '../disasters/control-plane.ts';
 import { run, until } from '../lab/command.ts';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { describeEach, everything, testAll } from '../local/tier.ts';
 import { arrivals, prepare } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
@@ -20,8 +19,7 @@ beforeAll(async () => {
 });
 afterAll(async () => {
   if (!everything) return;
-  await down();
-  await up(shape);
+  await discardLab(shape);
 }, storyMs);
 
 /** The command that `doctor` printed on a line of its own. */

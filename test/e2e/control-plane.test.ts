@@ -1,10 +1,9 @@
 /** Plays test/disasters/control-plane.ts on one kubeadm node. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { addFlag, edit, kill, mishaps, type Mishap } from '../disasters/control-plane.ts';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { describeEach, everything, testAll } from '../local/tier.ts';
 import { arrivals, prepare, type Arrival } from './arrival.ts';
 import { expectKubectlWorks, fix, type, untilNamed } from './bad-night.ts';
@@ -38,8 +37,7 @@ beforeAll(async () => {
 });
 afterAll(async () => {
   if (!everything) return;
-  await down();
-  await up(shape);
+  await discardLab(shape);
 }, storyMs);
 
 describeEach(arrivals, [])('with agents installed %s', (arrival) => {

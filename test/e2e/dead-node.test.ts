@@ -3,7 +3,7 @@
  */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { everything, testAll } from '../local/tier.ts';
-import { expectStopped, makeLabAnew } from './injuries.ts';
+import { expectStopped, discardLabOf } from './injuries.ts';
 import { restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
@@ -20,7 +20,7 @@ describe('a node that dies during a restore', () => {
   afterAll(async () => {
     if (!everything) return;
     await restoring.stage.close();
-    await makeLabAnew(restoring.stage);
+    await discardLabOf(restoring.stage);
   }, caseMs);
 
   testAll(

@@ -8,7 +8,7 @@ import { done, expectCode } from '../local/expect-code.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
 import { expiredCertificate } from './expired-certificate.ts';
-import { labOf, makeLabAnew, replaced } from './injuries.ts';
+import { labOf, discardLabOf, replaced } from './injuries.ts';
 import { clusterName, openStage, type Stage } from './stage.ts';
 
 const caseMs = 480_000;
@@ -26,7 +26,7 @@ beforeAll(async () => {
 afterAll(async () => {
   if (!everything) return;
   await stage.close();
-  await (countBefore === 1 ? makeLabAnew(stage) : labOf(countBefore));
+  await (countBefore === 1 ? discardLabOf(stage) : labOf(countBefore));
 }, caseMs);
 
 const onNode = (line: string) => stage.shell('cp1', line);

@@ -4,11 +4,10 @@
  */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { externalSetups, possibleMachinesOf } from '../lab/machines.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
@@ -24,8 +23,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     if (!everything) return;
     before = await currentState();
     if (before.externalEtcd !== externalEtcd) {
-      await down();
-      await up({ ...before, count: 1, probes: 'health', externalEtcd });
+      await discardLab({ ...before, count: 1, probes: 'health', externalEtcd });
     }
     stage = await openStage({ installed: false });
     ssh = await sshToNodes({ ...stage, lab: { ...stage.lab, nodes: possibleMachinesOf(stage.lab.shape) } });
@@ -35,8 +33,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     await ssh[Symbol.asyncDispose]();
     await stage.close();
     if (before.externalEtcd === externalEtcd) return;
-    await down();
-    await up(before);
+    await discardLab(before);
   }, 2 * caseTimeoutMs);
 
   const story = (title: string, play: () => Promise<void>) => testAll(title, play, 2 * caseTimeoutMs);

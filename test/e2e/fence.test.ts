@@ -4,7 +4,7 @@
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { testAll } from '../local/tier.ts';
-import { expectStopped, makeLabAnew } from './injuries.ts';
+import { expectStopped, discardLabOf } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs, Restoring, say, type Report } from './restoring.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
@@ -27,7 +27,7 @@ describe('a node left out of a restore', () => {
   }, caseMs);
   afterAll(async () => {
     await stage.close();
-    await makeLabAnew(stage);
+    await discardLabOf(stage);
   }, caseMs);
 
   test(

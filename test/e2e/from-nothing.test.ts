@@ -4,13 +4,12 @@ import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { onLab } from '../disasters/on-lab.ts';
 import { until, type CommandResult } from '../lab/command.ts';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { nodeNumber } from '../lab/where.ts';
 import { untilWorkloadsWork } from '../lab/worker/workloads.ts';
-import { everything, testAll } from '../local/tier.ts';
+import { testAll } from '../local/tier.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { damageDatabases, expireAndReboot, renumber } from './outages.ts';
 import { confirmed, meetStranger, storyMs, type Stranger } from './stranger.ts';
@@ -20,12 +19,7 @@ let shape: LabShape;
 beforeAll(async () => {
   shape = await currentState();
 });
-afterAll(async () => {
-  // The second tier runs this file last.
-  if (!everything) return;
-  await down();
-  await up(shape);
-}, storyMs);
+afterAll(() => discardLab(shape), storyMs);
 
 const withNodes = (count: number) => meetStranger({ ...shape, count });
 

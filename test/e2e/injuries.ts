@@ -2,9 +2,8 @@
  * Faults to inject into the lab. Each is undone at the end of its block: `await using paused = await pausedEtcd(stage,
  * 'cp2')`.
  */
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import type { Stage } from './stage.ts';
 
 /** Shell command that kills a node's etcd. The kubelet restarts it. */
@@ -104,18 +103,16 @@ export async function expectStopped(
   await shell(node, `for i in $(seq ${seconds}); do ! ${running} || exit 1; sleep 1; done`);
 }
 
-/** Recreates the lab after damage that can't be undone. This invalidates every open stage. */
-export async function makeLabAnew({ lab }: Pick<Stage, 'lab'>): Promise<void> {
-  await down();
-  await up(lab.shape);
+/** Discards the lab after damage that can't be undone. This invalidates every open stage. */
+export async function discardLabOf({ lab }: Pick<Stage, 'lab'>): Promise<void> {
+  await discardLab(lab.shape);
 }
 
-/** Recreates the lab with `count` nodes and the same etcd. @returns the previous number of nodes. */
+/** Makes the next stage's lab have `count` nodes and the same etcd. @returns the previous number of nodes. */
 export async function labOf(count: number): Promise<number> {
   const shape = await currentState();
   if (shape.count === count) return count;
-  await down();
-  await up({ ...shape, count });
+  await discardLab({ ...shape, count });
   return shape.count;
 }
 

@@ -6,12 +6,11 @@ import { afterAll, beforeAll, expect } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import { certificateFolder, sudoUser } from '../lab/kubespray.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { possibleMachinesOf } from '../lab/machines.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
@@ -26,8 +25,7 @@ beforeAll(async () => {
   if (!everything) return;
   before = await currentState();
   if (before.kubespray !== true) {
-    await down();
-    await up({ ...before, count: 1, probes: 'health', externalEtcd: 'systemd', kubespray: true });
+    await discardLab({ ...before, count: 1, probes: 'health', externalEtcd: 'systemd', kubespray: true });
   }
   stage = await openStage({ installed: false });
   ssh = await sshToNodes({ ...stage, lab: { ...stage.lab, nodes: possibleMachinesOf(stage.lab.shape) } }, sudoUser);
@@ -38,8 +36,7 @@ afterAll(async () => {
   await ssh[Symbol.asyncDispose]();
   await stage.close();
   if (before.kubespray === true) return;
-  await down();
-  await up(before);
+  await discardLab(before);
 }, 2 * caseTimeoutMs);
 
 const story = (title: string, play: () => Promise<void>) => testAll(title, play, 2 * caseTimeoutMs);

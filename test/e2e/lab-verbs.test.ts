@@ -4,19 +4,18 @@ import { connect } from 'node:net';
 import type { Socket } from 'node:net';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { useLab } from '../lab/cluster.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { apiServerPort } from '../lab/where.ts';
 import { testAll } from '../local/tier.ts';
 import { poweredOff, unplugged } from './injuries.ts';
-import { caseTimeoutMs } from './stage.ts';
+import { caseTimeoutMs, wholeLab } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 describe('lab fault commands', () => {
   let lab: Lab;
   beforeAll(async () => {
-    lab = await useLab();
-  });
+    lab = await wholeLab();
+  }, caseTimeoutMs);
   const opened: Socket[] = [];
   afterEach(() => {
     for (const socket of opened.splice(0)) socket.destroy();

@@ -9,7 +9,7 @@ import { until } from '../lab/command.ts';
 import { testAll } from '../local/tier.ts';
 import { agentClock } from './agent-clock.ts';
 import type { AgentClock } from './agent-clock.ts';
-import { endEtcd, makeLabAnew } from './injuries.ts';
+import { endEtcd, discardLabOf } from './injuries.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { consent, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
 import { clusterName } from './stage.ts';
@@ -111,7 +111,7 @@ describe('three nodes with non-standard setups', () => {
   }, caseMs);
   afterAll(async () => {
     await stage.close();
-    await makeLabAnew(stage);
+    await discardLabOf(stage);
   }, caseMs);
 
   test(

@@ -1,8 +1,7 @@
 import { afterAll, beforeAll } from '@jest/globals';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { everything } from '../local/tier.ts';
 import { meetStranger, storyMs, type Stranger } from './stranger.ts';
 
@@ -19,7 +18,6 @@ export function useOwnLab(shapeFrom: (usual: LabShape) => LabShape, onReady: (us
   afterAll(async () => {
     await user?.[Symbol.asyncDispose]();
     if (usual === undefined) return;
-    await down();
-    await up(usual);
+    await discardLab(usual);
   }, storyMs);
 }

@@ -9,7 +9,7 @@ import { pluginCoordinates } from '../local/plugin-coordinates.ts';
 import { makeBucket, startSwift, type SwiftServer } from '../stores/swift-server.ts';
 import { testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
-import { makeLabAnew } from './injuries.ts';
+import { discardLabOf } from './injuries.ts';
 import { becomesAnother } from './rebuilding.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
@@ -81,7 +81,7 @@ describe('rebuild', () => {
     await ssh[Symbol.asyncDispose]();
     await swift.stop();
     await stage.close();
-    await makeLabAnew(stage);
+    await discardLabOf(stage);
   }, caseMs);
 
   const untilShopIsOpen = async () => {

@@ -2,11 +2,10 @@
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import { describeShape } from '../lab/lab-shape.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { untilWorkloadsWork } from '../lab/worker/workloads.ts';
 import { done } from '../local/expect-code.ts';
 import type { Ran } from '../local/run-plugin.ts';
@@ -37,7 +36,7 @@ export type Rebuilding = Awaited<ReturnType<typeof openRebuilding>>;
 export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}) {
   const before = await currentState();
   const wanted = { ...before, ...size, worker: true, virtualIp: true };
-  if (describeShape(before) !== describeShape(wanted)) await down().then(() => up(wanted));
+  if (describeShape(before) !== describeShape(wanted)) await discardLab(wanted);
   const stage = await openStage();
   const ssh = await sshToNodes(stage);
   const names = stage.lab.nodes.map(({ name }) => name);
@@ -80,8 +79,7 @@ export async function openRebuilding(size: Partial<Pick<LabShape, 'count'>> = {}
     close: async (): Promise<void> => {
       await ssh[Symbol.asyncDispose]();
       await stage.close();
-      await down();
-      await up(before);
+      await discardLab(before);
     },
   };
 }

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { run } from '../lab/command.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
-import { makeLabAnew } from './injuries.ts';
+import { discardLabOf } from './injuries.ts';
 import { consent, kills, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
 import type { SshToNodes } from './ssh-to-nodes.ts';
@@ -26,7 +26,7 @@ describe('lost members under systemd', () => {
     if (!everything) return;
     await ssh[Symbol.asyncDispose]();
     await stage.close();
-    await makeLabAnew(stage);
+    await discardLabOf(stage);
   }, caseMs);
   const replace = (...more: string[]) =>
     stage.plugin(['member', 'replace', 'cp3', '--ssh', 'root@cp3', ...consent, ...more], {

@@ -14,7 +14,7 @@ import { run, until } from '../lab/command.ts';
 import { nodeNumber } from '../lab/where.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { freePort } from '../local/free-ports.ts';
-import { labOf, makeLabAnew } from './injuries.ts';
+import { labOf, discardLabOf } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { addDependents, openShop, shop, trade, untilShopRuns } from './shop-to-lose.ts';
 import { openStage, type Stage } from './stage.ts';
@@ -34,7 +34,7 @@ beforeAll(async () => {
 }, 2 * caseMs);
 afterAll(async () => {
   await stage.close();
-  await (nodesBefore === 1 ? makeLabAnew(stage) : labOf(nodesBefore));
+  await (nodesBefore === 1 ? discardLabOf(stage) : labOf(nodesBefore));
 }, 2 * caseMs);
 
 const plugin = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);

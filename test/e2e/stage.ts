@@ -4,7 +4,6 @@
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Failure, messageOf } from '../../core/failure.ts';
 import type { StatusDocument } from '../../plugin/status/document.ts';
 import { useLab, type Lab } from '../lab/cluster.ts';
 import { run, type CommandResult } from '../lab/command.ts';
@@ -75,18 +74,12 @@ export async function openStage(options: { readonly installed: boolean } = { ins
 }
 
 /**
- * Returns the lab, repairing it if an earlier test file left it unhealthy, so that one failure doesn't fail all later
- * files.
+ * Returns a healthy lab. Starts it if an earlier test file discarded it, and repairs it if that file left it unhealthy,
+ * so that one failure doesn't fail all later files.
  */
-async function wholeLab(): Promise<Lab> {
-  try {
-    return await useLab();
-  } catch (thrown) {
-    if (!(thrown instanceof Failure) || thrown.reason !== 'lab-not-healthy') throw thrown;
-    process.stderr.write(`${messageOf(thrown)}: ${thrown.why ?? ''}; mending it first\n`);
-    await up(await currentState());
-    return await useLab();
-  }
+export async function wholeLab(): Promise<Lab> {
+  await up(await currentState());
+  return await useLab();
 }
 
 function said({ stdout, stderr, code }: CommandResult, what: string): string {

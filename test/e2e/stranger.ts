@@ -4,9 +4,8 @@ import { dirname, join } from 'node:path';
 import { isExecutable } from '../../core/files/program-files.ts';
 import { pluginContent } from '../../krew/archive.ts';
 import { attempt, type CommandResult } from '../lab/command.ts';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
-import { up } from '../lab/up.ts';
 import { checkout, nodeNumber, type Node } from '../lab/where.ts';
 import { worker } from '../lab/worker/worker.ts';
 import { sshToNodes, type SshToNodes } from './ssh-to-nodes.ts';
@@ -30,10 +29,9 @@ export interface Stranger extends Stage, AsyncDisposable {
   readonly kubectlOnNode: (line: string) => Promise<string>;
 }
 
-/** Starts a new lab with a ConfigMap `kept` in it. The caller must make a new lab for later tests. */
+/** Starts a new lab with a ConfigMap `kept` in it. The caller must discard it afterwards. */
 export async function meetStranger(shape: LabShape): Promise<Stranger> {
-  await down();
-  await up(shape);
+  await discardLab(shape);
   const stage = await openStage({ installed: false });
   const machines = [...stage.lab.nodes, ...(shape.worker === true ? [worker] : [])];
   const names = machines.map(({ name }) => name);

@@ -5,7 +5,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
 import { everything, testAll } from '../local/tier.ts';
 import { becomesUnit, variables } from './as-unit.ts';
-import { expectStopped, makeLabAnew } from './injuries.ts';
+import { expectStopped, discardLabOf } from './injuries.ts';
 import { consent, kills, restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
@@ -25,7 +25,7 @@ describe('etcd under systemd', () => {
   afterAll(async () => {
     if (!everything) return;
     await stage.close();
-    await makeLabAnew(stage);
+    await discardLabOf(stage);
   }, caseMs);
   afterEach(async () => {
     if (everything) await restoring.tidy();

@@ -1,10 +1,9 @@
 /** `doctor --fix` alone cures two injuries at once on a single kubeadm node. */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { edit, kill } from '../disasters/control-plane.ts';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import type { LabShape } from '../lab/lab-shape.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import { everything, testAll } from '../local/tier.ts';
 import { prepare, type Arrival } from './arrival.ts';
 import { becomesUnit } from './as-unit.ts';
@@ -54,8 +53,7 @@ beforeAll(async () => {
 });
 afterAll(async () => {
   if (!everything) return;
-  await down();
-  await up(shape);
+  await discardLab(shape);
 }, storyMs);
 
 for (const [one, other, arrival] of pairs)

@@ -8,7 +8,7 @@ import { eventually } from '../local/local-kubernetes.ts';
 import { comparable, shopKinds, shopObjects, widgetDefinition } from '../local/shop.ts';
 import { testAll } from '../local/tier.ts';
 import { encrypts } from './encrypts.ts';
-import { makeLabAnew } from './injuries.ts';
+import { discardLabOf } from './injuries.ts';
 import { openStage, type Stage } from './stage.ts';
 
 const caseMs = 420_000;
@@ -48,7 +48,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   // Later test files expect a cluster without encryption at rest.
-  await makeLabAnew(stage);
+  await discardLabOf(stage);
   await stage.close();
 }, caseMs);
 

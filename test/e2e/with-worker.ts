@@ -1,9 +1,8 @@
 /** The fixture for tests in which `doctor --fix` repairs a whole cluster, including its worker, over SSH. */
 import { expect } from '@jest/globals';
 import { join } from 'node:path';
-import { down } from '../lab/down.ts';
+import { discardLab } from '../lab/down.ts';
 import { currentState } from '../lab/state.ts';
-import { up } from '../lab/up.ts';
 import type { Node } from '../lab/where.ts';
 import { worker } from '../lab/worker/worker.ts';
 import { untilWorkloadsWork } from '../lab/worker/workloads.ts';
@@ -33,8 +32,7 @@ export async function openWorkerStage(): Promise<WorkerStage> {
   const shape = await currentState();
   const rebuild = async (withWorker: boolean) => {
     if (shape.worker === true) return;
-    await down();
-    await up({ ...shape, worker: withWorker });
+    await discardLab({ ...shape, worker: withWorker });
   };
   await rebuild(true);
   const stage = await openStage();

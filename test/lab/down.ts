@@ -2,12 +2,14 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { removeCgroup } from './cgroups.ts';
+import type { LabShape } from './lab-shape.ts';
 import { withLock } from './lock.ts';
 import { cutPower } from './machine.ts';
 import { machineNamed } from './machines.ts';
 import { removeTree } from './mounts.ts';
 import { disconnectNode, lowerBridge, refuseAnotherLab } from './network.ts';
 import { say } from './progress.ts';
+import { writeState } from './state.ts';
 import { labDirectory, machineLock, mark } from './where.ts';
 import { worker } from './worker/worker.ts';
 
@@ -33,4 +35,13 @@ export async function takeDown(): Promise<void> {
   await removeCgroup(mark);
   await removeTree(join(labDirectory, 'nodes'));
   await removeTree(labDirectory);
+}
+
+/**
+ * Takes the lab down and records the shape of the next one, without starting it. The next test file may need yet
+ * another shape, and a start takes most of a minute.
+ */
+export async function discardLab(next: LabShape): Promise<void> {
+  await down();
+  await writeState({ ...next, phase: 'starting' });
 }

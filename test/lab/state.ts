@@ -22,7 +22,7 @@ const schema = object({
   kubespray: optional(boolean()),
   worker: optional(boolean()),
   virtualIp: optional(boolean()),
-  /** `starting` until the lab is first healthy. A verb that finds `starting` knows that `up` crashed. */
+  /** `starting` until the lab is first healthy. A verb that finds `starting` knows that `up` has yet to finish. */
   phase: picklist(['starting', 'ready']),
 });
 export type LabState = InferOutput<typeof schema>;

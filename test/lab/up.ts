@@ -113,7 +113,7 @@ function refuseAnotherShape(state: LabState, shape: LabShape): void {
  */
 async function isRepaired(state: LabState): Promise<boolean> {
   if (state.phase === 'starting') {
-    say('an `up` ended before the lab was ready: starting anew');
+    say('the lab is not ready: starting anew');
     return false;
   }
   const nodes = runningMachinesOf(state);
