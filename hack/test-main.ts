@@ -2,13 +2,13 @@
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
 import { checkout, filesOf, needsRecentKubernetes, readSource, runsOn } from '../test/environment/projects.ts';
+import { digestOf, treeOfCommit } from './test-inputs.ts';
 import { readOptions, shareOf, usage, type Options, type Part } from './test-options.ts';
+import { playRelease } from './test-release.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
+import { playSample } from './test-sample.ts';
 
-/**
- * The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e.
- * The last one replaces the lab with a smaller one.
- */
+/** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
 const labStories = ['restore', 'recover', 'from-nothing'];
 
 /** Integration files that only `--all` runs: the second tier has no time for them on two slow cores. */
@@ -20,6 +20,12 @@ const slowFiles = [
   /^test\/core\/wal\/read-wal\./,
 ];
 
+/** Files that the sample leaves out, because their set-up alone takes longer than its budget. */
+const neverSampled = /^test\/(?:packaging\/windows|e2e\/kubeadm-upgrade)\./;
+
+const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
+const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
+const needsLocalKubernetes = (file: string) => readSource(file).includes('local-kubernetes.ts');
 const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
@@ -45,11 +51,10 @@ async function unitTests(run: TestRun): Promise<void> {
 
 async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
   await run.check('etcd is fetched', [node, 'test/lab/fetch-etcd.ts']);
-  const canFetchKubernetes = await succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
-  if (canFetchKubernetes) await run.check('Kubernetes is fetched', [node, 'test/lab/fetch-kubernetes.ts']);
-  const runsHere = (file: string) => canFetchKubernetes || !readSource(file).includes('local-kubernetes.ts');
-  const isLeftToAll = (file: string) => tier !== 'all' && slowFiles.some((pattern) => pattern.test(file));
-  run.skip(filesOf('integration').filter(isLeftToAll), 'left to --all');
+  const hasKubernetes = await canFetchKubernetes();
+  if (hasKubernetes) await run.check('Kubernetes is fetched', [node, 'test/lab/fetch-kubernetes.ts']);
+  const runsHere = (file: string) => hasKubernetes || !needsLocalKubernetes(file);
+  const isLeftToAll = (file: string) => tier !== 'all' && isSlow(file);
   const files = filesOf('integration').filter((file) => !isLeftToAll(file));
   run.skip(
     files.filter((file) => !runsHere(file)),
@@ -71,7 +76,12 @@ async function onLab(
   {
     flags = [],
     meanwhile,
-  }: { readonly flags?: readonly string[]; readonly meanwhile?: typeof checkCompatibility } = {},
+    afterwards,
+  }: {
+    readonly flags?: readonly string[];
+    readonly meanwhile?: typeof checkCompatibility;
+    readonly afterwards?: () => Promise<void>;
+  } = {},
 ): Promise<void> {
   const [isUp] = await Promise.all([
     run.check(['lab is up', ...flags].join(' '), ['hack/lab', 'up', ...flags]),
@@ -79,6 +89,7 @@ async function onLab(
   ]);
   if (isUp) for (const file of files) await run.tests([basename(file), ...flags].join(' '), [file], 1);
   else run.skip(files, 'the lab did not start');
+  if (isUp) await afterwards?.();
   await run.check('lab is down', ['hack/lab', 'down']);
 }
 
@@ -116,15 +127,24 @@ async function everything(run: TestRun, part: Part | undefined): Promise<void> {
 async function usualTier(run: TestRun, tier: Options['tier']): Promise<void> {
   await withoutLab(run, tier);
   const stories = labStories.map((name) => `test/e2e/${name}.test.ts`);
-  const others = filesOf('e2e').filter((file) => !stories.includes(file));
+  const slow = tier === 'first' ? [] : filesOf('integration').filter(isSlow);
+  let others = [...slow, ...filesOf('e2e').filter((file) => !stories.includes(file))];
+  const sample = async () => {
+    const hasKubernetes = await canFetchKubernetes();
+    const runsHere = (file: string) => hasKubernetes || !(needsLocalKubernetes(file) || needsRecentKubernetes(file));
+    const pool = [...others, ...stories].filter((file) => !neverSampled.test(file) && runsHere(file));
+    const played = await playSample(run, pool, digestOf(treeOfCommit()));
+    others = others.filter((file) => !played.includes(file));
+  };
   if (tier === 'integration') await checkCompatibility(run);
-  if (tier === 'lab') await onLab(run, stories, { meanwhile: checkCompatibility });
+  if (tier === 'lab') await onLab(run, stories, { meanwhile: checkCompatibility, afterwards: sample });
   else run.skip(stories, 'left to --lab');
   run.skip([...others, ...filesOf('vm')], 'left to --all');
 }
 
 function runTier(run: TestRun, { tier, part }: Options): Promise<void> {
   if (tier === 'timed') return timed(run);
+  if (tier === 'release') return playRelease(run);
   return tier === 'all' ? everything(run, part) : usualTier(run, tier);
 }
 
@@ -138,7 +158,7 @@ function filesOfRoom(room: string): string[] {
 function prepareEnvironment({ tier }: Options): void {
   process.chdir(checkout);
   process.env['PATH'] = [dirname(node), process.env['PATH']].join(delimiter);
-  process.env['KUBECTL_ETCD_TEST_ALL'] = tier === 'all' || tier === 'timed' ? 'yes' : 'no';
+  process.env['KUBECTL_ETCD_TEST_ALL'] = ['all', 'release', 'timed'].includes(tier) ? 'yes' : 'no';
   process.env['KUBECTL_ETCD_TEST_TIMED'] = tier === 'timed' ? 'yes' : 'no';
   // The usual cache is in /var/cache, which only root can write to.
   if (process.getuid?.() !== 0)

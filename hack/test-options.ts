@@ -1,11 +1,12 @@
 import { parseArgs } from 'node:util';
 import { messageOf } from '../core/failure.ts';
 
-export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --all [--part N/M] | --timed] [--again] [--coverage]
+export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --release | --all [--part N/M] | --timed] [--again] [--coverage]
   (nothing)      types, lint, format, the tests that start no process, and one story on real etcds; needs no root
   ROOM           only the tests of one room, such as status or plugin/commands/status
   --integration  adds the tests that start processes, and the compatibility check; needs root on Debian 12
-  --lab          adds those and the most important stories on a real Kubernetes cluster
+  --lab          adds those and the most important stories on a real Kubernetes cluster, and a sample of the slow files
+  --release      one story for each claim of the README; continues where an earlier run of the same code stopped
   --all          runs every case, with long fuzzing and simulation, and the lab also on Kubernetes 1.20; takes hours
   --part N/M     runs one of M parts of --all: the first has everything that needs no lab, and the others share the lab's files
   --timed        a benchmark for an idle machine: runs the files that have time limits one by one, and enforces the limits
@@ -19,7 +20,7 @@ export interface Part {
 }
 
 export interface Options {
-  readonly tier: 'first' | 'integration' | 'lab' | 'all' | 'timed';
+  readonly tier: 'first' | 'integration' | 'lab' | 'release' | 'all' | 'timed';
   readonly room: string | undefined;
   readonly part: Part | undefined;
   readonly again: boolean;
@@ -37,6 +38,7 @@ export function readOptions(args: string[]): Options | 'help' | { readonly probl
         part: { type: 'string' },
         integration: flag,
         lab: flag,
+        release: flag,
         all: flag,
         timed: flag,
         again: flag,
@@ -45,7 +47,7 @@ export function readOptions(args: string[]): Options | 'help' | { readonly probl
       },
     });
     if (values.help) return 'help';
-    const tier = (['timed', 'all', 'lab', 'integration'] as const).find((name) => values[name]) ?? 'first';
+    const tier = (['timed', 'all', 'release', 'lab', 'integration'] as const).find((name) => values[name]) ?? 'first';
     if (positionals.length > (tier === 'first' ? 1 : 0)) return { problem: 'give either one room or a tier' };
     const part = values.part === undefined ? undefined : readPart(values.part);
     if (part !== undefined && tier !== 'all') return { problem: '--part needs --all' };

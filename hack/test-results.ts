@@ -31,6 +31,8 @@ export interface FileResult {
 /** One result for each file that Jest was asked to run. A file that is missing from the report has failed. */
 export function fileResults(run: {
   readonly files: readonly string[];
+  /** Parts of the titles that were asked for. One that matches no case is a failure. */
+  readonly titles?: readonly string[] | undefined;
   readonly report: string | undefined;
   /** Whether Jest's exit code was 0. */
   readonly succeeded: boolean;
@@ -41,12 +43,15 @@ export function fileResults(run: {
     const { status, startTime = 0, endTime = 0, assertionResults: cases = [] } = reported.get(file) ?? {};
     const failed = cases.filter((each) => each.status === 'failed').map((each) => each.fullName);
     const passed = cases.filter((each) => each.status === 'passed').length;
+    const hasRun = (title: string) =>
+      cases.some((each) => ['passed', 'failed'].includes(each.status) && each.fullName.includes(title));
+    const missing = (run.titles ?? []).filter((title) => !hasRun(title)).map((title) => `no such case ran: ${title}`);
     const isBroken = status === undefined || (status === 'failed' && failed.length === 0);
     return {
       file,
       passed,
       skipped: cases.length - passed - failed.length,
-      failed: isBroken ? ['the file did not run to its end'] : failed,
+      failed: isBroken ? ['the file did not run to its end'] : [...failed, ...missing],
       retried: [],
       seconds: (endTime - startTime) / 1000,
       caseSeconds: Object.fromEntries(cases.map(({ fullName, duration }) => [fullName, (duration ?? 0) / 1000])),
@@ -54,6 +59,11 @@ export function fileResults(run: {
   });
   if (run.succeeded || results.some(({ failed }) => failed.length > 0)) return results;
   return results.map((each, at) => (at === 0 ? { ...each, failed: ['Jest failed although no test did'] } : each));
+}
+
+/** A pattern for Jest that matches the cases whose titles contain one of these texts. */
+export function patternOf(titles: readonly string[]): string {
+  return titles.map((title) => title.replaceAll(/[\\^$.*+?()[\]{}|]/g, '\\$&')).join('|');
 }
 
 /** Merges two runs. If a file ran twice, its second result replaces the first. */

@@ -4,9 +4,10 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { readSource } from '../test/environment/projects.ts';
+import { sampleVariable, type Sample } from '../test/environment/sample.ts';
 import { coverageByRoom, type Coverage } from './test-coverage.ts';
 import type { Options } from './test-options.ts';
-import { closingLines, declaredCases, fileResults, withRetries, type FileResult } from './test-results.ts';
+import { closingLines, declaredCases, fileResults, patternOf, withRetries, type FileResult } from './test-results.ts';
 
 const durationsFile = '.test-durations.json';
 const progressEveryMs = 30_000;
@@ -28,6 +29,13 @@ export function succeeds([program = '', ...flags]: readonly string[], env = proc
       resolve(false);
     });
   });
+}
+
+/** Narrows a run to some of a file's cases. */
+interface Cases {
+  /** Parts of titles. Each must match a case that passes. */
+  readonly titles?: readonly string[] | undefined;
+  readonly sample?: Sample;
 }
 
 export class TestRun implements Disposable {
@@ -55,17 +63,27 @@ export class TestRun implements Disposable {
     return passed;
   }
 
-  async tests(name: string, files: readonly string[], workers: number): Promise<void> {
+  fail(what: string): void {
+    this.#checks.push({ name: what, passed: false });
+  }
+
+  passedEarlier(name: string): void {
+    say(`ok: ${name} (in an earlier run of the same code)`);
+    this.#checks.push({ name, passed: true });
+  }
+
+  async tests(name: string, files: readonly string[], workers: number, cases: Cases = {}): Promise<boolean> {
     const begunMs = performance.now();
-    let results = await this.#jest(files, workers);
+    let results = await this.#jest(files, workers, cases);
     const failing = results.filter(({ failed }) => failed.length > 0).map(({ file }) => file);
     if (this.#options.again && failing.length > 0) {
       say(`once more: ${failing.join(' ')}`);
-      results = withRetries(results, await this.#jest(failing, 1));
+      results = withRetries(results, await this.#jest(failing, 1, cases));
     }
     this.#files.push(...results);
     const passed = results.every(({ failed }) => failed.length === 0);
     say(`${passed ? 'ok' : 'FAILED'}: ${name} (${secondsSince(begunMs)} s)`);
+    return passed;
   }
 
   /** Counts the cases of files that this run leaves out. */
@@ -87,17 +105,25 @@ export class TestRun implements Disposable {
     return passed;
   }
 
-  async #jest(files: readonly string[], workers: number): Promise<FileResult[]> {
+  async #jest(files: readonly string[], workers: number, { titles, sample }: Cases): Promise<FileResult[]> {
     const folder = mkdtempSync(join(this.#scratch, 'jest-'));
     const [report, coverage] = [join(folder, 'report.json'), join(folder, 'coverage-final.json')];
     // A failed test may leave a server running, and without --forceExit Jest would wait for it.
     const command = tool('jest/bin/jest.js', '--forceExit', `--maxWorkers=${workers}`, '--json');
     command.push(`--outputFile=${report}`, '--reporters=default', '--reporters=./hack/test-progress.ts');
     if (this.#options.coverage) command.push('--coverage', `--coverageDirectory=${folder}`);
-    const env = { ...process.env, NODE_OPTIONS: '--experimental-vm-modules --no-warnings' };
+    if (titles !== undefined) command.push(`--testNamePattern=${patternOf(titles)}`);
+    const env: NodeJS.ProcessEnv = { ...process.env, NODE_OPTIONS: '--experimental-vm-modules --no-warnings' };
+    if (sample !== undefined)
+      Object.assign(env, { KUBECTL_ETCD_TEST_ALL: 'yes', [sampleVariable]: JSON.stringify(sample) });
     const succeeded = await succeeds([...command, '--runTestsByPath', ...files], env);
     if (existsSync(coverage)) this.#coverage.push(JSON.parse(readFileSync(coverage, 'utf8')) as Coverage);
-    return fileResults({ files, succeeded, report: existsSync(report) ? readFileSync(report, 'utf8') : undefined });
+    return fileResults({
+      files,
+      titles,
+      succeeded,
+      report: existsSync(report) ? readFileSync(report, 'utf8') : undefined,
+    });
   }
 
   [Symbol.dispose](): void {

@@ -3,7 +3,14 @@ import { describe, expect, test } from '@jest/globals';
 import { resolve } from 'node:path';
 import { coverageByRoom } from '../../hack/test-coverage.ts';
 import { readOptions, shareOf } from '../../hack/test-options.ts';
-import { closingLines, declaredCases, fileResults, withRetries, type FileResult } from '../../hack/test-results.ts';
+import {
+  closingLines,
+  declaredCases,
+  fileResults,
+  patternOf,
+  withRetries,
+  type FileResult,
+} from '../../hack/test-results.ts';
 
 const file = 'test/a.test.ts';
 
@@ -43,6 +50,18 @@ describe('the summary', () => {
     expect(closing.passed).toBe(passed);
   });
 
+  test('a title that was asked for must match a case that ran', () => {
+    const assertionResults = [
+      { status: 'passed', fullName: 'restore (systemd) works' },
+      { status: 'pending', fullName: 'recover works' },
+    ];
+    const testResults = [{ name: resolve(file), status: 'passed', startTime: 0, endTime: 1, assertionResults }];
+    const titles = ['(systemd) works', 'recover'];
+    const [result] = fileResults({ files: [file], titles, succeeded: true, report: JSON.stringify({ testResults }) });
+    expect(result?.failed).toEqual(['no such case ran: recover']);
+    expect('restore (systemd) works').toMatch(new RegExp(patternOf(titles)));
+  });
+
   test('counts checks, and tests in files that were not run', () => {
     const checks = [
       { name: 'types', passed: true },
@@ -63,6 +82,7 @@ describe('the summary', () => {
 test.each([
   [[], { tier: 'first' }],
   [['--lab', '--again'], { tier: 'lab', again: true }],
+  [['--release'], { tier: 'release' }],
   [['--lab', '--all'], { tier: 'all' }],
   [['status', '--coverage'], { room: 'status', coverage: true }],
   [['status', '--lab'], { problem: 'give either one room or a tier' }],

@@ -5,9 +5,11 @@
  */
 import { Worker } from 'node:worker_threads';
 import { TestEnvironment } from 'jest-environment-node';
+import { Sampler, type Block } from './sample.ts';
 
 export default class WatchedEnvironment extends TestEnvironment {
   readonly #watchdog: Worker;
+  readonly #sampler: Sampler | undefined;
 
   constructor(...of: ConstructorParameters<typeof TestEnvironment>) {
     super(...of);
@@ -19,11 +21,15 @@ export default class WatchedEnvironment extends TestEnvironment {
       workerData: { file: of[1].testPath, ...of[0].projectConfig.testEnvironmentOptions },
     });
     this.#watchdog.unref();
+    this.#sampler = Sampler.forFile(of[1].testPath);
   }
 
   /** Jest calls this whenever a test or hook starts or ends. */
-  handleTestEvent(): void {
+  handleTestEvent(event: { readonly name: string; readonly test?: object }, state: { rootDescribeBlock: Block }): void {
     this.#watchdog.postMessage('alive');
+    if (event.name === 'run_start') this.#sampler?.begin(state.rootDescribeBlock);
+    if (event.name === 'test_start') this.#sampler?.caseBegan(event.test ?? {}, performance.now());
+    if (event.name === 'test_done') this.#sampler?.caseEnded(performance.now());
   }
 
   override async teardown(): Promise<void> {

@@ -1,0 +1,81 @@
+/** What `hack/test.sh --release` plays: one story for each claim of the README. docs/tested.md summarizes this list. */
+
+export type Story = {
+  readonly claim: string;
+  /** The flags for `hack/lab up`. Neighbours with the same flags share a lab. Without them, no lab is running. */
+  readonly lab?: readonly string[];
+} & (
+  | { readonly command: readonly string[] }
+  | {
+      readonly file: string;
+      /** Parts of the titles of the cases to play. By default, all are played. */
+      readonly cases?: readonly string[];
+    }
+);
+
+const onProcesses: readonly Story[] = [
+  { claim: 'the demo rescues three corrupt databases', command: ['hack/demo.sh'] },
+  { claim: 'released commands, scripts and stored data keep working', command: ['test/released/check'] },
+  { claim: 'the repairs work on etcd 3.4', file: 'test/integration/old-etcd.test.ts' },
+  {
+    claim: 'a killed restore is finished, resumed or rolled back',
+    file: 'test/crash/restore.test.ts',
+    cases: [
+      'resumes after the plugin is killed during the step start-etcd.n1.start',
+      'rolls back after the plugin is killed during the step exchange.n2.exchange',
+      'continues after the agent is killed and restarted during the step exchange.n2.exchange',
+    ],
+  },
+  {
+    claim: 'a killed recovery is finished, resumed or rolled back',
+    file: 'test/crash/recover.test.ts',
+    cases: ['etcd 3.5 a recovery interrupted during the step force-new-cluster'],
+  },
+  { claim: 'backups go to a real SFTP server', file: 'test/stores/backups-sftp.test.ts' },
+  { claim: 'on RKE2 it diagnoses, backs up and prints the repair steps', file: 'test/integration/handover.test.ts' },
+];
+
+const onLab = (lab: readonly string[], claim: string, name: string, ...cases: readonly string[]): Story => ({
+  claim,
+  lab,
+  file: `test/e2e/${name}.test.ts`,
+  ...(cases.length === 0 ? {} : { cases }),
+});
+const three = ['3'];
+const withWorker = ['3', '--worker'];
+const one = ['1'];
+const external = ['--external-etcd', 'systemd'];
+
+/** Within a group, stories that spoil their lab come last. */
+export const stories: readonly Story[] = [
+  ...onProcesses,
+
+  onLab(three, 'install --backup-to makes backups that the standard tools open', 'first-backup'),
+  onLab(three, 'status agrees with etcdctl', 'status', 'with the same values as etcdctl'),
+  onLab(three, 'a new node enrolls by itself', 'auto-enrollment'),
+  onLab(three, 'a schedule outlives a node, and its backup restores from S3 without an API server', 'backups'),
+  onLab(three, 'a restore shows what is lost, and keeps the old data', 'restore', 'shows what will be lost'),
+  onLab(three, 'a node finishes a restore whose plugin is killed', 'coordinator', 'whose plugin is killed'),
+  onLab(three, 'recover continues from one survivor', 'recover', 'with two of three nodes powered off'),
+  onLab(three, 'etcd under systemd is restored', 'systemd', 'restore restarts the units'),
+  onLab(three, 'doctor needs only a kubeconfig', 'before-install', 'doctor checks all nodes', 'snapshot save asks'),
+  onLab(three, 'doctor --fix --ssh works with nothing on the nodes', 'from-nothing', 'all three are repaired over SSH'),
+
+  onLab(withWorker, 'expired certificates and CAs are renewed', 'everything-expired', 'All three CAs have expired'),
+  onLab(withWorker, 'a cluster moves to new addresses', 'readdress', 'Every machine has a new address'),
+  onLab(withWorker, "rebuild takes another tool's snapshot", 'any-snapshot', 'rebuilds with a tar of the PKI'),
+
+  onLab(one, 'kubectl works on a snapshot', 'snapshot-open', 'serves a backup'),
+  onLab(one, 'undelete brings a namespace back', 'undelete', 'without any backup'),
+
+  onLab(
+    external,
+    'external etcd is backed up, restored and recovered',
+    'external-etcd',
+    '(systemd) install names the etcd machines',
+    '(systemd) the etcd machines join',
+    '(systemd) restore stops',
+    '(systemd) recover continues',
+    '(systemd) member add --ssh',
+  ),
+];
