@@ -56,6 +56,7 @@ describe('a cluster of three', () => {
   beforeAll(async () => {
     scene = await Scene.open();
     scene.etcdctl('n1', 'put', '/precious', 'x');
+    await scene.untilToolsAreKept();
   }, minutes);
   afterAll(() => scene.close());
 

@@ -14,6 +14,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version
     scene = await Scene.open({ version, members: 4 });
     expectCode(await scene.plugin('member', 'remove', 'n4', ...consent), 0);
     strip('n4');
+    scene.etcdctl('n1', 'put', '/key', 'value');
   }, 120_000);
   afterAll(() => scene.close());
 
@@ -38,17 +39,14 @@ describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version
     for (const name of names) expect(scene.etcdctl(name, 'get', '/key', '--consistency=s')).toContain('value');
   }
 
-  test('replaces a healthy leader without ever reducing the number of members', async () => {
-    scene.etcdctl('n1', 'put', '/key', 'value');
+  test('replaces a healthy leader by adding first, and an unreachable member only with --dead', async () => {
     expectCode(await scene.plugin('member', 'move-leader', 'n3'), 0);
     const shown = await scene.plugin(...replace('n3', 'n4').slice(0, -consent.length), '--dry-run');
     const phases = [...shown.stdout.matchAll(/^ {2}\d+ (\S+)/gm)].map(([, name]) => name);
     expect(phases.indexOf('promote')).toBeLessThan(phases.indexOf('remove'));
     await expectMembers(await scene.plugin(...replace('n3', 'n4')), 'n1', 'n2', 'n4');
     strip('n3');
-  }, 180_000);
 
-  test('replaces an unreachable member only with --dead', async () => {
     await scene.cluster.killAgent('n4');
     await scene.cluster.killEtcd('n4');
     const refused = await scene.plugin(...replace('n4', 'n3'));
@@ -57,7 +55,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version
     await expectMembers(await scene.plugin(...replace('n4', 'n3', '--dead', 'n4')), 'n1', 'n2', 'n3');
     await scene.cluster.restartAgent('n4');
     strip('n4');
-  }, 180_000);
+  }, 360_000);
 
   testEach(['set-up', 'add', 'start-etcd', 'promote', 'stop-n3', 'remove'], [])(
     'resumes after the plugin is killed during the %s phase, then swaps the members back',

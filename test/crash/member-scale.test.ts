@@ -40,20 +40,18 @@ describeEach(['3.5', '3.4'], [])('scaling between one, three and five members, e
     }
   }
 
-  test('scales down to one member, moving leadership before it removes the leader', async () => {
+  test('scales down to one member, starting with the leader, and back up by adding learners', async () => {
     expectCode(await scene.plugin('member', 'move-leader', 'n5'), 0);
     await change('remove', 'n5', 'n4');
     await expectMembers('n1', 'n2', 'n3');
     await change('remove', 'n3', 'n2');
     await expectMembers('n1');
-  }, 240_000);
 
-  test('scales back up, adding each member as a learner first', async () => {
     const shown = await scene.plugin('member', 'add', 'n2', '--dry-run');
     expect(shown.stdout).toContain('n2 joins as a non-voting learner');
     await change('add', 'n2', 'n3');
     await expectMembers('n1', 'n2', 'n3');
     await change('add', 'n4', 'n5');
     await expectMembers('n1', 'n2', 'n3', 'n4', 'n5');
-  }, 240_000);
+  }, 480_000);
 });

@@ -1,4 +1,6 @@
-/** One node without agents, among the add-ons and installers of stand-ins.ts. Each case continues from the one before. */
+/**
+ * One node without agents, among the add-ons and installers of stand-ins.ts. The cases build on each other (@sequence).
+ */
 import { X509Certificate } from 'node:crypto';
 import { appendFile, cp, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';

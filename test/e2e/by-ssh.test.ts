@@ -1,4 +1,7 @@
-/** Recovers a cluster that has no agents, no quorum and no API server, using only SSH. */
+/**
+ * Recovers a cluster that has no agents, no quorum and no API server, using only SSH. The cases build on each other
+ * (@sequence).
+ */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { testAll } from '../local/tier.ts';
 import { discardLabOf } from './injuries.ts';

@@ -1,4 +1,7 @@
-/** `doctor --fix` and `config set` on one kubeadm node: first as a static pod, then as a systemd unit. */
+/**
+ * `doctor --fix` and `config set` on one kubeadm node: first as a static pod, then as a systemd unit. The cases build
+ * on each other (@sequence).
+ */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import type { ChildProcess } from 'node:child_process';
 import { writeFile } from 'node:fs/promises';

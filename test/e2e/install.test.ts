@@ -57,19 +57,24 @@ describe('install and uninstall', () => {
     caseTimeoutMs,
   );
 
-  test('without agents, commands fail and suggest install', async () => {
-    const status = await stage.plugin(['status']);
-    expectCode(status, 1);
-    expect(status.stdout + status.stderr).toMatch(/no agent[^]*kubectl etcd install/);
-    for (const argv of [
-      ['snapshot', 'save', 'x.db'],
-      ['logs', 'cp1'],
-    ]) {
-      const ran = await stage.plugin(argv);
-      expect({ argv, code: ran.code, stdout: ran.stdout }).toEqual({ argv, code: 1, stdout: '' });
-      expect(ran.stderr).toMatch(/there is no agent[^]*kubectl etcd install/);
-    }
-  }, 60_000);
+  test(
+    'without agents, commands fail and suggest install',
+    async () => {
+      await uninstall();
+      const status = await stage.plugin(['status']);
+      expectCode(status, 1);
+      expect(status.stdout + status.stderr).toMatch(/no agent[^]*kubectl etcd install/);
+      for (const argv of [
+        ['snapshot', 'save', 'x.db'],
+        ['logs', 'cp1'],
+      ]) {
+        const ran = await stage.plugin(argv);
+        expect({ argv, code: ran.code, stdout: ran.stdout }).toEqual({ argv, code: 1, stdout: '' });
+        expect(ran.stderr).toMatch(/there is no agent[^]*kubectl etcd install/);
+      }
+    },
+    caseTimeoutMs,
+  );
 
   test(
     'install --name starts an agent on every node, and a second install replaces no pods',

@@ -1,6 +1,6 @@
 /**
  * Tests a lab that is laid out like Kubespray's: one member on the control-plane node, two on machines that aren't
- * Kubernetes nodes, and SSH logins that need sudo. The tests build on each other.
+ * Kubernetes nodes, and SSH logins that need sudo. The cases build on each other (@sequence).
  */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';

@@ -1,4 +1,7 @@
-/** One node of three loses /etc/kubernetes/pki, and `doctor --fix` alone cures it from the other nodes' keys. */
+/**
+ * One node of three loses /etc/kubernetes/pki, and `doctor --fix` alone cures it from the other nodes' keys. The cases
+ * build on each other (@sequence).
+ */
 import { expect } from '@jest/globals';
 import { kill } from '../disasters/control-plane.ts';
 import { testAll } from '../local/tier.ts';

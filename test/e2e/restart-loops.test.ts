@@ -1,4 +1,7 @@
-/** Components that a real kubelet, the kernel or systemd keeps restarting. Each story follows doctor's advice. */
+/**
+ * Components that a real kubelet, the kernel or systemd keeps restarting. Each story follows doctor's advice. The cases
+ * build on each other (@sequence).
+ */
 import { expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { edit, kill } from '../disasters/control-plane.ts';

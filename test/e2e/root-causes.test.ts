@@ -1,4 +1,7 @@
-/** Outages with several symptoms, or with a cause that is hard to quote. Each must give one short finding whose steps work. */
+/**
+ * Outages with several symptoms, or with a cause that is hard to quote. Each must give one short finding whose steps
+ * work. The cases build on each other (@sequence).
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { expect } from '@jest/globals';
 import { addFlag, edit, kill } from '../disasters/control-plane.ts';

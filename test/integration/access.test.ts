@@ -190,9 +190,9 @@ describe('access files', () => {
     expect(revoked.stderr).toContain('n3 is not updated yet');
     expectInTime(revoked.tookMs, 3_500 + slackMs);
     await cluster.restartAgent('n3');
-    await until(async () => (await register('n3')).revocations.length >= 2);
+    await untilRevokedOn('n3', 'ben@laptop');
     expectCode(await plugin(['access', 'revoke', 'ben@laptop']), 0);
-  }, 30_000);
+  }, 45_000);
 
   test('an unreachable agent learns of a revocation from the others without a restart', async () => {
     await plugin(['access', 'save', join(work, 'eve.json'), '--name', 'eve']);
@@ -203,9 +203,7 @@ describe('access files', () => {
     } finally {
       agent.kill('SIGCONT');
     }
-    const known = async () => (await register('n3')).certificates.find(({ name }) => name === 'eve')?.serial;
-    const revoked = async () => (await register('n3')).revocations.map(({ serial }) => serial);
-    await until(async () => (await revoked()).includes((await known()) ?? 'none'), 25_000);
+    await untilRevokedOn('n3', 'eve');
   }, 45_000);
 
   test('an access file expires and is revoked together with the file that issued it; revoke lists the exposed stores', async () => {
@@ -409,6 +407,14 @@ async function until(isSo: () => Promise<boolean>, withinMs = 10_000): Promise<v
     if (Date.now() > endMs) throw new Error('it did not come about');
     await sleep(100);
   }
+}
+
+async function untilRevokedOn(node: string, holder: string): Promise<void> {
+  await until(async () => {
+    const { certificates, revocations } = await register(node);
+    const held = certificates.find(({ name }) => name === holder);
+    return revocations.some(({ serial }) => serial === held?.serial);
+  }, 25_000);
 }
 
 function inDays(days: number): string {

@@ -29,7 +29,10 @@ import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts'
 import { runPlugin } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
 
-/** Real etcd and real agents over mutual TLS, with one directory acting as a volume shared by all three. */
+/**
+ * Real etcd and real agents over mutual TLS, with one directory acting as a volume shared by all three. The cases build
+ * on each other (@sequence).
+ */
 let work: string;
 let cluster: LocalCluster;
 let reach: ClusterConnection;

@@ -1,4 +1,7 @@
-/** Tests what `snapshot diff` says a restore would change, with real agents and each etcd version in Debian. */
+/**
+ * Tests what `snapshot diff` says a restore would change, with real agents and each etcd version in Debian. The cases
+ * build on each other (@sequence).
+ */
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
