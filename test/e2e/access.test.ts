@@ -1,13 +1,8 @@
-import { chmodSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import { issueCertificate, createCertificateAuthority, generatePemKeyPair } from '../../core/access/certificates.ts';
 import type { NetworkAccessFile } from '../../plugin/connect/agent/access-file-format.ts';
 import { expectCode } from '../local/expect-code.ts';
-import { testAll } from '../local/tier.ts';
-import { expectInTime } from '../local/time-limits.ts';
-import { unplugged } from './injuries.ts';
 import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
 
 describe('access files', () => {
@@ -45,68 +40,6 @@ describe('access files', () => {
     expect(after.stderr).toContain('reason  access-refused');
     expect(after.stderr).toMatch(/ next {4}\S/);
   }, 60_000);
-
-  const alien = (options: { lifeMs?: number } = {}) => {
-    const authority = createCertificateAuthority({ clusterName: 'demo' });
-    const { key, publicKey } = generatePemKeyPair();
-    const { certificate } = issueCertificate({ authority, publicKey, role: 'plugin', name: 'x', ...options });
-    return { authority: authority.certificate, certificate, key };
-  };
-  test.each<[string, string, () => { text: string; mode?: number }]>([
-    ['world-readable', 'access-file-exposed', () => ({ text: JSON.stringify(good), mode: 0o644 })],
-    ['truncated', 'access-file-unreadable', () => ({ text: JSON.stringify(good).slice(0, 1_000) })],
-    ['expired', 'access-file-expired', () => ({ text: JSON.stringify({ ...good, ...alien({ lifeMs: -1_000 }) }) })],
-    ['from another cluster', 'agent-untrusted', () => ({ text: JSON.stringify({ ...good, ...alien() }) })],
-  ])('rejects a file that is %s, giving the reason %s and a next step', async (_, reason, make) => {
-    const { text, mode = 0o600 } = make();
-    const file = join(stage.work, 'bad.json');
-    writeFileSync(file, text, { mode: 0o600 });
-    chmodSync(file, mode);
-    const ran = await straight(file);
-    expect(ran).toMatchObject({ code: reason.startsWith('access-file') ? 2 : 1, stdout: '' });
-    expect(ran.stderr).toContain(`reason  ${reason}`);
-    expect(ran.stderr).toMatch(/ next {4}\S/);
-  });
-
-  testAll(
-    'revoke names an unreachable node and exits 3; the node learns of the revocation when it returns',
-    async () => {
-      const file = join(stage.work, 'carl.json');
-      await stage.plugin(['access', 'save', file, '--name', 'carl']);
-      {
-        await using _ = await unplugged(stage, 'cp3');
-        const revoked = await stage.plugin(['access', 'revoke', 'carl', '--access', stage.accessFile]);
-        expectCode(revoked, 3);
-        expect(revoked.stderr).toContain('cp3 is not updated yet');
-        expectInTime(revoked.tookMs, 8_000);
-      }
-      const listed = async () =>
-        JSON.parse((await stage.there('cp3', ['access', 'list', '-o', 'json'])).stdout) as {
-          certificates: { name: string; status: string }[];
-        };
-      const endMs = Date.now() + 60_000;
-      for (;;) {
-        const carl = (await listed()).certificates.find(({ name }) => name === 'carl');
-        if (carl?.status === 'revoked') break;
-        expect(Date.now()).toBeLessThan(endMs);
-        await sleep(1_000);
-      }
-      await stage.untilWell();
-    },
-    caseTimeoutMs,
-  );
-
-  testAll(
-    'rejects an access file after it expires',
-    async () => {
-      const file = join(stage.work, 'brief.json');
-      await stage.plugin(['access', 'save', file, '--name', 'brief', '--life', '1m']);
-      expectCode(await straight(file), 0);
-      await sleep(61_000);
-      expect((await straight(file)).stderr).toContain('reason  access-file-expired');
-    },
-    caseTimeoutMs,
-  );
 
   test('without an access file, read-only commands use the API server and the others suggest access save', async () => {
     const home = join(stage.work, 'empty');

@@ -83,7 +83,7 @@ describe('misconfigured clusters', () => {
     "reports the API server's endpoint when etcd is external",
     async () => {
       const manifest = '/etc/kubernetes/manifests/kube-apiserver.yaml';
-      await using etcd = await movedAside(stage, node, '/etc/kubernetes/manifests/etcd.yaml');
+      await using _ = await movedAside(stage, node, '/etc/kubernetes/manifests/etcd.yaml');
       await untilEtcd(stage, node, 'gone');
       await stage.shell(
         node,
@@ -97,7 +97,6 @@ describe('misconfigured clusters', () => {
       } finally {
         await stage.shell(node, `cp -a /root/kube-apiserver.yaml ${manifest}`);
       }
-      expect(etcd).toBeDefined();
     },
     caseTimeoutMs,
   );

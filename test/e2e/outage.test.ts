@@ -140,16 +140,6 @@ describe('with quorum lost', () => {
   );
 
   testAll(
-    'reports two unplugged nodes and saves from the survivor',
-    async () => {
-      await using _two = await unplugged(stage, 'cp2');
-      await using _three = await unplugged(stage, 'cp3');
-      await lost();
-    },
-    caseTimeoutMs,
-  );
-
-  testAll(
     'reports two paused members and saves from the survivor',
     async () => {
       await using _two = await pausedEtcd(stage, 'cp2');

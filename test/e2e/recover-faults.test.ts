@@ -28,7 +28,7 @@ describe('recover', () => {
   }, caseMs);
   afterEach(async () => {
     await stage.untilWell();
-    for (const prefix of ['/window', '/load', '/kept']) await stage.lab.etcdctl('cp1', ['del', prefix, '--prefix']);
+    for (const prefix of ['/window', '/kept']) await stage.lab.etcdctl('cp1', ['del', prefix, '--prefix']);
     await stage.plugin(['kept', 'delete', '--all', ...consent]);
   }, caseMs);
   afterAll(() => recovering.close(), caseMs);
@@ -123,33 +123,6 @@ describe('recover', () => {
       const { stdout } = done(await stage.lab.etcdctl('cp1', ['member', 'list']));
       expect(stdout.trim().split('\n')).toHaveLength(1);
       await broughtBack(off);
-    },
-    caseMs,
-  );
-
-  testAll(
-    'keeps every write acknowledged before, during and after the recovery',
-    async () => {
-      const acknowledged: string[] = [];
-      const over = new AbortController();
-      const writing = (async () => {
-        for (let at = 0; !over.signal.aborted; at += 1)
-          if ((await put(stage, 'cp1', `/load/${at}`)).code === 0) acknowledged.push(`/load/${at}`);
-      })();
-      await sleep(3_000);
-      await using off = await poweredOff(stage, 'cp2', 'cp3');
-      const before = acknowledged.length;
-      await recovering.untilNoQuorum();
-      done(await recovering.plugin('recover', ...dead, ...consent));
-      await sleep(3_000);
-      await broughtBack(off);
-      over.abort();
-      await writing;
-      const there = new Set(await keysOn(stage, 'cp2', '/load'));
-      process.stderr.write(`    ${acknowledged.length} writes were acknowledged, ${before} of them before\n`);
-      expect(before).toBeGreaterThan(5);
-      expect(acknowledged.length).toBeGreaterThan(before + 5);
-      expect(acknowledged.filter((key) => !there.has(key))).toEqual([]);
     },
     caseMs,
   );

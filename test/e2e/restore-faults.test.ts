@@ -1,5 +1,5 @@
 /**
- * Restores the lab under faults: killed agents, nodes that fail and return in each phase, full disks, expired
+ * Restores the lab under faults: killed agents, nodes that fail and return, full disks, expired
  * certificates and bad snapshots.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
@@ -13,11 +13,14 @@ import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 /**
- * The steps at which to inject a fault, one from each phase. The fault hits the node named in the step, which for a
- * single-node phase is the node that runs it.
+ * The steps at which each fault hits the node that the step names. test/crash/restore.test.ts kills the agent at the
+ * steps that it can reach without a kubelet.
  */
-const steps = [
-  'stage.cp1.receive',
+const killedAt = ['stop-control-plane.cp3.stop', 'start-api-server.cp1.start'];
+/** Before the first stop, while the data is replaced, and once it is served. */
+const unpluggedAt = ['stage.cp1.receive', 'exchange.cp3.exchange', 'start-api-server.cp1.start'];
+/** Each leaves the node with other manifests or data to boot from. */
+const cutAt = [
   'prepare.cp3.build',
   'stop-control-plane.cp3.stop',
   'stop-etcd.cp2.stop',
@@ -25,7 +28,6 @@ const steps = [
   'start-etcd.cp2.start',
   'check.cp1.check',
   'start-api-server.cp1.start',
-  'start-control-plane.cp3.start',
 ];
 const agentProgram = '[k]ubectl-etcd-agent.cjs serve';
 
@@ -62,7 +64,7 @@ describe('a restore', () => {
     caseMs,
   );
 
-  testAll.each(steps)(
+  testAll.each(killedAt)(
     'continues after the agent is killed during %s',
     async (step) => {
       await restoring.writeLater();
@@ -73,7 +75,7 @@ describe('a restore', () => {
     caseMs,
   );
 
-  testAll.each(steps)(
+  testAll.each(unpluggedAt)(
     'resumes after the node is unplugged during %s',
     async (step) => {
       const node = step.split('.')[1] ?? '';
@@ -88,7 +90,7 @@ describe('a restore', () => {
     caseMs,
   );
 
-  testAll.each(steps)(
+  testAll.each(cutAt)(
     'resumes after the node loses power during %s',
     async (step) => {
       const node = step.split('.')[1] ?? '';

@@ -137,9 +137,6 @@ async function repaired(truth: ReadonlyMap<string, string>, ...flags: string[]) 
   const misjudged = report.keys.filter(({ key, verdict }) => restored.has(key) === (verdict === 'lost'));
   expect(misjudged).toEqual([]);
   expect(restored.size).toBe(report.counts.exact + report.counts.possiblyStale + report.counts.possiblyDeleted);
-  process.stderr.write(
-    `TEMP ${JSON.stringify({ ...report, keys: report.keys.slice(0, 10), wrong: wrong.slice(0, 40), n: wrong.length, missing: wrong.filter((key) => !restored.has(key)).length })}\n${fixed.stdout}\n`,
-  );
   return { report, wrong, missing: wrong.filter((key) => !restored.has(key)) };
 }
 

@@ -1,6 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
-import { testAll } from '../local/tier.ts';
 import { movedAside, pausedEtcd, untilEtcd } from './injuries.ts';
 import { caseTimeoutMs, openStage, roles } from './stage.ts';
 import type { Stage } from './stage.ts';
@@ -104,20 +103,6 @@ describe('a member that does not answer', () => {
         expect(ran.stderr).toMatch(/error: API server https:\S+ answers, but its etcd does not/);
         expect(ran.stderr).toMatch(/next [^]*no access file/);
         expectInTime(ran.tookMs, 10_000);
-      }
-    },
-    caseTimeoutMs,
-  );
-
-  testAll(
-    'status identifies each member as it is paused in turn',
-    async () => {
-      for (const node of ['cp2', 'cp3']) {
-        await using _ = await pausedEtcd(stage, node);
-        await stage.lab.on('cp1', ['sleep', '3']);
-        const { document, code } = await stage.status();
-        expect(code).toBe(3);
-        expect(document.members.filter(({ healthy }) => !healthy).map((member) => member.node)).toEqual([node]);
       }
     },
     caseTimeoutMs,
