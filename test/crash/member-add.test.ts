@@ -12,8 +12,10 @@ import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { describeEach, testAll, testEach } from '../local/tier.ts';
 
+/** The phases that talk to etcd or start it. */
+const withEtcd = ['add', 'start-etcd', 'catch-up', 'promote'];
 /** The phases of `member add` on a bare node. */
-const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', 'add', 'start-etcd', 'catch-up', 'promote'];
+const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', ...withEtcd];
 const canGoBack = ['authority', 'certificates', 'set-up', 'add', 'start-etcd'];
 /** The phases in which to test resuming. An operation can be resumed only after it has stopped something. */
 const resumable = phases.filter((phase) => !['authority', 'certificates'].includes(phase));
@@ -104,7 +106,10 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
     await expectThere(await scene.plugin('member', 'rejoin', 'n3', ...consent));
   }, 120_000);
 
-  testEach(resumable, ['start-etcd'])(
+  // The other phases only write files and stop a process, which is the same for every version.
+  const relevant = (all: readonly string[]) => all.filter((phase) => version === '3.5' || withEtcd.includes(phase));
+
+  testEach(relevant(resumable), ['start-etcd'])(
     'resumes after the plugin is killed during the %s phase',
     async (phase) => {
       await leftBare();
@@ -114,7 +119,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
     180_000,
   );
 
-  testEach(canGoBack, ['start-etcd'])(
+  testEach(relevant(canGoBack), ['start-etcd'])(
     'rolls back without leftovers after the plugin is killed during the %s phase',
     async (phase) => {
       await leftBare();
@@ -128,7 +133,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
     180_000,
   );
 
-  testEach(phases, [])(
+  testEach(relevant(phases), [])(
     'continues after the agent is killed and restarted during the %s phase',
     async (phase) => {
       await leftBare();

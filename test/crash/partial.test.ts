@@ -99,9 +99,9 @@ describe('restoring two of three nodes', () => {
     expect(scene.keysOn('n1')).toEqual(['/kept']);
   }, 120_000);
 
-  testAll(
-    'stops a frozen node within 10 s after it wakes up',
-    async () => {
+  testEach(['uninterrupted', 'resumed after the plugin is killed while lifting the fence'], ['uninterrupted'])(
+    'stops a frozen node when it wakes up; rejoin lifts the fence, and the new etcd keeps running (%s)',
+    async (who) => {
       const { etcd, agent } = scene.cluster.member('n3');
       for (const process of [etcd, agent]) process.kill('SIGSTOP');
       expectCode(await restore('--nodes', 'n1,n2', '--dead', 'n3'), 0);
@@ -109,18 +109,6 @@ describe('restoring two of three nodes', () => {
       for (const process of [etcd, agent]) process.kill('SIGCONT');
       await untilStopped('n3');
       await expectOldData('n3');
-    },
-    120_000,
-  );
-
-  testEach(['uninterrupted', 'resumed after the plugin is killed while lifting the fence'], ['uninterrupted'])(
-    'rejoin lifts the fence, and the agent leaves the new etcd running (%s)',
-    async (who) => {
-      const { etcd, agent } = scene.cluster.member('n3');
-      for (const process of [etcd, agent]) process.kill('SIGSTOP');
-      expectCode(await restore('--nodes', 'n1,n2', '--dead', 'n3'), 0);
-      for (const process of [etcd, agent]) process.kill('SIGCONT');
-      await untilStopped('n3');
       const rejoin = ['member', 'rejoin', 'n3', ...consent];
       if (who === 'uninterrupted') expectCode(await scene.plugin(...rejoin), 0);
       else expectCode(await scene.plugin('operation', 'resume', await scene.killPluginAt('lift-fence', rejoin)), 0);
