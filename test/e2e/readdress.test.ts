@@ -1,9 +1,13 @@
-/** Gives the lab's machines new addresses, and then their old ones again. Works with one or three control-plane nodes. */
+/**
+ * Gives the lab's machines new addresses, and then their old ones again. Works with one or three control-plane nodes.
+ * The cases build on each other (@sequence).
+ */
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import { onLab } from '../disasters/on-lab.ts';
 import { until } from '../lab/command.ts';
 import { done } from '../local/expect-code.ts';
 import { testAll } from '../local/tier.ts';
+import { discardLabOf } from './injuries.ts';
 import { renumber } from './outages.ts';
 import { consent, openWorkerStage, storyTimeoutMs, type WorkerStage } from './with-worker.ts';
 
@@ -23,7 +27,8 @@ beforeAll(async () => {
   );
 }, storyTimeoutMs);
 afterAll(async () => {
-  await kubectl('delete configmap kept').finally(() => stage.close());
+  await discardLabOf(stage);
+  await stage.close();
 }, storyTimeoutMs);
 
 const admin = 'kubectl --kubeconfig /etc/kubernetes/admin.conf --request-timeout=20s';
