@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { messageOf } from '../core/failure.ts';
 import { installerRestorePath } from '../core/protocol/distributions.ts';
 import { agentApiPath } from '../core/protocol/paths.ts';
-import { programVersion } from '../core/version.ts';
+import { programBuild } from '../core/version.ts';
 import { createAccessServices } from './access/open-access.ts';
 import { BackupService } from './backup/backups.ts';
 import { DrillService } from './backup/drill/drills.ts';
@@ -171,7 +171,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
   const watching = begin().catch((thrown: unknown) => say(`stopped watching etcd: ${messageOf(thrown)}`));
   const server = createAgentServer(isTemporary ? temporaryAgentRoutes(access.routes, node) : access.routes, node);
   await listenOnSocket(server, socketPath, node);
-  process.stdout.write(`kubectl-etcd-agent ${programVersion} on ${node}, listening on ${socketPath}\n`);
+  process.stdout.write(`kubectl-etcd-agent ${programBuild} on ${node}, listening on ${socketPath}\n`);
   // The input closes however the plugin ends, even if it is killed or its connection breaks.
   const inputClosed = isTemporary ? [finished(process.stdin.resume()).catch(() => undefined)] : [];
   const told = Promise.race([once(process, 'SIGTERM'), once(process, 'SIGINT'), ...inputClosed]).then(() => 0);

@@ -2,3 +2,47 @@ import packageFile from '../package.json' with { type: 'json' };
 
 /** The version of this program. The plugin and the agent of a release have the same version. */
 export const programVersion: string = packageFile.version;
+
+/**
+ * Orders builds that have the same version. Raise it whenever agents should be upgraded although the version stays.
+ * Git can't provide it, because the image and source archives are built without git.
+ */
+const buildNumber = 1;
+
+/** The built programs' entry files set this global variable to a hash of their code. It is unset when run from source. */
+export const codeHashGlobal = 'kubectlEtcdCodeHash';
+const codeHash: unknown = Reflect.get(globalThis, codeHashGlobal);
+
+/** This program's identity, as a semantic version: `VERSION+NUMBER.HASH`. */
+export const programBuild = `${programVersion}+${buildNumber}${typeof codeHash === 'string' ? `.${codeHash}` : ''}`;
+
+/** The only version whose agents may not report a build. */
+export const versionWithoutBuild = '0.1.0';
+
+/** `different`: the code differs, but we can't tell which is newer. */
+export type BuildOrder = 'older' | 'same' | 'newer' | 'different';
+
+/** How `build` relates to `own`. Early agents report only a version, and are older than its numbered builds. */
+export function compareBuilds(build: string, own: string): BuildOrder {
+  const [one, other] = [parseBuild(build), parseBuild(own)];
+  const order =
+    compareNumerically(one.release, other.release) ||
+    Number(one.prerelease === '') - Number(other.prerelease === '') ||
+    compareNumerically(one.prerelease, other.prerelease) ||
+    compareNumerically(one.number, other.number);
+  if (order !== 0) return order < 0 ? 'older' : 'newer';
+  return one.hash === other.hash || one.hash === undefined || other.hash === undefined ? 'same' : 'different';
+}
+
+function parseBuild(build: string) {
+  const [version = '', metadata = '0'] = build.split('+');
+  const [release = '', ...prerelease] = version.split('-');
+  const [number = '', hash] = metadata.split('.');
+  return { release, prerelease: prerelease.join('-'), number, hash };
+}
+
+/** Pads the numbers instead of using Intl, which takes several milliseconds to load. */
+function compareNumerically(one: string, other: string): number {
+  const padded = (text: string) => text.replace(/\d+/g, (digits) => digits.padStart(12, '0'));
+  return Number(padded(one) > padded(other)) - Number(padded(one) < padded(other));
+}

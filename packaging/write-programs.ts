@@ -1,6 +1,8 @@
+import { createHash } from 'node:crypto';
 import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { isExecutable, listProgramFiles } from '../core/files/program-files.ts';
+import { codeHashGlobal } from '../core/version.ts';
 import { bundlePrograms } from './bundle.ts';
 import { nodeLibraries } from './node-libraries.ts';
 import { thirdPartyNotices } from './third-party-notices.ts';
@@ -36,8 +38,9 @@ export async function writePrograms(options: {
   for (const [name, code] of modules) files.set(`modules/${name}`, code);
   const proto = join(root, 'node_modules/etcd3/proto');
   for (const name of await readdir(proto)) files.set(`proto/${name}`, await readFile(join(proto, name)));
+  const setCodeHash = `globalThis.${codeHashGlobal} = '${hashOf(modules)}';`;
   for (const name of Object.keys(entries)) {
-    files.set(`${name}.cjs`, `require('./modules/${name}.mjs');\n`);
+    files.set(`${name}.cjs`, `${setCodeHash}\nrequire('./modules/${name}.mjs');\n`);
     files.set(name, launcher);
   }
   // Without this file, Node searches every parent directory for a package.json.
@@ -55,6 +58,14 @@ export async function writePrograms(options: {
   await replace(join(into, 'metafile.json'), JSON.stringify(metafile), 0o644);
   const sizeBytes = [...files.values()].reduce((sum, content) => sum + Buffer.byteLength(content), 0);
   return { count: files.size, sizeBytes };
+}
+
+/** Covers only the code, so that the image and every platform's archive have the same identity. */
+function hashOf(modules: ReadonlyMap<string, Uint8Array>): string {
+  const hash = createHash('sha256');
+  for (const [name, code] of [...modules].sort(([one], [other]) => (one < other ? -1 : 1)))
+    hash.update(name).update(code);
+  return hash.digest('hex').slice(0, 8);
 }
 
 /** Uses a rename, so that a program that is starting never reads half a file. */

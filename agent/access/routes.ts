@@ -22,6 +22,7 @@ import {
 } from '../../core/access/register.ts';
 import { exitCode, Failure } from '../../core/failure.ts';
 import { snapshotSourceHeader } from '../../core/protocol/paths.ts';
+import { programBuild } from '../../core/version.ts';
 import { requireAgentCaller, requireLocalSocket, type IncomingRequest } from '../serve/asked.ts';
 import { mayReadSecrets } from '../serve/permissions.ts';
 import type { Reply, Routes } from '../serve/server.ts';
@@ -55,7 +56,7 @@ export function accessRoutes(parts: AccessDependencies, own: Routes): Routes {
   const { access } = parts;
   const state = () => {
     const { listening, problem = parts.missed.problem } = parts.listener();
-    return access.state({ listening, problem });
+    return { ...access.state({ listening, problem }), build: programBuild };
   };
   // Hide the store and schedule definitions from callers that may not read secrets. A client that sees newer
   // definitions would request them, secrets included.

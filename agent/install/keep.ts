@@ -20,7 +20,7 @@ import {
 } from './pod-identity.ts';
 import { isProgramInstalled, installAgentProgram, createCommandSymlink, type AgentProgramSource } from './program.ts';
 import { chooseSupervisor, type AgentSupervisor } from './supervisor.ts';
-import { adoptInstalledAgent, whyAgentNotReplaceable } from './take-over.ts';
+import { supersedeDaemonSet, adoptInstalledAgent, whyAgentNotReplaceable } from './take-over.ts';
 import { isUninstalling, uninstallMarkerPath } from './uninstall-marker.ts';
 import { waitForAgent } from './wait-for-agent.ts';
 import { whyFolderNotExecutable } from './why-not-runnable.ts';
@@ -128,6 +128,8 @@ export async function installAgentWithoutDaemonSet(configuration: AgentConfigura
     const isOther =
       !(await isProgramInstalled(folder, stateDirectory)) ||
       (await installAgentProgram({ ...own, folder }, stateDirectory)).changed;
+    const installedAt = isOther ? await supersedeDaemonSet(configuration) : undefined;
+    if (installedAt !== undefined) variables['KUBECTL_ETCD_INSTALLED'] = installedAt;
     const residence = await chooseSupervisor({ ...configuration, variables: { ...variables, NODE_NAME: node } });
     const noLink = await createCommandSymlink(hostRoot, stateDirectory);
     if (noLink !== undefined) process.stderr.write(`warning: ${noLink}\n`);

@@ -35,3 +35,16 @@ export async function whyAgentNotReplaceable({
 export async function adoptInstalledAgent({ stateDirectory, installedAt = '' }: Keeper): Promise<void> {
   await writeDurably(join(stateDirectory, installTimeFileName), installedAt);
 }
+
+/**
+ * Dates an upgrade by hand just after the DaemonSet's installation. Otherwise, the DaemonSet's pod would put its own
+ * program back the next time it starts.
+ * @returns the new time, or undefined if no DaemonSet of ours has installed the agent.
+ */
+export async function supersedeDaemonSet(keeper: Keeper): Promise<string | undefined> {
+  const present = await readFile(join(keeper.stateDirectory, installTimeFileName), 'utf8').catch(() => '');
+  if (Number.isNaN(Date.parse(present))) return undefined;
+  const installedAt = new Date(Date.parse(present) + 1).toISOString();
+  await adoptInstalledAgent({ ...keeper, installedAt });
+  return installedAt;
+}

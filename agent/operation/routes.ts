@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import * as v from 'valibot';
 import { coordinatorCandidatePath } from '../../core/coordination/messages.ts';
 import { Failure } from '../../core/failure.ts';
 import { addressesPath, addressesRequest } from '../../core/operation/address-moves.ts';
@@ -10,7 +11,8 @@ import {
 } from '../../core/operation/messages.ts';
 import { preflightPath, preflightRequest } from '../../core/operation/needs.ts';
 import { operationPath, operationsPrefix, includeRepairsQueryParam } from '../../core/operation/paths.ts';
-import { allSteps, plan, type NodeStep } from '../../core/operation/plan.ts';
+import { allSteps, plan, type NodeStep, type Plan } from '../../core/operation/plan.ts';
+import { decodeInstructions, wholeQueryParam } from '../../core/operation/understood.ts';
 import { readFileWithReusedBuffer } from '../../core/protocol/block-buffers.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -66,12 +68,13 @@ export function operationRoutes(
     },
 
     [`POST ${operationPath.operations}`]: async (asked) => {
-      const wanted = await asked.json(plan);
+      const wanted = await planIn(asked, node);
       if (!wanted.nodes.includes(node))
         throw new Failure({ reason: 'wrong-node', what: `operation ${wanted.id} does not involve this node`, node });
       const lifts = allSteps(wanted).some((step) => step.node === node && step.does.kind === 'lift-fence');
       if (!lifts) operations.fenceKeeper.assertNotFenced();
-      return { json: { taken: await operations.changes.run(() => store.takeUp(wanted)) } };
+      const taken = await operations.changes.run(() => store.takeUp(wanted));
+      return { json: { taken, isWhole: asked.query.has(wholeQueryParam) } };
     },
 
     [operationsPrefix]: (asked) => ofOne(operations, coordinator, asked),
@@ -97,6 +100,10 @@ export function operationRoutes(
       return { json };
     },
   };
+}
+
+async function planIn({ json, query }: IncomingRequest, node: string): Promise<Plan> {
+  return decodeInstructions(plan, await json(v.unknown()), { what: 'plan', node, query });
 }
 
 /** Undefined for older plugins, which don't send it. */
@@ -164,7 +171,7 @@ async function ofOne(
       return { headers: {}, bytes: streamDatabasePatchWhenReady(file, () => runner.isBusy, asked.signal) };
     }
     case 'PUT plan': {
-      const wanted = await asked.json(plan);
+      const wanted = await planIn(asked, node);
       if (wanted.id !== id || !wanted.nodes.includes(node)) throw unknown(`${request} of ${wanted.id}`);
       await operations.changes.run(() => runner.queue.run(() => store.change(wanted)));
       return { json: await store.read(id) };

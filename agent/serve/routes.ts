@@ -24,7 +24,7 @@ import {
   snapshotSourceHeader,
   type LogsQuery,
 } from '../../core/protocol/paths.ts';
-import { programVersion } from '../../core/version.ts';
+import { programBuild, programVersion } from '../../core/version.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
 import { openLiveKeyStream, type LiveKeyStream } from '../etcd/live-keys.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
@@ -186,6 +186,7 @@ async function report(etcd: LocalEtcdAccessor, node: string, own: AgentState): P
   const who = {
     protocol: protocolVersion,
     version: programVersion,
+    build: programBuild,
     node,
     ...installed,
     ...keptStopped,

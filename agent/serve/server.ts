@@ -5,6 +5,7 @@ import { dirname } from 'node:path';
 import { Failure, systemErrorCode } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { sendChunk } from '../../core/protocol/send-piece.ts';
+import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
 import { isSocketListening } from '../runtime/socket.ts';
 import { bodyOf, callerOf, readJsonRequestBody, type IncomingRequest } from './asked.ts';
 import { assertCallerAuthorized } from './permissions.ts';
@@ -161,8 +162,8 @@ class UnknownRequest extends Failure {
     super({
       reason: 'unknown-request',
       what: `this agent does not know the request ${method ?? ''} ${pathname.slice(0, 100)}`,
-      why: 'the plugin and the agent have different versions',
-      next: 'compare the versions: kubectl etcd version; update the agents: kubectl etcd install',
+      why: 'the agent is older than the plugin',
+      next: upgradeAgentsAdvice,
     });
   }
 }

@@ -26,6 +26,8 @@ export type BroadcastReply = v.InferOutput<typeof broadcastReply>;
 /** GET /v1/access: this agent's access state. */
 export const accessState = v.object({
   node: nodeName,
+  /** As in the agent's report, which `status` doesn't fetch from healthy nodes. */
+  build: v.optional(v.string()),
   /** Absent if the agent has no CA yet. It is then reachable only through the API server or on its node. */
   authority: v.optional(v.object({ certificate: pem, fingerprint: v.string(), expiresAt: v.string() })),
   /** The agent's own certificate. */

@@ -30,7 +30,7 @@ const serving = v.object({
  * wiped node doesn't count.
  */
 const noQuorum = v.object({ that: v.literal('no-quorum'), memberId: hexId });
-/** As the `memberId` of `no-quorum`: the node's etcd serves no cluster at all. Older agents check nothing then. */
+/** As the `memberId` of `no-quorum`: the node's etcd serves no cluster at all. Early agents can't check that. */
 export const anyMemberId = '0';
 
 /** The data on this node belongs to this member, and is no newer than when the plan was made. */

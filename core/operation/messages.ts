@@ -30,7 +30,11 @@ export const storedOperation = v.object({
 export type StoredOperation = v.InferOutput<typeof storedOperation>;
 
 /** POST /v1/operations: `taken` is false if the operation was already open. */
-export const operationOpenedReply = v.object({ taken: v.boolean() });
+export const operationOpenedReply = v.object({
+  taken: v.boolean(),
+  /** Set if the agent has checked that it knows every field of the plan. */
+  isWhole: v.optional(v.boolean()),
+});
 
 /** GET /v1/operations: the node's operations, newest first. Paginated if `?after=` is given. */
 export const operationsReply = v.object({

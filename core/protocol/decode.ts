@@ -23,7 +23,7 @@ export function decode<Schema extends v.GenericSchema>(
     what: `cannot understand ${from.what}`,
     node: from.node,
     why: describeIssue(result.issues),
-    next: 'compare the versions of plugin and agents: kubectl etcd version; if they differ, update the agents: kubectl etcd install',
+    next: 'see whether the plugin or the agents need an upgrade: kubectl etcd version',
   });
 }
 

@@ -136,6 +136,8 @@ export type PeersReply = v.InferOutput<typeof peersReply>;
 export const agentReport = v.object({
   protocol: v.number(),
   version: v.string(),
+  /** The agent's `programBuild`. Absent from early agents. */
+  build: v.optional(v.string()),
   node: nodeName,
   /** When `kubectl etcd install` created this installation, if known. */
   installedAt: v.optional(v.string()),

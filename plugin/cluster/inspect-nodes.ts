@@ -17,7 +17,8 @@ import {
 } from '../../core/protocol/inspection.ts';
 import { agentReport, membersReply, type MembersReply } from '../../core/protocol/messages.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
-import { programVersion } from '../../core/version.ts';
+import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
+import { programBuild, programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import {
   shouldAgentsBeEnrolled,
@@ -76,7 +77,7 @@ export async function inspectNodes(
       accessFile: reach.access,
       expectsEnrolment: reach.etcd === undefined && shouldAgentsBeEnrolled(reach),
       nowMs: Date.now(),
-      pluginVersion: programVersion,
+      pluginVersion: programBuild,
     };
   } finally {
     for (const session of sessions.values()) session[Symbol.dispose]();
@@ -133,11 +134,10 @@ async function inspectNode(
         (reply) => reply.stores,
         () => undefined,
       ),
-      node.agent?.version ??
-        session.get(agentApiPath.agent, agentReport, ask).then(
-          ({ version }) => version,
-          () => undefined,
-        ),
+      session.get(agentApiPath.agent, agentReport, ask).then(
+        ({ build, version }) => build ?? version,
+        () => otherVersionOfPod(node),
+      ),
     ]);
     const { etcd } = reach;
     if (etcd === undefined) return { name, addresses, details, clock, seen, access, backups, stores, agentVersion };
@@ -150,9 +150,14 @@ async function inspectNode(
       addresses,
       sshToTry: node.sshToTry,
       details: noAnswerFailure(thrown, name, reachWithinMs),
-      agentVersion: node.agent?.version,
+      agentVersion: otherVersionOfPod(node),
     };
   }
+}
+
+/** A pod's label has no build, so it tells us something only if the version differs. */
+function otherVersionOfPod({ agent }: ClusterNodeInfo): string | undefined {
+  return agent?.version === programVersion ? undefined : agent?.version;
 }
 
 /**
@@ -172,7 +177,7 @@ function thoseWith(etcd: string | undefined, nodes: readonly InspectedNode[]): r
 /** The failure for an older agent, which ignores --etcd and would answer for the API server's etcd. */
 function knowsOneEtcd(node: string): Failure {
   const what = 'this agent is too old for --etcd';
-  return new Failure({ reason: 'unknown-request', what, node, next: 'kubectl etcd install' });
+  return new Failure({ reason: 'unknown-request', what, node, next: upgradeAgentsAdvice });
 }
 
 /** Estimates the clock offset as NTP does, excluding the agent's processing time from the round trip. */

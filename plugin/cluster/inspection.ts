@@ -45,8 +45,14 @@ export interface InspectedNode {
   readonly stores?: StoresReply['stores'] | undefined;
   readonly clock?: ClockOffset | undefined;
   readonly hash?: KeySpaceHash | undefined;
-  /** Absent if unknown. */
+  /** The agent's build, or only the version of an early agent. Absent if unknown. */
   readonly agentVersion?: string | undefined;
+}
+
+/** A check that a node's agent is too old for. `check` completes "could not check ...". */
+export interface UnsupportedCheck {
+  readonly node: string;
+  readonly check: string;
 }
 
 export interface ExpiredKubeconfigCredential {
@@ -90,6 +96,8 @@ export interface Inspection {
   /** The backups that people left on the nodes. Absent if the nodes were not searched. */
   readonly foundBackups?: {
     readonly nodes: readonly (FoundBackupsReply & { readonly node: string })[];
+    /** The nodes whose search failed, unless the agent is just too old. */
+    readonly unsearched?: readonly { readonly node: string; readonly failure: Failure }[];
     /** The cluster's kube-system UID, or those in the nodes' files. Empty if it is unknown. */
     readonly clusterUids: readonly string[];
     /** The Kubernetes CAs on the nodes. Read only if the UID is unknown. */
@@ -115,5 +123,10 @@ export interface Inspection {
   /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */
   readonly expectsEnrolment: boolean;
   readonly nowMs: number;
+  /** The plugin's build. */
   readonly pluginVersion: string;
+  /** Set by `doctor`. */
+  readonly unsupported?: readonly UnsupportedCheck[];
+  /** Set by `doctor`: the control-plane machines in --ssh. */
+  readonly sshLogins?: readonly string[] | undefined;
 }

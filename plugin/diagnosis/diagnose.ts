@@ -6,6 +6,7 @@ import { traceCauses } from './causes.ts';
 import { sortBySeverity, exitCodeOf, type Finding, type Rule, type ReportedFinding } from './finding.ts';
 import { findDataOfNewCluster } from './older-cluster.ts';
 import { addressesUnrecordedRule, addressLostRule, memberListOutdatedRule } from './rules/addresses.ts';
+import { agentVersionMismatchRule, backupsUnsearchedRule } from './rules/agent-builds.ts';
 import { backupProblemsRule, noRecentSnapshotRule } from './rules/backups.ts';
 import {
   apiServerEtcdCaRule,
@@ -88,7 +89,6 @@ import {
   noAgentRunningRule,
   fencedRule,
   unfinishedOperationRule,
-  agentVersionMismatchRule,
 } from './rules/upkeep.ts';
 import { etcd37PrerequisiteRule, learnerRestartBugRule, unsafeUpgradeRule } from './rules/versions.ts';
 import { workersDisconnectedRule } from './rules/workers.ts';
@@ -135,6 +135,7 @@ const rules: readonly Rule[] = [
   diskUnwritableRule,
   salvageableRule,
   backupsFoundRule,
+  backupsUnsearchedRule,
   noLeaderRule,
   noReachableQuorumRule,
   quorumUnknownRule,

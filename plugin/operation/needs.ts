@@ -16,6 +16,7 @@ import {
   type DiskSpaceRequirement,
 } from '../../core/operation/unmet-space.ts';
 import { failureFromRecord } from '../../core/protocol/failure-record.ts';
+import { upgradeAgentsAdvice } from '../../core/upgrade-advice.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../connect/agent/reach.ts';
 import type { CommandContext } from '../connect/context.ts';
@@ -109,7 +110,7 @@ export function preflightFromNodeState({ needs, purpose }: PreflightRequest, nod
   const uses = needs.flatMap((need) => (need === undefined ? [] : spaceUseOf(need, nodeState)));
   return {
     unmet: insufficientSpaceFailures(uses, { node: nodeState.node, purpose }),
-    warnings: ['its agent is older, so only disk space was checked; to update it: kubectl etcd install'],
+    warnings: [`its agent is older, so only disk space was checked; ${upgradeAgentsAdvice}`],
   };
 }
 

@@ -21,7 +21,8 @@ export async function runOperation(parts: RunOperationOptions & { readonly plan:
   // The nodes that the plan leaves out may be dead, so we must not wait for them.
   const reach = { ...parts.reach, nodes: parts.reach.nodes.filter(({ name }) => plan.nodes.includes(name)) };
   const begunMs = performance.now();
-  const open = () => openOperationOnAgents(reach, plan, { nodes: takenUpOn, by: plan.by, signal });
+  const open = () =>
+    openOperationOnAgents(reach, plan, { nodes: takenUpOn, by: plan.by, signal, mustUnderstand: true });
   const ending = await executeOperation(parts, { goal: 'done', nodes: closedOn, open });
   const ranMs = Math.round(performance.now() - begunMs);
   // A Ctrl-C that came too late to stop anything must not hide the result.

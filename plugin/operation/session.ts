@@ -1,7 +1,7 @@
 import type * as v from 'valibot';
 import { ignoreUnsupportedRequest, type AgentConnections } from '../../core/coordination/agents.ts';
 import { closeOperationOnNodes } from '../../core/coordination/requests.ts';
-import { Failure } from '../../core/failure.ts';
+import { catchFailure, Failure } from '../../core/failure.ts';
 import type { OperationOutcome } from '../../core/operation/journal.ts';
 import {
   storedOperation,
@@ -17,10 +17,13 @@ import {
   planPath,
   setRunDirectionPath,
 } from '../../core/operation/paths.ts';
-import type { Plan } from '../../core/operation/plan.ts';
+import { plan as planSchema, type Plan } from '../../core/operation/plan.ts';
+import { tooOldForPlanRefusal, wholeQueryParam } from '../../core/operation/understood.ts';
+import { decode } from '../../core/protocol/decode.ts';
 import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../connect/agent/reach.ts';
 import { assertCanStopCoordinator } from './coordination/candidates.ts';
+import { assertEarlyAgentUnderstands } from './early-agents.ts';
 
 /** The agents as this plugin reaches them when it coordinates. */
 export function agentConnectionsOf(reach: ClusterConnection): AgentConnections {
@@ -33,26 +36,50 @@ export function agentConnectionsOf(reach: ClusterConnection): AgentConnections {
   };
 }
 
-/** Opens the operation on all nodes, in name order. If one refuses, closes it again on the others. */
+/**
+ * Opens the operation on all nodes, in name order. If one refuses, closes it again on the others.
+ * @throws {Failure} the node's refusal; `agent-too-old`.
+ */
 export async function openOperationOnAgents(
   reach: ClusterConnection,
   plan: Plan,
-  { nodes, by, signal }: { readonly nodes: readonly string[]; readonly by: string; readonly signal: AbortSignal },
+  {
+    nodes,
+    by,
+    signal,
+    mustUnderstand = false,
+  }: {
+    readonly nodes: readonly string[];
+    readonly by: string;
+    readonly signal: AbortSignal;
+    /** Set if the nodes will run the plan. A rollback opens it only on nodes that have nothing to undo. */
+    readonly mustUnderstand?: boolean;
+  },
 ): Promise<void> {
   const taken = new Set<string>();
+  const send = planAsBody('POST', plan);
+  const target = `${operationPath.operations}${mustUnderstand ? `?${wholeQueryParam}` : ''}`;
   try {
     for (const node of nodes.toSorted()) {
-      const send = { method: 'POST', json: plan } as const;
-      const request = { target: operationPath.operations, schema: operationOpenedReply, send };
+      const agent = getNodeByName(reach, node);
       // Assume the node opened it until it says otherwise, because Ctrl-C may lose the response to a request that
       // succeeded.
       taken.add(node);
-      if (!(await askAgent(reach, getNodeByName(reach, node), request, signal)).taken) taken.delete(node);
+      const reply = await catchFailure(askAgent(reach, agent, { target, schema: operationOpenedReply, send }, signal));
+      if (reply instanceof Failure)
+        throw reply.reason === 'protocol-mismatch' ? tooOldForPlanRefusal(node, reply.why ?? reply.what) : reply;
+      if (!reply.taken) taken.delete(node);
+      if (mustUnderstand && reply.isWhole !== true) await assertEarlyAgentUnderstands(reach, node, send.json, signal);
     }
   } catch (thrown) {
     await closeOperationOnAgents(reach, plan, [...taken], 'withdrawn', by).catch(() => undefined);
     throw thrown;
   }
+}
+
+/** Sends only the fields in our own schema. Planners copy whole objects from the inspection, which may have more. */
+function planAsBody(method: 'POST' | 'PUT', plan: Plan): { readonly method: 'POST' | 'PUT'; readonly json: Plan } {
+  return { method, json: decode(planSchema, plan, { what: 'the plan' }) };
 }
 
 /** Sends the updated plan to nodes that have an older version of it. */
@@ -62,7 +89,8 @@ export async function updatePlanOnNodes(
   nodes: readonly string[],
   signal: AbortSignal,
 ): Promise<void> {
-  const request = { target: planPath(plan.id), schema: storedOperation, send: { method: 'PUT', json: plan } as const };
+  const target = `${planPath(plan.id)}?${wholeQueryParam}`;
+  const request = { target, schema: storedOperation, send: planAsBody('PUT', plan) };
   for (const node of nodes.toSorted()) await askAgent(reach, getNodeByName(reach, node), request, signal);
 }
 

@@ -32,7 +32,6 @@ export function withAddOnRestarts(plan: Plan, nodeStates: readonly NodeState[]):
       workloads.some(({ by }) => by === 'static-pod') && replacing.some((step) => step.node === node),
   );
   if (older.length === 0 || withPods.length === 0) return { ...plan, phases };
-  // An older agent that coordinates drops the restarts of the other nodes too.
   const byHand = {
     what: `the agent on ${namesOf(older)} is too old to restart other static pods, such as kube-vip; on ${namesOf(withPods)}, restart each one that mounts a replaced file`,
     next: 'crictl stop $(crictl ps -q --name NAME)',

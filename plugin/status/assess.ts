@@ -5,6 +5,7 @@ import { Failure, type ExitCode } from '../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { mapMembersToNodes } from '../cluster/join-nodes.ts';
 import { mayHaveEtcdMachines } from '../../core/cluster-view/etcd-machines.ts';
+import { compareBuilds, programVersion } from '../../core/version.ts';
 import {
   findDirectAccessProblems,
   summarizeDirectAccess,
@@ -28,7 +29,13 @@ import {
 } from './document.ts';
 import { fencedNodeProblems } from './fenced.ts';
 import { rowsFromAgentReports, memberRows } from './member-rows.ts';
-import { dataMismatchProblems, dataRegressionProblems, findProblems, openOperationProblems } from './problems.ts';
+import {
+  otherBuildProblems,
+  dataMismatchProblems,
+  dataRegressionProblems,
+  findProblems,
+  openOperationProblems,
+} from './problems.ts';
 import type { DataLossReports } from './set-back.ts';
 import { ambiguousClusterProblems, ambiguousClusterRows } from './undecided.ts';
 
@@ -58,7 +65,10 @@ export interface InspectedCluster extends DataLossReports {
   readonly differing?: RevisionMismatch | undefined;
   /** For each node that was asked: the agent's report, or why it didn't answer. */
   readonly agentReports?: ReadonlyMap<string, AgentReport | Failure> | undefined;
+  /** The plugin's build. */
   readonly pluginVersion: string;
+  /** The builds of the agents that answered. */
+  readonly agentBuilds?: ReadonlyMap<string, string> | undefined;
   /** Absent if access was not inspected. */
   readonly access?: AccessInspection | undefined;
   /** Each node's backup state. Absent if no node reported one. */
@@ -100,6 +110,13 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     agentReports.get(name)?.noEtcd?.reason === 'etcd-external';
   const controlPlane = nodes.map(({ name }) => name);
   const agents = nodes.flatMap(({ name }) => (agentOf.get(name) ? [{ name, agent: agentOf.get(name) }] : []));
+  const otherBuilds = agents.flatMap(({ name, agent }) => {
+    // A pod's label has no build, so it tells us something only if the version differs.
+    const ofPod = agent?.version === programVersion ? undefined : agent?.version;
+    const build = ofPod ?? inspected.agentBuilds?.get(name) ?? pluginVersion;
+    const order = compareBuilds(build, pluginVersion);
+    return order === 'same' ? [] : [{ node: name, build, order }];
+  });
   const named: Omit<StatusDocument, 'problems'> = {
     health:
       undecided?.verdict ?? healthOf(members, quorum, reply, inspected.differing !== undefined || damaged.length > 0),
@@ -123,9 +140,7 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     agents: {
       missing: controlPlane.filter((name) => agentOf.get(name) === null),
       notReady: agents.filter(({ agent }) => agent?.ready === false).map(({ name }) => name),
-      otherVersion: agents
-        .filter(({ agent }) => (agent?.version ?? pluginVersion) !== pluginVersion)
-        .map(({ name }) => name),
+      otherVersion: otherBuilds.map(({ node }) => node),
     },
     access: summarizeDirectAccess(inspectedAccess, controlPlane),
     backups: summarizeBackups(inspected.backups, inspected.nowMs ?? 0),
@@ -142,7 +157,7 @@ export function assessStatus(inspected: InspectedCluster): StatusAssessment {
     ...findProblems(
       { ...named, members: rows, nodesWithoutMember },
       reply,
-      pluginVersion,
+      otherBuildProblems(otherBuilds, pluginVersion),
       controlPlane.some((name) => usesExternal(name) || mayHaveEtcdMachines(agentReports.get(name) ?? {})),
     ),
     ...fenced,

@@ -1,4 +1,4 @@
-import { programVersion } from '../../core/version.ts';
+import { programBuild, versionWithoutBuild } from '../../core/version.ts';
 import type { InspectedCluster } from './assess.ts';
 import * as v from 'valibot';
 import { accessState, fanOutReply, type AccessState } from '../../core/access/messages.ts';
@@ -7,7 +7,7 @@ import { backupState, type BackupState } from '../../core/backup/node-state.ts';
 import { backupPath, chainCheckQueryParam, runCountQueryParam } from '../../core/backup/paths.ts';
 import { findRevisionMismatch, mayDataDiffer, type RevisionMismatch } from '../../core/cluster-view/same-data.ts';
 import { Failure, asFailure } from '../../core/failure.ts';
-import type { MembersReply } from '../../core/protocol/messages.ts';
+import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
 import { fetchAccessState, fetchMembers, fetchAgentReports, memberListTimeoutMs } from '../cluster/ask-agent.ts';
 import { fetchNodeData } from '../cluster/ask-data.ts';
 import { queryOtherAgentsIfNeeded, memberListOf, viewOfResponses } from '../cluster/inspect-cluster.ts';
@@ -42,7 +42,7 @@ export async function inspectStatus(reach: ClusterConnection, signal: AbortSigna
   const common = {
     cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
     nodes: reach.nodes,
-    pluginVersion: programVersion,
+    pluginVersion: programBuild,
     access: { state: undefined, peers: new Map(), file: reach.access, expected: shouldAgentsBeEnrolled(reach) },
     nowMs: Date.now(),
   };
@@ -55,7 +55,13 @@ export async function inspectStatus(reach: ClusterConnection, signal: AbortSigna
     const responses = new Map(
       reach.nodes.map(({ name }) => [name, { reply: first, report: reports.get(name), data: data.get(name) }]),
     );
-    return { ...common, reply: first, view: viewOfResponses(reach.nodes, responses), agentReports: reports };
+    return {
+      ...common,
+      reply: first,
+      view: viewOfResponses(reach.nodes, responses),
+      agentReports: reports,
+      agentBuilds: buildsOf([...reports]),
+    };
   }
   const { node, memberList: reply, access, peers, backups, losses } = first;
   const { view, responses } = await queryOtherAgentsIfNeeded(reach, [node, { reply, access }], signal);
@@ -69,7 +75,18 @@ export async function inspectStatus(reach: ClusterConnection, signal: AbortSigna
     dataApart(reach, memberList, signal),
   ]);
   const ofAgents = { agentReports: new Map([...known, ...more]), access: { ...common.access, state: access, peers } };
-  return { ...common, ...ofAgents, ...losses, reply: memberList, view, differing, backups };
+  const agentBuilds = buildsOf([[node, access], ...peers, ...ofAgents.agentReports]);
+  return { ...common, ...ofAgents, ...losses, agentBuilds, reply: memberList, view, differing, backups };
+}
+
+function buildsOf(
+  answers: readonly (readonly [string, AccessState | AgentReport | Failure | undefined])[],
+): Map<string, string> {
+  return new Map(
+    answers.flatMap(([node, answer]) =>
+      answer === undefined || answer instanceof Failure ? [] : [[node, answer.build ?? versionWithoutBuild]],
+    ),
+  );
 }
 
 /** Asks the members again if their revisions seem to differ, because on a busy cluster that may just be timing. */

@@ -9,7 +9,9 @@ import type {
 } from '../../core/protocol/messages.ts';
 import { etcdAuthHint, authRequiredText } from '../../core/protocol/wants-user.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { buildOrderText, upgradeAgentsAdvice, upgradePluginAdvice } from '../../core/upgrade-advice.ts';
 import { hostOf } from '../../core/url.ts';
+import { type BuildOrder } from '../../core/version.ts';
 import { guessSshDestination } from '../connect/ssh/guess-destinations.ts';
 import type { Problem } from '../diagnosis/access.ts';
 import { formatPercent, formatSize } from '../report/units.ts';
@@ -26,7 +28,7 @@ type Assessed = Omit<StatusDocument, 'problems'>;
 export function findProblems(
   assessed: Assessed,
   reply: MembersReply | Failure,
-  pluginVersion: string,
+  ofBuilds: readonly Problem[],
   isExternal = false,
 ): Problem[] {
   // The other problems would advise an installation that is refused.
@@ -48,7 +50,8 @@ export function findProblems(
       what: 'this control-plane node has no etcd member',
       next: null,
     })),
-    ...agentProblems(assessed, pluginVersion),
+    ...agentProblems(assessed),
+    ...ofBuilds,
   ];
 }
 
@@ -189,7 +192,7 @@ function onNoNode(member: MemberRow): Problem[] {
   return [{ node: null, what: `member ${nameOf(member)}${at} is not on any node of this cluster`, next: null }];
 }
 
-function agentProblems({ nodes, agents }: Assessed, pluginVersion: string): Problem[] {
+function agentProblems({ nodes, agents }: Assessed): Problem[] {
   const reinstall = 'kubectl etcd install';
   return [
     ...agents.missing.map((node) => ({ node, what: 'no agent on this node', next: reinstall })),
@@ -204,18 +207,19 @@ function agentProblems({ nodes, agents }: Assessed, pluginVersion: string): Prob
             },
           ],
     ),
-    ...nodes.flatMap(({ name, agent }) =>
-      agent?.version && agents.otherVersion.includes(name)
-        ? [
-            {
-              node: name,
-              what: `the agent's version is ${agent.version}, the plugin's ${pluginVersion}`,
-              next: reinstall,
-            },
-          ]
-        : [],
-    ),
   ];
+}
+
+export function otherBuildProblems(
+  agents: readonly { readonly node: string; readonly build: string; readonly order: BuildOrder }[],
+  pluginBuild: string,
+): Problem[] {
+  const next = agents.some(({ order }) => order === 'newer') ? upgradePluginAdvice : upgradeAgentsAdvice;
+  return agents.map(({ node, build, order }) => ({
+    node,
+    what: `the agent (${build}) is ${buildOrderText[order]} this plugin (${pluginBuild})`,
+    next,
+  }));
 }
 
 function nameOf({ name, id }: MemberRow): string {

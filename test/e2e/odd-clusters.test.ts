@@ -47,7 +47,7 @@ describe('misconfigured clusters', () => {
       const { document } = await stage.status();
       expect(document.agents.otherVersion).toEqual([node]);
       const { stdout } = await stage.plugin(['status']);
-      expect(stdout).toMatch(/cp3: the agent's version is 0\.0\.9, the plugin's \d+\.\d+\.\d+: kubectl etcd install/);
+      expect(stdout).toMatch(/cp3: the agent \(0\.0\.9\) is older than this plugin[^]*kubectl etcd install/);
       await stage.kubectl('-n', 'kubectl-etcd', 'delete', 'pod', pod, '--wait=false');
     },
     caseTimeoutMs,

@@ -72,9 +72,15 @@ describe('status of a healthy cluster', () => {
   test('version shows the plugin, agent and etcd versions', async () => {
     const ran = await stage.plugin(['version', '-o', 'json']);
     expectCode(ran, 0);
-    const { plugin, nodes } = JSON.parse(ran.stdout) as { plugin: string; nodes: Record<string, unknown>[] };
+    const { plugin, build, nodes } = JSON.parse(ran.stdout) as {
+      plugin: string;
+      build: string;
+      nodes: Record<string, unknown>[];
+    };
     const { etcdVersion: etcd } = stage.lab;
-    expect(nodes).toEqual(['cp1', 'cp2', 'cp3'].map((node) => ({ node, agent: plugin, etcd, problem: null })));
+    expect(nodes).toEqual(
+      ['cp1', 'cp2', 'cp3'].map((node) => ({ node, agent: plugin, build, compared: 'same', etcd, problem: null })),
+    );
   });
 
   test(

@@ -67,7 +67,7 @@ export class SimulatedSession implements Disposable {
   /** When a plan is sent to an agent, records it as the plan that the user confirmed. */
   #keepAgreement(target: string, body: unknown): void {
     const program = current();
-    if (target !== operationPath.operations || body === undefined || program?.isAgreed !== true) return;
+    if (target.split('?')[0] !== operationPath.operations || body === undefined || program?.isAgreed !== true) return;
     const { id, kind } = body as Plan;
     world().ledger.agree(id, kind, program);
   }

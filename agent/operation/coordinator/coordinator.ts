@@ -17,6 +17,7 @@ import { Failure, catchFailure } from '../../../core/failure.ts';
 import type { StoredOperation } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { operationStateOf } from '../../../core/operation/state.ts';
+import { decodeInstructions } from '../../../core/operation/understood.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { IncomingRequest } from '../../serve/asked.ts';
 import { jsonLinesReply, type Reply, type Routes } from '../../serve/server.ts';
@@ -107,7 +108,8 @@ export class OperationCoordinator {
         return { json: await store.read(plan.id) };
       }
       case 'POST job': {
-        const wanted = await asked.json(coordinatorJob);
+        const sent = await asked.json(v.unknown());
+        const wanted = decodeInstructions(coordinatorJob, sent, { what: 'job', node, query: asked.query });
         assertWay(wanted);
         if (!closed) await this.#starts.run(() => this.#start(plan, wanted));
         return { json: {} };

@@ -15,10 +15,7 @@ import { getNodeByName, type ClusterConnection } from '../../connect/agent/reach
 /** An agent searches for 5 s, and verifies for 20 s. */
 const answersWithinMs = 35_000;
 
-/**
- * Adds the backups that the agents find on their nodes. Leaves out agents that are too old, or that refuse the caller's
- * role.
- */
+/** Adds the backups that the agents find on their nodes, and the searches that failed. */
 export async function addNodeBackupsToInspection(
   inspection: Inspection,
   {
@@ -35,16 +32,20 @@ export async function addNodeBackupsToInspection(
   const answers = await Promise.all(
     names.map(async (node) => {
       const answer = await catchFailure(askAgent(reach, getNodeByName(reach, node), request, signal));
-      return answer instanceof Failure ? [] : [{ node, ...answer }];
+      return { node, answer };
     }),
   );
   signal.throwIfAborted();
-  const nodes = answers.flat();
+  const nodes = answers.flatMap(({ node, answer }) => (answer instanceof Failure ? [] : [{ node, ...answer }]));
+  // The finding about older agents already names this check.
+  const unsearched = answers.flatMap(({ node, answer }) =>
+    answer instanceof Failure && answer.reason !== 'unknown-request' ? [{ node, failure: answer }] : [],
+  );
   const needsMarks = uid === undefined && nodes.some(({ backups }) => backups.length > 0);
   const marks = needsMarks ? await fetchClusterIdentifiers(reach, names, signal) : [];
   const clusterUids = uid === undefined ? marks.flatMap((each) => each.uid ?? []) : [uid];
   return {
     ...inspection,
-    foundBackups: { nodes, clusterUids, authorities: marks.flatMap((each) => each.authorities) },
+    foundBackups: { nodes, unsearched, clusterUids, authorities: marks.flatMap((each) => each.authorities) },
   };
 }

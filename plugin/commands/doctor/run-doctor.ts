@@ -17,6 +17,7 @@ import { addNodeBackupsToInspection } from './found-backups.ts';
 import { onceLeasesSettle } from './kubernetes-health.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';
 import { findChangedNodes, steadyReport } from './steady-report.ts';
+import { recordUnsupportedChecks } from './unsupported-checks.ts';
 import { renderDiagnosis } from './view.ts';
 
 export interface DoctorFlags extends ConfirmationFlags {
@@ -99,7 +100,7 @@ async function inspectAndDiagnose(input: Input, earlier: Inspection | undefined)
 async function inspect({ flags, context, open }: Input): Promise<Inspection> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const reach = await open();
+  const { reach, unsupported } = recordUnsupportedChecks(await open());
   if (reach.unsupported !== undefined) throw reach.unsupported;
   if (reach.nodes.length === 0)
     throw new Failure({
@@ -113,7 +114,8 @@ async function inspect({ flags, context, open }: Input): Promise<Inspection> {
   const mayBeBusy = ({ name, details }: InspectedNode) =>
     details instanceof Failure && details.reason === 'agent-unreachable' && flags.dead?.includes(name) !== true;
   const ofNodes = flags.fix === true && first.nodes.some(mayBeBusy) ? await inspectNodes(reach, signal) : first;
-  const inspection = await inspectInDepth(ofNodes, reach, { flags, context, progress });
+  const inDepth = await inspectInDepth(ofNodes, reach, { flags, context, progress });
+  const inspection = { ...inDepth, unsupported, sshLogins: reach.ssh?.nodes.length ? reach.ssh.nodes : undefined };
   if (reachableNodes(inspection).length === 0 || reach.etcd !== undefined) return inspection;
   const whole = await onceLeasesSettle(
     { ...inspection, dead: flags.dead ?? [] },

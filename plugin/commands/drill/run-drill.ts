@@ -10,6 +10,7 @@ import { once } from '../../../core/once.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { resolveSnapshotSourceNode } from '../../cluster/choose-member.ts';
 import { listSavedAgeKeyFiles, defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import type { RequestBody } from '../../connect/agent/agent-session.ts';
@@ -71,7 +72,7 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
       reason: 'unknown-request',
       what: 'the snapshot restores, but this agent is too old for --api-server',
       node: report.node,
-      next: 'update the agents: kubectl etcd install',
+      next: upgradeAgentsAdvice,
     });
   for (const resource of report.listed?.unchecked ?? [])
     terminal.note(`warning: ${resource} was not checked: it needs its conversion webhook`);

@@ -1,6 +1,8 @@
 /** The final report of `install`, through the API server or over SSH. */
 import type { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
+import { buildOrderText } from '../../../core/upgrade-advice.ts';
+import { compareBuilds, programBuild } from '../../../core/version.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import type { ClusterNodeInfo, ClusterConnection } from '../../connect/agent/reach.ts';
 import { formatAccessFileNotes } from '../../deliver/closed-ports.ts';
@@ -30,7 +32,8 @@ export function printInstallResult(
   for (const line of nodeTable(reach, reports)) terminal.print(`${line}\n`);
   for (const [node, report] of reports)
     if (isAgentReport(report))
-      for (const warning of report.warnings ?? []) terminal.note(`warning: ${node}: ${warning}`);
+      for (const warning of [...notReplacedWarning(report), ...(report.warnings ?? [])])
+        terminal.note(`warning: ${node}: ${warning}`);
   for (const [node, { what, why, next }] of access.failures)
     terminal.note(
       `warning: ${node}: cannot be reached without the API server: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
@@ -40,6 +43,16 @@ export function printInstallResult(
     'Anyone who has it, or can exec into pods in the namespace kubectl-etcd, is root on the control plane.',
   );
   return answering.length === reach.nodes.length && access.failures.size === 0;
+}
+
+function notReplacedWarning({ build, version, openOperation }: AgentReport): string[] {
+  const order = compareBuilds(build ?? version, programBuild);
+  if (order === 'same') return [];
+  const next =
+    openOperation === undefined
+      ? "if you use --image, give each build's image a new tag"
+      : `it isn't replaced while operation ${openOperation.id} is open, so install again afterwards`;
+  return [`the agent is still ${buildOrderText[order]} this plugin; ${next}`];
 }
 
 function nodeTable(reach: ClusterConnection, reports: AgentRolloutStatus['reports']): string[] {
@@ -54,7 +67,7 @@ function nodeTable(reach: ClusterConnection, reports: AgentRolloutStatus['report
 }
 
 function agentCell(node: ClusterNodeInfo, report: AgentReport | Failure | undefined): string {
-  if (isAgentReport(report)) return report.version;
+  if (isAgentReport(report)) return report.build ?? report.version;
   const { agent } = node;
   if (agent === undefined) return 'no pod';
   // The pod's status explains more than a connection error does.

@@ -12,6 +12,7 @@ import { resourceKeyPrefixes, parseObjectKey, type ParsedObjectKey } from '../..
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import type { LiveKeyReader } from '../../keys/live-keys.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8, type KeyWithValue, type ListedKey } from '../../keys/reader.ts';
 import { predictKeyChangeCascade } from './cascade.ts';
@@ -163,7 +164,7 @@ function cannotEncrypt({ encryption }: KeyInspection, provider: string | undefin
       : provider === undefined
         ? ['the API server does not encrypt this key', 'leave out --encrypt']
         : provider !== 'kms' && isOldAgent
-          ? ['the agent is too old for that', 'update the agent: kubectl etcd install']
+          ? ['the agent is too old for that', upgradeAgentsAdvice]
           : [`the key of provider ${provider} is not available on the node`, 'write the object with kubectl'];
   return refusalFailure({
     reason: 'cannot-encrypt',

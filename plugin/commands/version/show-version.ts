@@ -1,6 +1,7 @@
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { MemberWithStatus } from '../../../core/protocol/messages.ts';
-import { programVersion } from '../../../core/version.ts';
+import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
+import { compareBuilds, programBuild, type BuildOrder, programVersion } from '../../../core/version.ts';
 import { fetchAgentReports } from '../../cluster/ask-agent.ts';
 import { inspectCluster, localMemberOfAgent, memberListOf } from '../../cluster/inspect-cluster.ts';
 import { mapMembersToNodes } from '../../cluster/join-nodes.ts';
@@ -15,6 +16,10 @@ import { joinWithNewlines } from '../../report/text.ts';
 interface NodeVersions {
   readonly node: string;
   readonly agent: string | null;
+  /** The agent's build; only the version for an early agent. */
+  readonly build: string | null;
+  /** How the agent relates to the plugin. */
+  readonly compared: BuildOrder | null;
   readonly etcd: string | null;
   /** Why a version is not known. */
   readonly problem: string | null;
@@ -34,9 +39,18 @@ export async function showVersion(
     // The plugin's version is printed even if the cluster is unreachable.
     terminal.print(versions(nodes, format, terminal.widthColumns));
   }
-  const astray = (nodes ?? []).some(({ agent }) => agent !== programVersion);
-  if (astray) terminal.note('\nto install missing agents and update the others to this version: kubectl etcd install');
-  return astray ? exitCode.degraded : exitCode.done;
+  const next = adviceFor(nodes ?? []);
+  if (next !== undefined) terminal.note(`\n${next}`);
+  return next === undefined ? exitCode.done : exitCode.degraded;
+}
+
+function adviceFor(nodes: readonly NodeVersions[]): string | undefined {
+  const orders = new Set(nodes.map(({ compared }) => compared));
+  if (orders.has('newer')) return upgradePluginAdvice;
+  if (orders.has('older') || orders.has('different')) return upgradeAgentsAdvice;
+  return nodes.some(({ agent }) => agent !== programVersion)
+    ? 'to install missing agents and update the others to this version: kubectl etcd install'
+    : undefined;
 }
 
 function versions(
@@ -44,9 +58,9 @@ function versions(
   format: 'table' | 'json' | 'yaml',
   widthColumns: number | undefined,
 ): string {
-  if (format !== 'table') return formatValue({ plugin: programVersion, nodes }, format);
+  if (format !== 'table') return formatValue({ plugin: programVersion, build: programBuild, nodes }, format);
   const table = nodes === undefined ? [] : ['', ...versionTable(nodes, widthColumns)];
-  return joinWithNewlines([`plugin ${programVersion}`, ...table]);
+  return joinWithNewlines([`plugin ${programBuild}`, ...table]);
 }
 
 async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'>): Promise<NodeVersions[]> {
@@ -69,12 +83,16 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
       localMemberOfAgent(inspection?.responses.get(name)) ??
       memberList?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;
-    if (report === undefined) return { node: name, agent: null, etcd, problem: 'no agent' };
+    const unknown = { build: null, compared: null };
+    if (report === undefined) return { node: name, agent: null, ...unknown, etcd, problem: 'no agent' };
     if (report instanceof Failure)
-      return { node: name, agent: agent?.version ?? null, etcd, problem: report.why ?? report.what };
+      return { node: name, agent: agent?.version ?? null, ...unknown, etcd, problem: report.why ?? report.what };
+    const build = report.build ?? report.version;
     return {
       node: name,
       agent: report.version,
+      build,
+      compared: compareBuilds(build, programBuild),
       etcd,
       problem: report.noEtcd?.what ?? (etcd === null ? silentEtcd(member) : null),
     };
@@ -85,11 +103,15 @@ function silentEtcd(member: MemberWithStatus | undefined): string {
   return member?.error === undefined ? 'etcd does not answer' : `etcd does not answer: ${member.error}`;
 }
 
+function agentCell({ agent, build, compared }: NodeVersions): string {
+  return `${build ?? agent ?? ''}${compared === null || compared === 'same' ? '' : ` (${compared})`}`;
+}
+
 function versionTable(nodes: readonly NodeVersions[], widthColumns: number | undefined): string[] {
   return renderTable(
     [
       { header: 'NODE', cell: ({ node }) => node },
-      { header: 'AGENT', cell: ({ agent }) => agent ?? '' },
+      { header: 'AGENT', cell: agentCell },
       { header: 'ETCD', cell: ({ etcd }) => etcd ?? '' },
       // Show this column only if there is a problem. It may be truncated on a narrow terminal; -o json has the full
       // text.

@@ -9,9 +9,11 @@ import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { failureRecord } from '../../../core/protocol/messages.ts';
 import { etcdAddressQueryParam } from '../../../core/protocol/paths.ts';
 import { sendChunk } from '../../../core/protocol/send-piece.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { AgentConnection } from './agent-connection.ts';
 
 const largestJsonBytes = 8 * 1024 * 1024;
+const olderAgent = { why: 'the agent is older than this plugin', next: upgradeAgentsAdvice };
 
 export interface StreamingResponse {
   readonly headers: IncomingHttpHeaders;
@@ -98,7 +100,10 @@ export class AgentSession implements Disposable {
       // Readers of bulk data free the connection's buffers as they go.
       if (headers['content-type']?.endsWith('json') !== true) this.#keep = undefined;
       if (headers[':status'] === 200) return { headers, bytes: body };
-      throw failureFromRecord(decodeJson(failureRecord, await textOf(body), { what: "the agent's error" }), this.node);
+      const record = decodeJson(failureRecord, await textOf(body), { what: "the agent's error" });
+      // Early agents advise an upgrade that doesn't work without an API server.
+      const isOlder = record.reason === 'unknown-request';
+      throw failureFromRecord(isOlder ? { ...record, ...olderAgent } : record, this.node);
     } catch (thrown) {
       stream.close();
       throw this.#reasonOf(thrown, signal);

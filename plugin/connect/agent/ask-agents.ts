@@ -27,7 +27,12 @@ export async function askAgent<Schema extends v.GenericSchema>(
 ): Promise<v.InferOutput<Schema>> {
   using session = await openShortRequestSession(reach, node, signal);
   const { target, schema, send, withinMs = answerWithinMs } = request;
-  return await session.get(target, schema, { timeoutMs: withinMs, signal, ...omitUndefined({ send }) });
+  try {
+    return await session.get(target, schema, { timeoutMs: withinMs, signal, ...omitUndefined({ send }) });
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'unknown-request') reach.onUnknownRequest?.(node.name, target);
+    throw thrown;
+  }
 }
 
 /**

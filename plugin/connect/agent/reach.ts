@@ -85,6 +85,8 @@ export interface ClusterConnection {
   readonly apiServerView?: ApiServerView;
   /** Set if only one node got a temporary pod. Starts the others, which `open` then reaches too. */
   readonly withAllNodes?: () => Promise<ClusterConnection>;
+  /** Called when `askAgent` sends a request that the agent is too old for, whatever the caller does about it. */
+  readonly onUnknownRequest?: (node: string, target: string) => void;
   /** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
   readonly open: (node: ClusterNodeInfo, signal: AbortSignal) => Promise<Duplex>;
   /** A session that is already open, for nodes where opening one is slow. Disposing of it leaves it open. */

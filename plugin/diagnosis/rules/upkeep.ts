@@ -8,6 +8,7 @@ import { isAgentMissing } from '../../connect/agent/link-failure.ts';
 import { findDirectAccessProblems, summarizeDirectAccess, findNoAgentRunningProblems } from '../access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { resumeOrRollbackAdvice } from '../why-stopped.ts';
+import { upgradeAgentsSteps } from './agent-builds.ts';
 
 /** Every control-plane machine was replaced, and none of the new ones has an agent. */
 export const noAgentRunningRule: Rule = ({ nodes }) =>
@@ -43,9 +44,10 @@ export const agentUnavailableRule: Rule = (inspection) => {
           : `the agent on ${name} does not answer, but its etcd does`,
       where: [name],
       evidence: [details.message],
-      commands:
-        old || isMissing
-          ? [(old ? undefined : details.next) ?? { args: ['install'] }]
+      commands: old
+        ? upgradeAgentsSteps(inspection)
+        : isMissing
+          ? [details.next ?? { args: ['install'] }]
           : [{ on: name, run: 'systemctl status kubectl-etcd-agent' }],
     };
   });
@@ -146,16 +148,3 @@ export const agentWarningsRule: Rule = (inspection) =>
         commands: [],
       })),
   );
-
-export const agentVersionMismatchRule: Rule = ({ nodes, pluginVersion }) => {
-  const others = nodes.filter(({ agentVersion }) => (agentVersion ?? pluginVersion) !== pluginVersion);
-  if (others.length === 0) return [];
-  return {
-    severity: 'warning',
-    rule: 'agent-version',
-    what: "the agents' version differs from this program's",
-    where: others.map(({ name }) => name),
-    evidence: others.map(({ name, agentVersion }) => `${name}: ${agentVersion ?? ''}; this program: ${pluginVersion}`),
-    commands: [{ args: ['install'] }],
-  };
-};

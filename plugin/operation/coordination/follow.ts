@@ -11,6 +11,7 @@ import {
   type CoordinatorPrompt,
 } from '../../../core/coordination/messages.ts';
 import { exitCode, Failure, catchFailure, formatFailureSummary } from '../../../core/failure.ts';
+import { wholeQueryParam } from '../../../core/operation/understood.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/reach.ts';
@@ -94,7 +95,8 @@ export class CoordinatorWatcher {
     using session = await openSession(reach, getNodeByName(reach, node), this.#left.signal);
     if (this.#unsent !== undefined && this.#isRecent && !signal.aborted) {
       const send = { method: 'POST', json: this.#unsent } as const;
-      await session.get(coordinatorPath(plan.id, 'job'), v.unknown(), { timeoutMs: acceptedWithinMs, send });
+      const target = `${coordinatorPath(plan.id, 'job')}?${wholeQueryParam}`;
+      await session.get(target, v.unknown(), { timeoutMs: acceptedWithinMs, send });
       this.#unsent = undefined;
       terminal.note(`${node} coordinates ${plan.id}, and will finish it even if this command is disconnected.`);
     }

@@ -2,6 +2,7 @@
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { allCertificates, isCaRole, isEtcdCertificate } from '../../cluster/judge-certificates.ts';
@@ -87,6 +88,6 @@ export function agentTooOldRefusal(node: string): Failure {
     what: "its agent can only renew etcd's own certificates",
     node,
     why: 'its version is too old',
-    next: 'update the agents: kubectl etcd install; while the API server is down, add --ssh root@NODE,root@NODE',
+    next: upgradeAgentsAdvice,
   });
 }

@@ -5,6 +5,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
 import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { memberDisplayName, type ClusterFacts, type MemberObservation } from '../../cluster/facts.ts';
 import { formatSize } from '../../report/units.ts';
 import { configSetArguments, valueInEffect, type SettingChanges } from './settings.ts';
@@ -93,7 +94,7 @@ export function agentTooOldRefusal(node: string): Failure {
     reason: 'unknown-request',
     what: "its agent is too old to read etcd's settings",
     node,
-    next: 'update the agents: kubectl etcd install',
+    next: upgradeAgentsAdvice,
   });
 }
 

@@ -5,6 +5,7 @@ import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { EtcdServers, Phase, Plan, Step } from '../../../core/operation/plan.ts';
 import { type Workload, isApiServer, isControlPlane } from '../../../core/operation/workload.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { hostOf } from '../../../core/url.ts';
 import { createPhase } from '../../operation/plan-parts.ts';
 import { obstaclesToRefusals, openOperationRefusals } from '../../safety/refusals.ts';
@@ -80,7 +81,7 @@ function obstaclesOn(nodeState: NodeState, { dead }: NodeSelectionFlags): Failur
   if (dead.includes(node))
     return refuse('dead-node-answers', 'it is declared dead, but its agent answers', 'remove it from --dead');
   if (!workloads.some(isApiServer))
-    return refuse('protocol-mismatch', 'its agent is too old to stop the API server', 'kubectl etcd install');
+    return refuse('protocol-mismatch', 'its agent is too old to stop the API server', upgradeAgentsAdvice);
   return [...obstaclesToRefusals(node, obstacles), ...openOperationRefusals(nodeState)];
 }
 

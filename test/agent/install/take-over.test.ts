@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { adoptInstalledAgent, whyAgentNotReplaceable } from '../../../agent/install/take-over.ts';
+import { adoptInstalledAgent, supersedeDaemonSet, whyAgentNotReplaceable } from '../../../agent/install/take-over.ts';
 
 const [before, now, later] = [1, 2, 3].map((day) => `2026-11-0${day}T08:00:00.000Z`);
 let stateDirectory = '';
@@ -56,4 +56,12 @@ test("doesn't replace an agent that has no installation date (installed over SSH
   expect(await whyAgentNotReplaceable(keeper(before))).toBeUndefined();
   beginOperation();
   expect(await whyAgentNotReplaceable(keeper(before))).toMatch(/r-7kq2m/);
+});
+
+test("an upgrade by hand isn't undone by the DaemonSet's pod, but a later installation replaces it", async () => {
+  expect(await supersedeDaemonSet(keeper())).toBeUndefined();
+  await adoptInstalledAgent(keeper(now));
+  await supersedeDaemonSet(keeper());
+  expect(await whyAgentNotReplaceable(keeper(now))).toMatch(/DaemonSet is older/);
+  expect(await whyAgentNotReplaceable(keeper(later))).toBeUndefined();
 });

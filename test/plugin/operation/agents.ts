@@ -12,11 +12,14 @@ import { readConfiguration } from '../../../agent/configuration.ts';
 import { NodeOperationService } from '../../../agent/operation/operations.ts';
 import { createOperationCoordinator, operationRoutes } from '../../../agent/operation/routes.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
+import type { IncomingRequest } from '../../../agent/serve/asked.ts';
 import type { LocalEtcdAccessor } from '../../../agent/serve/routes.ts';
 import { createAgentServer, listenOnSocket } from '../../../agent/serve/server.ts';
+import { coordinatorCandidatePath } from '../../../core/coordination/messages.ts';
 import { Failure } from '../../../core/failure.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
+import { decodeJson } from '../../../core/protocol/decode.ts';
 import { reachByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../../plugin/connect/agent/reach.ts';
 import type { CommandContext } from '../../../plugin/connect/context.ts';
@@ -42,6 +45,15 @@ const noFences: FencedNodeRegistry = {
 };
 
 const recordCluster = () => Promise.reject(new Error('there is no register here'));
+
+function withoutFields(asked: IncomingRequest, fields: readonly string[]): IncomingRequest {
+  const drop = (key: string, value: unknown) => (fields.includes(key) ? undefined : value);
+  return {
+    ...asked,
+    query: new URLSearchParams(),
+    json: async (schema) => decodeJson(schema, JSON.stringify(await asked.json(schema), drop), { what: 'the plan' }),
+  };
+}
 
 export class Agents implements AsyncDisposable {
   readonly folder = mkdtempSync('/tmp/keo-');
@@ -77,7 +89,8 @@ export class Agents implements AsyncDisposable {
     return agents;
   }
 
-  async startOne(node: string): Promise<void> {
+  /** @param early makes the agent behave like an early one: it drops these fields of a plan, and can't coordinate. */
+  async startOne(node: string, early?: { readonly unknownFields: readonly string[] }): Promise<void> {
     mkdirSync(join(this.folder, node), { recursive: true });
     const configuration = readConfiguration({
       NODE_NAME: node,
@@ -102,11 +115,12 @@ export class Agents implements AsyncDisposable {
     const { [takeUp]: taken } = routes;
     if (taken === undefined) throw new Error('an agent that takes up nothing');
     const late: typeof taken = async (asked) => {
-      const reply = await taken(asked);
+      const reply = await taken(early === undefined ? asked : withoutFields(asked, early.unknownFields));
       await this.answers.get(node);
       return reply;
     };
-    const server = createAgentServer({ ...routes, [takeUp]: late }, node);
+    const known = Object.entries(routes).filter(([path]) => early === undefined || path !== coordinatorCandidatePath);
+    const server = createAgentServer({ ...Object.fromEntries(known), [takeUp]: late }, node);
     const sessions = new Set<ServerHttp2Session>();
     server.on('session', (session) => sessions.add(session));
     await listenOnSocket(server, join(this.folder, `${node}.sock`), node);

@@ -3,6 +3,7 @@ import fc from 'fast-check';
 import { buildClusterView } from '../../../core/cluster-view/view.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
+import { upgradeAgentsAdvice } from '../../../core/upgrade-advice.ts';
 import { assessStatus, type InspectedCluster } from '../../../plugin/status/assess.ts';
 import { renderStatus } from '../../../plugin/status/view.ts';
 import { observations } from '../../core/cluster-view/observations.ts';
@@ -225,7 +226,7 @@ test('reports missing, unready, silent and outdated agents without changing the 
     { node: 'cp1', what: 'no agent on this node', next: 'kubectl etcd install' },
     { node: 'cp2', what: 'the agent is not ready: ImagePullBackOff', next: null },
     { node: 'cp4', what: 'the agent is not ready: the agent does not answer within 3 s', next: null },
-    { node: 'cp3', what: "the agent's version is 0.0.9, the plugin's 0.1.0", next: 'kubectl etcd install' },
+    { node: 'cp3', what: 'the agent (0.0.9) is older than this plugin (0.1.0)', next: upgradeAgentsAdvice },
   ]);
 });
 

@@ -1,0 +1,63 @@
+/** Rules for agents of another build, and for the checks that an agent couldn't make. */
+import { withCondition, type Advice } from '../../../core/advice.ts';
+import { buildOrderText, upgradeOverSshStep, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
+import { compareBuilds } from '../../../core/version.ts';
+import { hasReadyApiServer } from '../../cluster/control-plane.ts';
+import { deriveClusterFacts, reachableNodes } from '../../cluster/facts.ts';
+import type { Inspection } from '../../cluster/inspection.ts';
+import type { Finding, Rule } from '../finding.ts';
+
+export const agentVersionMismatchRule: Rule = (inspection) => {
+  const { nodes, pluginVersion, unsupported = [] } = inspection;
+  const compared = nodes.map(({ name, agentVersion = pluginVersion }) => {
+    const skipped = [...new Set(unsupported.filter(({ node }) => node === name).map(({ check }) => check))].sort();
+    const order = compareBuilds(agentVersion, pluginVersion);
+    // A missing request shows that the agent is older, even if its build doesn't.
+    return { name, agentVersion, skipped, order: skipped.length > 0 && order !== 'newer' ? 'older' : order };
+  });
+  const upgrade = upgradeAgentsSteps(inspection);
+  const hasNewer = compared.some(({ order }) => order === 'newer');
+  return (['older', 'different', 'newer'] as const).flatMap((order): Finding[] => {
+    const found = compared.filter((each) => each.order === order);
+    if (found.length === 0) return [];
+    const where = found.map(({ name }) => name);
+    const skipped = [...new Set(found.flatMap((each) => each.skipped))];
+    const subject = where.length === 1 ? `the agent on ${where.join('')} is` : `the agents on ${where.join(', ')} are`;
+    const result = skipped.length === 0 ? '' : `, so doctor could not check ${skipped.join(' or ')}`;
+    return [
+      {
+        severity: 'warning',
+        rule: 'agent-version',
+        what: `${subject} ${buildOrderText[order]} this plugin${result}`,
+        where,
+        evidence: found.map(({ name, agentVersion }) => `${name}: ${agentVersion}; this plugin: ${pluginVersion}`),
+        commands: hasNewer
+          ? [upgradePluginAdvice]
+          : order === 'older'
+            ? upgrade
+            : upgrade.map((step) => withCondition('if this plugin is the newer build', step)),
+      },
+    ];
+  });
+};
+
+/** `install` needs an API server that can write, unless it logs in to the nodes. */
+export function upgradeAgentsSteps(inspection: Inspection): Advice[] {
+  const reached = reachableNodes(inspection);
+  const note = 'upgrade the agents';
+  if (deriveClusterFacts(inspection).quorum === 'kept' && reached.some(hasReadyApiServer))
+    return [{ note, args: ['install'] }];
+  const logins = reached.map(({ name, addresses }) => `root@${addresses[0] ?? name}`);
+  return [{ note: `${note} without the API server`, ...upgradeOverSshStep(inspection.sshLogins ?? logins) }];
+}
+
+/** Without this finding, a failed search would look as if there were no backups. */
+export const backupsUnsearchedRule: Rule = ({ foundBackups }) =>
+  (foundBackups?.unsearched ?? []).map(({ node, failure }) => ({
+    severity: 'warning',
+    rule: 'backups-unsearched',
+    what: `${node} could not be searched for backups`,
+    where: [node],
+    evidence: [failure.message],
+    commands: failure.next === undefined ? [{ note: 'check again', args: ['doctor'] }] : [failure.next],
+  }));

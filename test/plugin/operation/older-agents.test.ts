@@ -1,0 +1,73 @@
+/** No agent may run a plan that it understands only in part. */
+import { expect, test } from '@jest/globals';
+import * as v from 'valibot';
+import { coordinatorPath } from '../../../core/coordination/messages.ts';
+import { operationPath } from '../../../core/operation/paths.ts';
+import { anyMemberId, type Plan } from '../../../core/operation/plan.ts';
+import { askAgent } from '../../../plugin/connect/agent/ask-agents.ts';
+import { getNodeByName } from '../../../plugin/connect/agent/reach.ts';
+import { agents, journals, plan, run, signal, takeUpAll } from './gated-agents.ts';
+
+async function post(target: string, json: unknown): Promise<unknown> {
+  const reach = await agents.reach();
+  const request = { target, schema: v.unknown(), send: { method: 'POST', json } } as const;
+  return await askAgent(reach, getNodeByName(reach, 'n1'), request, signal);
+}
+
+async function makeEarly(node: string, ...unknownFields: string[]): Promise<void> {
+  await agents.stopOne(node);
+  await agents.startOne(node, { unknownFields });
+}
+
+const fromTheFuture = {
+  ...plan,
+  phases: plan.phases.map((phase) => ({
+    ...phase,
+    steps: phase.steps.map((step) => ({ ...step, does: { ...step.does, onlyIfIdle: true } })),
+  })),
+};
+
+test('an agent refuses a plan with an unknown field, and stores nothing', async () => {
+  await expect(post(`${operationPath.operations}?whole`, fromTheFuture)).rejects.toMatchObject({
+    reason: 'agent-too-old',
+    why: 'it would ignore receive.onlyIfIdle',
+    exit: 5,
+  });
+  expect(await agents.journal('n1', plan)).toBeUndefined();
+});
+
+test('an agent still accepts stray fields from an early plugin', async () => {
+  expect(await post(operationPath.operations, fromTheFuture)).toMatchObject({ taken: true });
+});
+
+test('an agent refuses a job with an unknown field', async () => {
+  await takeUpAll(plan);
+  const job = { term: 1, goal: 'done', nodes: plan.nodes, asksBeforeStopping: false, mustFinish: false, until: 'b' };
+  await expect(post(`${coordinatorPath(plan.id, 'job')}?whole`, job)).rejects.toMatchObject({
+    why: 'it would ignore job.until',
+  });
+});
+
+test('withdraws a plan before any step if an early agent drops a field', async () => {
+  await makeEarly('n2', 'beganWithoutQuorum');
+  await expect(run({ ...plan, beganWithoutQuorum: true })).rejects.toMatchObject({
+    reason: 'agent-too-old',
+    node: 'n2',
+    why: 'it would ignore plan.beganWithoutQuorum',
+    next: expect.stringContaining('kubectl etcd install --ssh') as unknown,
+  });
+  expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', undefined]);
+});
+
+test('runs a plan that an early agent understands', async () => {
+  await makeEarly('n2', 'beganWithoutQuorum');
+  expect(await run({ ...plan, beganWithoutQuorum: false })).toBe(0);
+});
+
+test("refuses if an early agent wouldn't check that etcd is still down", async () => {
+  await makeEarly('n2');
+  const assumes = [{ node: 'n2', assumes: { that: 'no-quorum', memberId: anyMemberId } } as const];
+  const guarded: Plan = { ...plan, phases: plan.phases.map((phase) => ({ ...phase, assumes })) };
+  await expect(run(guarded)).rejects.toMatchObject({ reason: 'agent-too-old', node: 'n2' });
+  expect(agents.fetched).toEqual([]);
+});

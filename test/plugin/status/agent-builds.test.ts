@@ -1,0 +1,21 @@
+import { expect, test } from '@jest/globals';
+import { upgradeAgentsAdvice, upgradePluginAdvice } from '../../../core/upgrade-advice.ts';
+import { assessStatus } from '../../../plugin/status/assess.ts';
+import { inspected, membersOf, nodesNamed } from './cluster.ts';
+
+const three = nodesNamed(['cp1', 'cp2', 'cp3']);
+
+test.each([
+  ['0.1.0', 'older', upgradeAgentsAdvice],
+  ['0.1.0+3.bbbb', 'newer', upgradePluginAdvice],
+])("reports an agent of build %s, although its pod has the plugin's version", (build, order, next) => {
+  const cluster = inspected(membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), three);
+  const { document } = assessStatus({
+    ...cluster,
+    pluginVersion: '0.1.0+2.aaaa',
+    agentBuilds: new Map([['cp2', build]]),
+  });
+  expect(document.problems).toEqual([
+    { node: 'cp2', what: `the agent (${build}) is ${order} than this plugin (0.1.0+2.aaaa)`, next },
+  ]);
+});
