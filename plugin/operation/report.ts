@@ -1,27 +1,22 @@
 import * as v from 'valibot';
-import { defragResult, type DefragResult } from '../../core/operation/journal.ts';
+import { defragResult, type DefragResult, type JournalRecord } from '../../core/operation/journal.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
-import type { ClusterConnection } from '../connect/agent/reach.ts';
 import { formatValue, type OutputFormat } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize } from '../report/units.ts';
 import { getOperationKindMessages } from './kinds.ts';
-import { fetchOperationRecords } from './session.ts';
 import { phaseTimes, phaseRangeDurationMs } from './times.ts';
 
 /** Prints the timings and warnings of a finished operation. */
-export async function printReport(parts: {
-  readonly reach: ClusterConnection;
+export function printReport(parts: {
   readonly plan: Plan;
+  readonly journals: ReadonlyMap<string, readonly JournalRecord[]>;
   readonly terminal: Terminal;
   readonly format: OutputFormat;
   /** How long this command has been running the plan. */
   readonly ranMs: number;
-  readonly signal: AbortSignal;
-}): Promise<void> {
-  const { reach, plan, terminal, format, ranMs, signal } = parts;
-  const { kept } = await fetchOperationRecords(reach, plan.id, signal);
-  const journals = new Map([...kept].map(([node, { journal }]) => [node, journal]));
+}): void {
+  const { plan, journals, terminal, format, ranMs } = parts;
   const times = phaseTimes(plan, journals);
   const journalMs = phaseRangeDurationMs(times, times[0]?.phase.name ?? '', times.at(-1)?.phase.name ?? '');
   const took = {

@@ -4,7 +4,7 @@ import type { ReviewedPlan } from '../safety/review.ts';
 import { executeOperation, type ExecuteOperationOptions } from './coordination/drive.ts';
 import { operationResultFailure } from './coordination/explain.ts';
 import { printReport } from './report.ts';
-import { openOperationOnAgents } from './session.ts';
+import { fetchOperationRecords, openOperationOnAgents } from './session.ts';
 
 export interface RunOperationOptions extends ExecuteOperationOptions {
   readonly format: OutputFormat;
@@ -25,9 +25,12 @@ export async function runOperation(parts: RunOperationOptions & { readonly plan:
     openOperationOnAgents(reach, plan, { nodes: takenUpOn, by: plan.by, signal, mustUnderstand: true });
   const ending = await executeOperation(parts, { goal: 'done', nodes: closedOn, open });
   const ranMs = Math.round(performance.now() - begunMs);
-  // A Ctrl-C that came too late to stop anything must not hide the result.
-  if (ending.end === 'finished')
-    await printReport({ reach, plan, terminal, format, ranMs, signal: new AbortController().signal });
+  if (ending.end === 'finished') {
+    // A Ctrl-C that came too late to stop anything must not hide the result.
+    const { kept } = await fetchOperationRecords(reach, plan.id, new AbortController().signal);
+    const journals = new Map([...kept].map(([node, { journal }]) => [node, journal]));
+    printReport({ plan, journals, terminal, format, ranMs });
+  }
   const failure = operationResultFailure(plan, 'done', ending);
   if (failure !== undefined) throw failure;
   return exitCode.done;

@@ -7,7 +7,7 @@ export const resume = defineCommand({
   name: 'resume',
   summary: 'Resume an interrupted operation',
   details:
-    "Continues with the steps that are not done. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
+    "Continues with the steps that are not done. If a node has finished the operation meanwhile, prints its result. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
   arguments: operationArgument,
   connect: 'coordinated',
   flags: {
@@ -21,8 +21,8 @@ export const resume = defineCommand({
     'Continue without cp3, which is gone for good': 'kubectl etcd operation resume r-7kq2m --dead cp3',
   },
   exits: {
-    done: 'done',
-    refused: 'refused, because the operation is closed or a node does not answer',
+    done: 'done, now or earlier',
+    refused: 'refused, because the operation was rolled back or abandoned, or a node does not answer',
     resumable: 'interrupted half-way again',
   },
   run: async (

@@ -18,8 +18,9 @@ export const rollback = defineCommand({
   },
   examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
   exits: {
-    done: 'rolled back',
-    refused: 'refused, because it is closed, a node does not answer, the new data was served, or quorum would be lost',
+    done: 'rolled back, now or earlier',
+    refused:
+      'refused, because it is done or abandoned, a node does not answer, the new data was served, or quorum would be lost',
     resumable: 'interrupted half-way; run it again to continue',
   },
   run: async (

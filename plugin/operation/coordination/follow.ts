@@ -171,12 +171,15 @@ export class CoordinatorWatcher {
   }
 
   #notFollowed(why: string): Failure {
-    const { plan, node } = this.#run;
+    const { plan, node, goal } = this.#run;
     return new Failure({
       reason: 'not-followed',
       what: `this command no longer watches operation ${plan.id}, but has not stopped it. The agent on ${node} continues the operation if it can`,
       why,
-      next: `check the operation's progress, from here or as root on a control-plane node:\nkubectl etcd operation show ${plan.id}`,
+      next: [
+        `check the operation's progress, from here or as root on a control-plane node:\nkubectl etcd operation show ${plan.id}`,
+        `wait for its result: kubectl etcd operation ${goal === 'done' ? 'resume' : 'rollback'} ${plan.id}`,
+      ].join('\n'),
       exit: exitCode.resumable,
     });
   }

@@ -10,6 +10,7 @@ import type { PlanFlags } from '../confirm-and-run.ts';
 import { runOperation } from '../run-operation.ts';
 import { updatePlanOnNodes } from '../session.ts';
 import { assertDeadMembersUnreachable } from '../silent.ts';
+import { isAlreadyDone, reportAlreadyDone } from './already-ended.ts';
 import {
   assertOperationOpen,
   assertNodesReachable,
@@ -32,10 +33,14 @@ export async function runResume(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { dead = [] } = flags;
   const { found, reach } = await findOperation(options);
+  if (isAlreadyDone(found))
+    return flags.dryRun === true
+      ? printDryRun(found.plan, format, terminal, 'is done already')
+      : reportAlreadyDone(found, format, terminal);
   assertOperationOpen(found);
   const { coordinator } = found;
   if (coordinator !== undefined && !found.state.undoing && dead.length === 0) {
-    if (flags.dryRun === true) return printResumable(found.plan, format, terminal);
+    if (flags.dryRun === true) return printDryRun(found.plan, format, terminal);
     terminal.note(`${id} is still running, coordinated by ${coordinator}; following it.`);
     return await runOperation({
       reach,
@@ -70,7 +75,7 @@ export async function runResume(
   await assertSafeToContinue(reach, found, signal);
   const warning = isPrepared ? undefined : writesWarning(found, plan);
   if (warning !== undefined) terminal.note(warning);
-  if (flags.dryRun === true) return printResumable(plan, format, terminal);
+  if (flags.dryRun === true) return printDryRun(plan, format, terminal);
   if (warning !== undefined) await confirmDestructiveAction(flags, { terminal, cluster: plan.cluster.name, signal });
   const silent = skippableUnreachableNodes(found, needed, dead);
   for (const node of silent)
@@ -91,8 +96,8 @@ export async function runResume(
   });
 }
 
-function printResumable(plan: Plan, format: OutputFormat, terminal: Terminal): ExitCode {
-  terminal.print(format === 'json' || format === 'yaml' ? formatValue(plan, format) : `${plan.id} can be resumed.\n`);
+function printDryRun(plan: Plan, format: OutputFormat, terminal: Terminal, verdict = 'can be resumed'): ExitCode {
+  terminal.print(format === 'json' || format === 'yaml' ? formatValue(plan, format) : `${plan.id} ${verdict}.\n`);
   return exitCode.done;
 }
 

@@ -9,6 +9,7 @@ import { getOperationKindMessages } from '../kinds.ts';
 import { rollBackAndCloseOperation } from '../run-operation.ts';
 import { openOperationOnAgents, startRollback } from '../session.ts';
 import { assertDeadMembersUnreachable } from '../silent.ts';
+import { isAlreadyRolledBack, reportAlreadyRolledBack } from './already-ended.ts';
 import {
   assertOperationOpen,
   assertNodesReachable,
@@ -33,6 +34,7 @@ export async function runRollback(
   const before = await findOperation(options);
   const { reach } = before;
   const { plan } = before.found;
+  if (isAlreadyRolledBack(before.found)) return reportAlreadyRolledBack(before.found, dead, terminal);
   const silent = assertCanRollBack(before.found, flags, dead);
   const assertSafe = async () => {
     if (isPastPreparation(before.found)) await assertSafeToContinue(reach, before.found, signal);
@@ -59,8 +61,9 @@ export async function runRollback(
   if (reach.hasOnlyApiServer === true)
     chooseCoordinator(await fetchCoordinatorCandidates(reach, { id, nodes: going }, signal), { plan, reach, context });
   await startRollback(reach, plan, { nodes: going, by: defaultAccessFileOwner(), force: flags.force === true, signal });
-  // Reread the state: someone may have resumed the operation during the prompt.
+  // Reread the state: someone may have resumed the operation during the prompt, or a node may have finished the rollback.
   const { found } = await findOperation(options);
+  if (isAlreadyRolledBack(found)) return reportAlreadyRolledBack(found, dead, terminal);
   assertOperationOpen(found);
   const { state } = found;
   const part = restrictPlanToNodes(plan, going);

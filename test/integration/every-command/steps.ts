@@ -136,7 +136,7 @@ const operations: readonly Step[] = [
   [`restore now.db ${yes}`, 0, /Restored/],
   ['operation list', 0, /restore now\.db +done/],
   ['operation show {operation}', 0, /restore now\.db/],
-  [`operation resume {operation} ${yes}`, 5, /is closed: done/],
+  [`operation resume {operation} ${yes}`, 0, /Restored/],
   [`operation abandon {operation} ${yes}`, 5, /is closed: done/],
   ['kept list', 0, /old data/],
   [`kept delete --all ${yes}`, 0, /Deleted/],

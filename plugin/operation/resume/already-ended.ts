@@ -1,0 +1,62 @@
+/**
+ * Resuming or rolling back an operation that has reached that goal already. A command that loses its connection exits
+ * with 6 while a node finishes the work, so the `resume` or `rollback` that follows may find nothing left to do. It
+ * must still end as the operation did.
+ */
+import { exitCode, refusalFailure, formatFailureSummary, type ExitCode } from '../../../core/failure.ts';
+import type { OperationOutcome } from '../../../core/operation/journal.ts';
+import type { OutputFormat } from '../../report/output.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { formatTime } from '../../report/units.ts';
+import { printReport } from '../report.ts';
+import type { MergedOperation } from './gather.ts';
+import { leftStoppedNote, nodesLeftStopped } from './left-stopped.ts';
+
+/** A node closes an operation as done only after all nodes have finished their steps, including any that are silent now. */
+export function isAlreadyDone(found: MergedOperation): boolean {
+  return isClosedAs(found, ['done']);
+}
+
+/** Whether the operation is rolled back on every node that answers. */
+export function isAlreadyRolledBack(found: MergedOperation): boolean {
+  return isClosedAs(found, ['rolled-back', 'withdrawn']);
+}
+
+function isClosedAs({ open, state }: MergedOperation, outcomes: readonly OperationOutcome[]): boolean {
+  return !open && state.closed.size > 0 && [...state.closed.values()].every((outcome) => outcomes.includes(outcome));
+}
+
+/** Prints the report that the operation's own command would have printed. */
+export function reportAlreadyDone(found: MergedOperation, format: OutputFormat, terminal: Terminal): ExitCode {
+  const { plan, journals, unreached } = found;
+  terminal.note(`${plan.id} already finished at ${closingTime(found)}; this command has changed nothing.`);
+  printReport({ plan, journals, terminal, format, ranMs: 0 });
+  for (const node of unreached.keys())
+    terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may still have ${plan.id} open`);
+  return exitCode.done;
+}
+
+/** @throws {Failure} `node-not-reached` for a silent node that is not in `dead`: the rollback may have left it out. */
+export function reportAlreadyRolledBack(found: MergedOperation, dead: readonly string[], terminal: Terminal): ExitCode {
+  const { plan, state, unreached } = found;
+  const again = `kubectl etcd operation rollback ${plan.id}`;
+  const [silent] = [...unreached].filter(([node]) => !dead.includes(node));
+  if (silent !== undefined)
+    throw refusalFailure({
+      reason: 'node-not-reached',
+      what: `${plan.id} is rolled back on ${[...state.closed.keys()].join(', ')}, but may still be open on this node`,
+      node: silent[0],
+      why: formatFailureSummary(silent[1]),
+      next: `once its agent answers: ${again}`,
+    });
+  terminal.print(`Rolled back ${plan.id} already, at ${closingTime(found)}; this command has changed nothing.\n`);
+  for (const node of nodesLeftStopped(plan, state.steps)) terminal.note(leftStoppedNote(plan, node));
+  for (const node of unreached.keys())
+    terminal.note(`${node} may have the new data, and may still have ${plan.id} open. When it is back: ${again}`);
+  return exitCode.done;
+}
+
+function closingTime({ journals }: MergedOperation): string {
+  const closings = [...journals.values()].flat().filter(({ event }) => event === 'closed');
+  return formatTime(new Date(Math.max(...closings.map(({ at }) => Date.parse(at)))));
+}
