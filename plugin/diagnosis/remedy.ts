@@ -12,7 +12,7 @@ export type Remedy = Repair & {
   readonly loses?: string;
   /** The revision that the cluster would have afterwards, if known. Among lossy remedies the highest wins. */
   readonly keepsRevision?: number;
-  /** Marks a preventive remedy. `--fix` never runs it. */
+  /** Marks a preventive remedy. `--fix` runs only the renewal of expiring certificates, on a healthy cluster. */
   readonly prevents?: true;
 };
 

@@ -75,7 +75,7 @@ async function dryRun({ args = [] }: AdviceStep, caller: RemedyCommandContext): 
   return outcome instanceof Failure ? outcome : undefined;
 }
 
-/** The remedies that `--fix` may run. It repairs what is broken, and leaves prevention to the user. */
+/** The remedies that repair what is broken. Of the preventive ones, `--fix` runs only those of early-renewal.ts. */
 export function runnableRemedies(findings: readonly Finding[]): Remedy[] {
   return findings.flatMap(({ severity, remedies = [] }) =>
     remedies.filter(({ prevents }) => severity !== 'info' && prevents !== true),

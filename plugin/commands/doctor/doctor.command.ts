@@ -13,7 +13,7 @@ export const doctor = defineCommand({
   connect: 'inspecting',
   summary: 'Find out what is broken, and which command fixes it',
   details:
-    'Checks members, data, disks, clocks, certificates, manifests and agents on all nodes at once. Changes nothing without --fix. Works without quorum and with the API server down.',
+    'Checks members, data, disks, clocks, certificates, manifests and agents on all nodes at once. Changes nothing without --fix. On a healthy cluster, --fix renews certificates that are about to expire. Works without quorum and with the API server down.',
   flags: {
     '--fix': 'Run the remedies, the one that loses least first, until only a person can help',
     ...skipConfirmationFlags('With --fix, skip the confirmations'),

@@ -2,15 +2,13 @@
  * `doctor --fix`: inspects, runs the remedy that loses the least data, and inspects again, until nothing is left to
  * try.
  */
-import { setTimeout as sleep } from 'node:timers/promises';
 import { isEmptyCopy } from '../../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies } from '../../../core/cluster-view/hazards.ts';
 import { exitCode, Failure, catchFailure, refusalFailure } from '../../../core/failure.ts';
-import { keepPolling, pollUntil } from '../../../core/poll.ts';
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { deriveClusterFacts, snapshotSourceNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
-import type { ReportedFinding, Finding } from '../../diagnosis/finding.ts';
+import type { Finding } from '../../diagnosis/finding.ts';
 import { sortByDataLoss, formatRemedyCommand, type Remedy } from '../../diagnosis/remedy.ts';
 import { continuesOperation, needsNoConfirmation, repairArguments } from '../../diagnosis/repair.ts';
 import { remedyAssumptions, recreatesCluster } from '../../diagnosis/weigh-remedy.ts';
@@ -25,11 +23,9 @@ import {
   runnableRemedies,
   type RemedyCommandContext,
 } from './check-remedies.ts';
-
-export interface DiagnosisResult {
-  readonly inspection: Inspection;
-  readonly findings: readonly ReportedFinding[];
-}
+import type { DiagnosisResult } from './diagnosis-result.ts';
+import { earlyRenewals, assertRenewalStillAllowed, postponedRenewalNote } from './early-renewal.ts';
+import { onceSettled } from './once-settled.ts';
 
 export interface FixContext extends RemedyCommandContext {
   readonly flags: RemedyCommandContext['flags'] & ConfirmationFlags & { readonly allowDataLoss?: boolean };
@@ -50,21 +46,6 @@ export interface FixResult {
   /** Set if the next remedy loses writes, and the flags don't allow that. */
   readonly stopped?: Failure;
 }
-
-/** Findings that go away on their own while members start, elect a leader or catch up. */
-const passing = new Set([
-  'no-leader',
-  'reads-unconfirmed',
-  'member-lists-differ',
-  'member-cut-off',
-  'peers-unreachable',
-  'writes-unconfirmed',
-  'data-unread',
-]);
-const componentStartsWithinMs = 45_000;
-const settlesWithinMs = 12_000;
-/** On a busy machine, a single inspection can take all of that time. */
-const leastLooks = 3;
 
 /** A remedy that fails after this long has waited for something in vain, and would do so again. */
 const longWaitMs = scaledDelayMs(60_000);
@@ -89,7 +70,11 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
       const left = await whatIsLeft(last, ran, fixing);
       // A planner may have refused only for a moment, for example while a component was restarting.
       const isAcceptedNow = runnableRemedies(left.findings).some((each) => refused.has(formatRemedyCommand(each)));
-      if (remedy === undefined && !isAcceptedNow) return { last: left, ran };
+      if (remedy === undefined && !isAcceptedNow) {
+        const postponed = postponedRenewalNote(left, ran.length > 0);
+        if (postponed !== undefined) terminal.note(postponed);
+        return { last: left, ran };
+      }
       if (retries++ < mostRetries) continue;
       terminal.note('Stopped, because the cluster keeps changing. Once it has settled, run this again.');
       return { last: left, ran };
@@ -153,39 +138,6 @@ function withUnfinishedRepairs({ inspection, findings }: DiagnosisResult, repair
   return { inspection, findings: updated };
 }
 
-/** Waits for members that are starting, so that a slow start isn't taken for a failure. */
-async function onceSettled(fixing: FixContext, isAfterRemedy: boolean): Promise<DiagnosisResult> {
-  const { signal } = fixing.context;
-  const endMs = performance.now() + settlesWithinMs;
-  for (let looks = 1; ; looks += 1) {
-    const diagnosed = await (isAfterRemedy ? oncePermitted(fixing) : fixing.inspectAndDiagnose());
-    const isStarting = diagnosed.inspection.nodes.some(({ details }) => {
-      if (details instanceof Failure || details.member !== undefined || details.process?.state !== 'running')
-        return false;
-      return Date.parse(details.answeredAt) - Date.parse(details.process.startedAt ?? '') < settlesWithinMs;
-    });
-    const hasStopped = diagnosed.findings.some(({ rule }) => rule === 'quorum-lost');
-    const isMoving = (isStarting && !hasStopped) || diagnosed.findings.some(({ rule }) => passing.has(rule));
-    // A new pod or an API server takes longer to start than a member.
-    const isAwaited =
-      diagnosed.findings.some(({ rule }) => rule === 'component-starting') &&
-      runnableRemedies(diagnosed.findings).every((remedy) => remedy.kind === 'start');
-    if (isAwaited && performance.now() < endMs + componentStartsWithinMs) await sleep(1_000, undefined, { signal });
-    else if (!isMoving || (performance.now() > endMs && looks >= leastLooks)) return diagnosed;
-    await sleep(500, undefined, { signal });
-  }
-}
-
-/** A remedy may have restarted the API server, which answers 403 until it has loaded its roles. */
-async function oncePermitted({ inspectAndDiagnose, context: { signal } }: FixContext): Promise<DiagnosisResult> {
-  return await pollUntil({ timeoutMs: settlesWithinMs, intervalMs: 500, signal }, async (hasTimedOut) => {
-    const diagnosed = await catchFailure(inspectAndDiagnose());
-    if (!(diagnosed instanceof Failure)) return diagnosed;
-    if (!['forbidden', 'api-starting'].includes(diagnosed.reason) || hasTimedOut()) throw diagnosed;
-    return keepPolling;
-  });
-}
-
 /** Identifies a remedy. `config repair` counts as two: it may restart a component, or put its files back. */
 function attemptOf(remedy: Remedy, { nodes }: Inspection): string {
   const command = formatRemedyCommand(remedy);
@@ -213,7 +165,11 @@ async function nextRemedy(
       .filter((each, at) => each.failure === undefined || timedOut.has(each) || at > lastCure)
       .map((each) => attempts.get(each)),
   );
-  const proposed = runnableRemedies(findings);
+  // A run that has repaired something doesn't go on to restart members, and its exit code tells of the repair.
+  const proposed = [
+    ...runnableRemedies(findings),
+    ...(ran.length === 0 ? earlyRenewals({ findings, inspection }) : []),
+  ];
   // While an operation is open, only a component that it waits for can be repaired.
   const ofComponents = proposed.filter(({ kind }) => kind === 'config-repair');
   const ofOperation = proposed.filter(continuesOperation);
@@ -260,6 +216,7 @@ async function runRemedy(
   const args = [...repairArguments(remedy), ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];
   const recheck = async () => {
     if (recreatesCluster(remedy, inspection)) await assertStillBest(remedy, inspection, fixing);
+    if (remedy.prevents === true) assertRenewalStillAllowed(await fixing.inspectAndDiagnose());
   };
   const grounds = { assumes: remedyAssumptions(remedy, inspection), recheck };
   const outcome = await catchFailure(runCommand(args, fixing, { terminal, grounds }));

@@ -11,8 +11,9 @@ import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { filterRemediesByDryRun, capturingTerminal } from './check-remedies.ts';
+import type { DiagnosisResult } from './diagnosis-result.ts';
 import { findExpiredLogin } from './expired-login.ts';
-import { type FixContext, type FixResult, applyRemedies, type DiagnosisResult } from './fix.ts';
+import { type FixContext, type FixResult, applyRemedies } from './fix.ts';
 import { addNodeBackupsToInspection } from './found-backups.ts';
 import { onceLeasesSettle } from './kubernetes-health.ts';
 import { withEarlierCorruption } from './remember-corruption.ts';

@@ -6,7 +6,7 @@ import { busyAgentTimeoutMs } from '../../cluster/inspect-nodes.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import { withAdvice, type ReportedFinding } from '../../diagnosis/finding.ts';
-import type { DiagnosisResult } from './fix.ts';
+import type { DiagnosisResult } from './diagnosis-result.ts';
 
 const mostLooks = 3;
 /** A node that has recovered answers at once. One without a quorum would make us wait for its timeouts again. */

@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import type { DiagnosisResult } from '../../../../plugin/commands/doctor/fix.ts';
+import type { DiagnosisResult } from '../../../../plugin/commands/doctor/diagnosis-result.ts';
 import { steadyReport } from '../../../../plugin/commands/doctor/steady-report.ts';
 import { withAdvice } from '../../../../plugin/diagnosis/finding.ts';
 import { inspected } from '../../diagnosis/inspections.ts';

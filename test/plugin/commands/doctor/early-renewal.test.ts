@@ -1,0 +1,87 @@
+/** Tests when `doctor --fix` renews certificates that are about to expire. The diagnosis is real, the commands are not. */
+import { expect, test } from '@jest/globals';
+import { exitCode } from '../../../../core/failure.ts';
+import type { Inspection } from '../../../../plugin/cluster/inspection.ts';
+import { capturingTerminal } from '../../../../plugin/commands/doctor/check-remedies.ts';
+import { applyRemedies } from '../../../../plugin/commands/doctor/fix.ts';
+import type { CommandContext } from '../../../../plugin/connect/context.ts';
+import { diagnose } from '../../../../plugin/diagnosis/diagnose.ts';
+import type { ReportedFinding } from '../../../../plugin/diagnosis/finding.ts';
+import { withRemedies } from '../../../../plugin/diagnosis/propose.ts';
+import { agentSilent, certificate, certificates, inDays, inspected, type Change } from '../../diagnosis/inspections.ts';
+
+/** A cluster where cp1's certificate has 10 days left. */
+function expiring({ ageDays = 355, cp2 }: { readonly ageDays?: number; readonly cp2?: Change } = {}): Inspection {
+  const ca = certificate('etcd-ca', { subject: 'CN=etcd-ca', key: 'matches' });
+  const peer = certificate('etcd-peer', { notBefore: inDays(-ageDays), notAfter: inDays(10) });
+  return inspected([{ certificates: certificates(ca, peer) }, cp2]);
+}
+
+function diagnosed(inspection: Inspection, ...more: readonly Partial<ReportedFinding>[]) {
+  const blank = { severity: 'warning', rule: '', what: '', where: [], evidence: [], commands: [], advice: [] } as const;
+  const findings = diagnose(inspection).diagnosis.findings.map((each) => withRemedies(each, inspection));
+  return { inspection, findings: [...findings, ...more.map((each) => ({ ...blank, ...each }))] };
+}
+
+/** @param looks the result of each inspection. The last one repeats. */
+async function fix(...looks: ReturnType<typeof diagnosed>[]) {
+  let said = '';
+  const commands: string[] = [];
+  const terminal = capturingTerminal((text) => (said += text));
+  const runCommand: CommandContext['runCommand'] = async (args, { grounds }) => {
+    await grounds?.recheck();
+    if (args.includes('--yes')) commands.push(args.slice(0, args.indexOf('--yes')).join(' '));
+    return exitCode.done;
+  };
+  const { signal } = new AbortController();
+  await applyRemedies({
+    flags: { yes: true, clusterName: 'prod-eu1' },
+    context: { terminal, environment: {}, signal, run: () => Promise.resolve(), runCommand },
+    open: () => Promise.reject(new Error('nothing connects')),
+    terminal,
+    inspectAndDiagnose: () => Promise.resolve((looks.length > 1 ? looks.shift() : looks[0]) ?? diagnosed(inspected())),
+  });
+  return { commands, said };
+}
+
+const healthy = diagnosed(expiring());
+const withSilentAgent = diagnosed(expiring({ cp2: agentSilent }));
+
+test('renews on a healthy cluster, once, and leaves other prevention to the user', async () => {
+  const quota = { kind: 'config-set', setting: 'quota-backend-bytes', value: '8GiB', prevents: true } as const;
+  const { commands } = await fix(diagnosed(expiring(), { severity: 'info', remedies: [quota] }));
+  expect(commands).toEqual(['certs renew cp1']);
+});
+
+test('extends a CA that is about to expire', async () => {
+  const ca = certificate('etcd-ca', { notAfter: inDays(100) });
+  const { commands } = await fix(diagnosed(inspected([{ certificates: certificates(ca) }])));
+  expect(commands).toEqual(['certs renew --extend-ca']);
+});
+
+test.each([
+  ['member-down', withSilentAgent],
+  ['slow-disk', diagnosed(expiring(), { rule: 'slow-disk' })],
+  ['kubernetes-unchecked', diagnosed(expiring(), { severity: 'info', rule: 'kubernetes-unchecked' })],
+])('does not renew beside the finding %s, and says so', async (rule, look) => {
+  const { commands, said } = await fix(look);
+  expect(commands).toEqual([]);
+  expect(said).toMatch(new RegExp(`were not renewed: .* found .*${rule}`));
+});
+
+test('does not renew if the cluster breaks after the diagnosis', async () => {
+  const { commands, said } = await fix(healthy, withSilentAgent);
+  expect(commands).toEqual([]);
+  expect(said).toContain('certs renew cp1 was not run');
+});
+
+test('runs a repair, and leaves the renewal to the next run', async () => {
+  const broken = diagnosed(expiring(), { severity: 'critical', remedies: [{ kind: 'start', node: 'cp2' }] });
+  const { commands, said } = await fix(broken, healthy);
+  expect(commands).toEqual(['member start cp2']);
+  expect(said).toContain('The next run does it.');
+});
+
+test('does not renew a short-lived certificate that is still new', async () => {
+  expect(await fix(diagnosed(expiring({ ageDays: 1 })))).toEqual({ commands: [], said: '' });
+});
