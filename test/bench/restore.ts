@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { run } from '../lab/command.ts';
 import { inTurns, rounds, roundsText } from './bench.ts';
+import { BusyCores } from './busy-cores.ts';
 import { comparisonTable, each, gigabytes, highest, median, seconds } from './figures.ts';
 import { filledSnapshot } from './filled-lab.ts';
 import { confirmed, withinMs, type LabBench } from './lab-bench.ts';
@@ -31,16 +32,18 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
     ours: each(ours, field),
     theirs: each(script, field),
   });
+  const middle = (field: 'copying' | 'stopping' | 'starting') => seconds(median(each(script, field)));
   return comparisonTable(
     `Restore ${gigabytes(bench.databaseBytes)} to three nodes (lab, ${roundsText(bench, rounds.minutes)})`,
     [
-      { ...compare('time without an API server', 'down'), aim: 0.3 },
-      { ...compare('from the command to the first API server', 'first'), aim: 0.65 },
+      { ...compare('time without an API server', 'down'), aim: 0.25 },
+      { ...compare('from the command to the first API server', 'first'), aim: 0.5 },
       compare('from the command to the last API server', 'last'),
     ],
     [
       'The other way is a script. On all nodes at once it copies the file over SSH, moves the manifests away, runs `etcdutl` and ' +
         'moves them back. It checks no pages, shows no losses and takes no safety snapshot. The cluster is running when either starts.',
+      `Its phases: copy ${middle('copying')}, stop ${middle('stopping')}, restore and start ${middle('starting')}.`,
       ...profileOf(ours),
     ],
   );
@@ -48,12 +51,13 @@ export async function measureRestore(bench: LabBench): Promise<Table> {
 
 /** Where our time and memory went. */
 export function profileOf(ours: readonly Awaited<ReturnType<typeof byProduct>>[]): string[] {
-  const phases = [...(ours[0]?.phases.keys() ?? [])].map(
-    (name) => `${name} ${seconds(median(ours.map((round) => round.phases.get(name) ?? NaN)))}`,
-  );
+  const phases = [...(ours[0]?.phases.keys() ?? [])].map((name) => {
+    const middle = (field: 'took' | 'cores') => median(ours.map((round) => round.phases.get(name)?.[field] ?? NaN));
+    return `${name} ${seconds(middle('took'))} (${middle('cores').toFixed(1)})`;
+  });
   const cpu = (field: 'pluginSeconds' | 'agentSeconds' | 'toolSeconds') => seconds(median(each(ours, field)));
   return [
-    `Our phases: ${phases.join(', ')}.`,
+    `Our phases, and how many of the machine's cores were busy: ${phases.join(', ')}.`,
     `CPU time: plugin ${cpu('pluginSeconds')}, the three agents ${cpu('agentSeconds')}, their \`etcdutl\` ${cpu('toolSeconds')}.`,
     `Memory: plugin ${highest(each(ours, 'pluginBytes'))}, agent ${highest(each(ours, 'agentBytes'))} (aim: 130 MB).`,
   ];
@@ -72,6 +76,9 @@ export async function timed<Result extends Stopped>(bench: LabBench, restore: ()
     first: (firstMs - begunMs) / 1000,
     last: (lastMs - begunMs) / 1000,
     down: (firstMs - result.stopMs) / 1000,
+    copying: (result.stopMs - begunMs) / 1000,
+    stopping: (result.goneMs - result.stopMs) / 1000,
+    starting: (firstMs - result.goneMs) / 1000,
   };
   say(`an API server after ${seconds(took.first)}, of which ${seconds(took.down)} without one`);
   await lab.untilHealthy({ timeoutMs: withinMs });
@@ -81,20 +88,24 @@ export async function timed<Result extends Stopped>(bench: LabBench, restore: ()
 
 export async function byProduct(bench: LabBench, snapshot: readonly string[]) {
   const { lab, plugin } = bench;
+  using busy = new BusyCores();
   const begunMs = Date.now();
   const { value: ran, ...ofAgents } = await usedDuring(await Promise.all(lab.nodes.map(agentOf)), () =>
     plugin(['restore', ...snapshot, ...confirmed, '-o', 'json']),
   );
   const begunAt = (name: string) => phaseIn(ran.stdout, name).begunMs;
+  const phases = [['reading and planning', { begunMs, endedMs: begunAt('stage') }] as const, ...phasesIn(ran.stdout)];
   return {
     ...ofAgents,
     stopMs: begunAt('stop-control-plane'),
     goneMs: begunAt('stop-etcd'),
     pluginSeconds: ran.processorSeconds,
     pluginBytes: ran.peakBytes,
-    phases: new Map([
-      ['reading and planning', (begunAt('stage') - begunMs) / 1000],
-      ...[...phasesIn(ran.stdout)].map(([name, phase]) => [name, (phase.endedMs - phase.begunMs) / 1000] as const),
-    ]),
+    phases: new Map(
+      phases.map(([name, phase]) => [
+        name,
+        { took: (phase.endedMs - phase.begunMs) / 1000, cores: busy.during(phase) },
+      ]),
+    ),
   };
 }
