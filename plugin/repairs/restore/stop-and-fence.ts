@@ -5,12 +5,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { type Workload, isControlPlane, isEtcd } from '../../../core/operation/workload.ts';
-import {
-  stopGracePeriodSeconds,
-  createPhase,
-  mutatingPhaseOptions,
-  type PhaseSteps,
-} from '../../operation/plan-parts.ts';
+import { createPhase, mutatingPhaseOptions, type PhaseSteps } from '../../operation/plan-parts.ts';
 import { nodesUnsafeToRollBack } from '../../safety/start-guard.ts';
 import type { ExcludedNode } from './left-out.ts';
 import {
@@ -20,6 +15,14 @@ import {
   workloadsWithStashPaths,
   type RestorableNode,
 } from './ready-node.ts';
+
+/**
+ * The control plane gets no grace period. An API server would use all of it, waiting for watches that never end, and
+ * has nothing to finish: the data that it serves is about to be replaced.
+ */
+const controlPlaneGraceSeconds = 0;
+/** Followers exit at once. The leader uses all of its grace period, trying to hand over to members that are stopping. */
+const etcdGraceSeconds = 1;
 
 /**
  * @param apiServerNodes nodes without a member, whose control plane stops too.
@@ -36,7 +39,7 @@ export function controlPlaneStopPhases(
   const unreached = new Map(leftOut.map(({ node }) => [node, unseen]));
   const unsafe = nodesUnsafeToRollBack(nodeStates, clusterOf({ nodeStates, unreached }).view);
   const undoneInTurn = mustStartSequentially(nodes);
-  const stop = (which: (workload: Workload) => boolean): PhaseSteps =>
+  const stop = (which: (workload: Workload) => boolean, graceSeconds: number): PhaseSteps =>
     stepsOnEachNode(nodes, (node) => {
       const { nodeState, places } = node;
       const workloads = workloadsWithStashPaths(id, nodeState).filter(which);
@@ -44,16 +47,14 @@ export function controlPlaneStopPhases(
       const wouldSplit = workloads.some(isEtcd) && unsafe.includes(nodeState.node);
       const startsAgain = places.hasMember && nodeState.fencedBy === undefined && !wouldSplit;
       const serves = undoneInTurn && workloads.some(isEtcd) ? omitUndefined({ servesAt: readinessUrlOf(node) }) : {};
-      return workloads.length === 0
-        ? []
-        : [{ kind: 'stop', workloads, graceSeconds: stopGracePeriodSeconds, startsAgain, ...serves }];
+      return workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain, ...serves }];
     });
   const others = apiServerNodes.map((nodeState): PhaseSteps[number] => ({
     node: nodeState.node,
     does: {
       kind: 'stop',
       workloads: workloadsWithStashPaths(id, nodeState),
-      graceSeconds: stopGracePeriodSeconds,
+      graceSeconds: controlPlaneGraceSeconds,
       startsAgain: true,
     },
   }));
@@ -61,10 +62,10 @@ export function controlPlaneStopPhases(
     createPhase(
       'stop-control-plane',
       'API server, controller-manager, scheduler',
-      [...others, ...stop(isControlPlane)],
+      [...others, ...stop(isControlPlane, controlPlaneGraceSeconds)],
       mutatingPhaseOptions,
     ),
-    createPhase('stop-etcd', 'etcd', stop(isEtcd), {
+    createPhase('stop-etcd', 'etcd', stop(isEtcd, etcdGraceSeconds), {
       ...mutatingPhaseOptions,
       ...(undoneInTurn ? { undoneInTurn } : {}),
     }),
