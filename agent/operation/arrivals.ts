@@ -8,7 +8,7 @@ import { receiveFile } from '../host/fs/receive-file.ts';
 const trustedForMs = 10 * 60_000;
 
 /**
- * Remembers the file that was last hashed as it arrived, so that the `receive` step need not hash it again. This is
+ * Remembers the file that was last checked as it arrived, so that the `receive` step need not hash it. This is
  * kept only in memory: after a crash, the file is checked again.
  */
 export class ReceivedFileHashes {

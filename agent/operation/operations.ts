@@ -158,6 +158,7 @@ export class NodeOperationService implements NodeOperationContext {
     return {
       ...nodeState,
       sharesBuild: true,
+      checksGmac: true,
       holdsWithoutRuntime: true,
       kubernetesCas: await readKubernetesCaIdentities(this),
       enrolled: fences.isEnrolled(),

@@ -1,6 +1,7 @@
 import { caIdentitiesInEtcdValue } from '../certificates/cluster-authorities.ts';
 import { lastSnapshotRevision } from '../compare/compare-snapshot.ts';
 import { damageFromError } from '../database/check-pages.ts';
+import { type FileGmac, newGmacKey } from '../database/gmac.ts';
 import { openDatabase } from '../database/open-database.ts';
 import { type SnapshotSummary, readSummary } from '../database/summary.ts';
 import { refusalFailure } from '../failure.ts';
@@ -23,6 +24,8 @@ export interface SnapshotFacts {
   readonly file: string;
   readonly sizeBytes: number;
   readonly sha256: string;
+  /** Absent if the file was hashed earlier, while it was unpacked or fetched. */
+  readonly gmac?: FileGmac;
   /** Copied from a data directory, so it lacks etcd's checksum. */
   readonly withoutChecksum: boolean;
   readonly revision: number;
@@ -93,8 +96,10 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
     objects.add(key, page.bytes.subarray(record.valueStart, record.valueEnd));
     live.push({ key, createRevision: record.createRevision, modRevision: record.modRevision });
   });
-  const { summary, ...verdict } = await verifySnapshot({
+  const gmacKey = newGmacKey();
+  const { summary, gmacTag, ...verdict } = await verifySnapshot({
     ...options,
+    gmacKey,
     onRevisions: async (leaves) => {
       for (const leaf of leaves) visit(leaf);
       await keys?.add(live);
@@ -116,6 +121,7 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
     file: title,
     sizeBytes: verdict.sizeBytes,
     sha256: verdict.sha256,
+    ...(gmacTag === undefined ? {} : { gmac: { key: gmacKey, tag: gmacTag } }),
     withoutChecksum: verdict.trailer !== 'matches',
     revision: summary.revision,
     lastRevision: lastSnapshotRevision(summary),

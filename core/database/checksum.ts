@@ -20,6 +20,8 @@ export interface FileHashes {
   readonly contentSha256: string;
   /** `absent`: judging by the size, the file has no checksum (a member's own database, or a truncated snapshot). */
   readonly trailer: 'matches' | 'differs' | 'absent';
+  /** The GMAC of the very bytes that were hashed, if the caller gave a key. */
+  readonly gmacTag?: string;
 }
 
 /**

@@ -4,19 +4,23 @@
  */
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
+import { omitUndefined } from '../defined.ts';
 import type { RandomAccessSource } from '../files/source.ts';
 import { fileHashes, SnapshotHasher, checksumTrailerBytes, type FileHashes } from './checksum.ts';
+import { gmacCipher, GmacHasher, gmacNonceBytes } from './gmac.ts';
 
 const chunkBytes = 1024 * 1024;
 
 /** Hashes a source from end to end, reading ahead by one chunk. @throws as `source.read`; the signal's reason. */
 export async function hashSource(options: {
   readonly source: RandomAccessSource;
+  readonly gmacKey?: string | undefined;
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   readonly signal?: AbortSignal | undefined;
 }): Promise<FileHashes> {
-  const { source, onProgress, signal } = options;
+  const { source, gmacKey, onProgress, signal } = options;
   const hash = new SnapshotHasher();
+  const gmac = gmacKey === undefined ? undefined : new GmacHasher(gmacKey);
   // Double buffering: one buffer is hashed while the other is filled.
   const buffers = [Buffer.allocUnsafeSlow(chunkBytes), Buffer.allocUnsafeSlow(chunkBytes)];
   const readAt = (offset: number) => {
@@ -31,10 +35,11 @@ export async function hashSource(options: {
     // Awaited in the next iteration, or never if hashing fails.
     next.catch(() => undefined);
     hash.update(chunk);
+    gmac?.update(chunk);
     onProgress?.(hash.sizeBytes, source.sizeBytes);
   }
   await next;
-  return hash.finish();
+  return { ...hash.finish(), ...(gmac && { gmacTag: gmac.digest('hex') }) };
 }
 
 /**
@@ -50,17 +55,19 @@ const toldBytes = 4 * 1024 * 1024;
  * bytes. Posts no result if a read fails.
  */
 const script = `
-const { createHash } = require('node:crypto');
+const { createCipheriv, createHash } = require('node:crypto');
 const { readSync } = require('node:fs');
 const { parentPort, workerData } = require('node:worker_threads');
-const { descriptor, sizeBytes, heldBytes, chunkBytes, toldBytes } = workerData;
+const { descriptor, sizeBytes, heldBytes, chunkBytes, toldBytes, gmacKey } = workerData;
 const buffer = Buffer.allocUnsafeSlow(chunkBytes);
 const hash = createHash('sha256');
+const gmac = gmacKey && createCipheriv('${gmacCipher}', Buffer.from(gmacKey, 'hex'), Buffer.alloc(${gmacNonceBytes}));
 let at = 0;
 function read(lengthBytes) {
   const bytesRead = readSync(descriptor, buffer, 0, lengthBytes, at);
   if (bytesRead === 0) throw new Error('it ends at ' + at);
   at += bytesRead;
+  gmac?.setAAD(buffer.subarray(0, bytesRead));
   return buffer.subarray(0, bytesRead);
 }
 for (let told = toldBytes; at < sizeBytes - heldBytes; ) {
@@ -73,11 +80,20 @@ const content = hash.copy().digest();
 const held = [];
 while (at < sizeBytes) held.push(Buffer.from(read(sizeBytes - at)));
 for (const bytes of held) hash.update(bytes);
-parentPort.postMessage({ content, all: hash.digest(), held: Buffer.concat(held) });
+gmac?.final();
+const gmacTag = gmac?.getAuthTag().toString('hex');
+parentPort.postMessage({ content, all: hash.digest(), held: Buffer.concat(held), gmacTag });
 `;
 
 /** A message from the thread. */
-type Said = number | { readonly content: Uint8Array; readonly all: Uint8Array; readonly held: Uint8Array };
+type Said =
+  | number
+  | {
+      readonly content: Uint8Array;
+      readonly all: Uint8Array;
+      readonly held: Uint8Array;
+      readonly gmacTag: string | undefined;
+    };
 
 /**
  * Hashes an open file in a thread. Keep the file open until this settles.
@@ -88,17 +104,18 @@ export async function hashInThread(options: {
   readonly descriptor: number;
   /** At least 32. */
   readonly sizeBytes: number;
+  readonly gmacKey?: string | undefined;
   readonly onProgress: (doneBytes: number) => void;
   readonly signal: AbortSignal;
 }): Promise<FileHashes | undefined> {
-  const { descriptor, sizeBytes, onProgress, signal } = options;
+  const { descriptor, sizeBytes, gmacKey, onProgress, signal } = options;
   let worker: Worker | undefined;
   try {
-    worker = startThread({ descriptor, sizeBytes, heldBytes: checksumTrailerBytes, chunkBytes, toldBytes });
+    worker = startThread({ descriptor, sizeBytes, heldBytes: checksumTrailerBytes, chunkBytes, toldBytes, gmacKey });
     const messages = on(worker, 'message', { signal, close: ['exit'] }) as AsyncIterable<[Said]>;
     for await (const [said] of messages) {
       if (typeof said === 'number') onProgress(said);
-      else return fileHashes({ sizeBytes, ...said });
+      else return { ...fileHashes({ sizeBytes, ...said }), ...omitUndefined({ gmacTag: said.gmacTag }) };
     }
   } catch {
     // Ignore the error: returning undefined tells the caller that the thread failed.
@@ -109,7 +126,7 @@ export async function hashInThread(options: {
   return undefined;
 }
 
-function startThread(workerData: Readonly<Record<string, number>>): Worker {
+function startThread(workerData: Readonly<Record<string, number | string | undefined>>): Worker {
   return new Worker(script, {
     eval: true,
     workerData,

@@ -219,6 +219,8 @@ export const nodeStateReply = v.object({
   inPod: v.optional(v.string()),
   /** Whether this agent understands `whileArriving` and `shared` in the steps of a restore. */
   sharesBuild: v.optional(v.boolean()),
+  /** Whether this agent understands `gmac` in a `receive` step. */
+  checksGmac: v.optional(v.boolean()),
   /** Whether this agent understands `withoutRuntime` in a `stop` step. */
   holdsWithoutRuntime: v.optional(v.boolean()),
   /** The version in the image tag of the API server's manifest, such as `1.34.3`. */

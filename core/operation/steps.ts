@@ -19,12 +19,16 @@ const ownFile = v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9.-]{0,60}$/));
 /** A member's name and client URL. */
 const endpoint = v.object({ name: v.string(), url: v.string() });
 
+const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/));
+
 /** Receives a snapshot from the plugin or from another node's agent, then verifies every page. */
 const receive = v.object({
   kind: v.literal('receive'),
   file: ownFile,
   sizeBytes: nonNegativeInt,
   sha256,
+  /** Computed together with `sha256`. The arriving file is checked against this instead, which is much faster. */
+  gmac: v.optional(v.object({ key: hex128, tag: hex128 })),
   from: v.optional(v.string()),
   /** Copies the file while `from` is still receiving it. If that fails, the `build` step copies it later. */
   whileArriving: v.optional(v.boolean()),

@@ -41,6 +41,8 @@ export interface SnapshotVerificationResult {
   readonly trailer: FileHashes['trailer'];
   readonly sizeBytes: number;
   readonly sha256: string;
+  /** Set if `gmacKey` was given, and the file was hashed here. */
+  readonly gmacTag?: string;
   readonly manifest: 'agrees' | 'differs' | 'absent';
   /** Undefined if the database is unreadable. */
   readonly summary: SnapshotSummary | undefined;
@@ -56,6 +58,8 @@ export interface VerifyOptions {
   readonly manifest?: SnapshotManifest | undefined;
   /** The file's hashes, if the caller computed them while writing it. Then only the pages are read. */
   readonly hashes?: FileHashes | undefined;
+  /** Also computes the file's GMAC while hashing it. */
+  readonly gmacKey?: string | undefined;
   /** Called as bytes are hashed, at most a few times per MiB. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
   /** Called if pages remain to be checked after hashing. From then on, `onProgress` reports the page check. */
@@ -97,6 +101,7 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
     trailer: hashes.trailer,
     sizeBytes: hashes.sizeBytes,
     sha256: hashes.sha256,
+    ...omitUndefined({ gmacTag: hashes.gmacTag }),
     manifest: manifest === undefined ? 'absent' : differences.length === 0 ? 'agrees' : 'differs',
     summary,
     checked,
@@ -108,7 +113,7 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
  * sequence.
  */
 async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: FileHashes; readonly walk: Walk }> {
-  const { source, onProgress, onPages, leastBytesBeside = hashInThreadMinBytes } = options;
+  const { source, gmacKey, onProgress, onPages, leastBytesBeside = hashInThreadMinBytes } = options;
   const { descriptor, sizeBytes } = source;
   if (options.hashes?.sizeBytes === sizeBytes)
     return { hashes: options.hashes, walk: await walkDatabase({ ...options, onPages: onPages ?? (() => undefined) }) };
@@ -118,7 +123,13 @@ async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: F
   }
   const stop = new AbortController();
   const signal = AbortSignal.any([stop.signal, ...(options.signal === undefined ? [] : [options.signal])]);
-  const hashing = hashInThread({ descriptor, sizeBytes, signal, onProgress: (done) => onProgress?.(done, sizeBytes) });
+  const hashing = hashInThread({
+    descriptor,
+    sizeBytes,
+    gmacKey,
+    signal,
+    onProgress: (done) => onProgress?.(done, sizeBytes),
+  });
   let isHashed = false;
   let isWalked = false;
   hashing.then(

@@ -65,16 +65,22 @@ async function expectRestored(ran: Ran): Promise<void> {
   await expectNoCopyLeft();
 }
 
-test('builds once, and saves the current data during the upload', () => {
+test('builds once, and saves the current data meanwhile', () => {
   const [id = ''] = scene.operationsOn('n1');
   const done = scene.names.flatMap((node) => scene.journalOf(node, id)).filter((record) => record.event === 'done');
   const results = Object.fromEntries(done.map(({ step, result }) => [step, result]));
   expect(results).toMatchObject({
-    'stage.n3.safeguard': { file: 'before.db' },
+    'prepare.n3.safeguard': { file: 'before.db' },
     'prepare.n2.build': { builtBy: 'n1' },
     'prepare.n3.build': { builtBy: 'n1' },
   });
   expect(keys.length).toBeGreaterThan(500);
+});
+
+test('the plan gives every node a GMAC to check the upload against', () => {
+  const [id = ''] = scene.operationsOn('n1');
+  const file = join(stateOf('n1'), 'operations', id, 'plan.json');
+  expect(readFileSync(file, 'utf8').match(/"gmac"/g)).toHaveLength(3);
 });
 
 test('a node fetches an encrypted backup, and no key is written anywhere', async () => {
@@ -162,7 +168,7 @@ testAll.each([
   await expectNoCopyLeft();
 });
 
-const steps = ['stage.n1.receive', 'stage.n2.receive', 'stage.n3.safeguard', 'prepare.n1.build', 'prepare.n2.build'];
+const steps = ['stage.n1.receive', 'stage.n2.receive', 'prepare.n3.safeguard', 'prepare.n1.build', 'prepare.n2.build'];
 
 testEach(steps, [])('continues after the agent is killed during the step %s', async (step) => {
   await expectRestored(await scene.killAgentAt(step, fromFile));

@@ -1,20 +1,26 @@
 import { createHash } from 'node:crypto';
 import { open, rename } from 'node:fs/promises';
 import { join } from 'node:path';
+import { type FileGmac, GmacHasher } from '../../../core/database/gmac.ts';
 import { Failure } from '../../../core/failure.ts';
 import { SequentialFileWriter } from '../../../core/files/growing-file.ts';
 import { fsyncPath } from './durable.ts';
 
-/** Stores an incoming file. It gets its final name only if its length and sha256 match those announced. */
+/** Stores an incoming file. It gets its final name only if its length and its GMAC, or else its sha256, are as announced. */
 export async function receiveFile(
-  step: { readonly file: string; readonly sizeBytes: number; readonly sha256: string },
+  step: {
+    readonly file: string;
+    readonly sizeBytes: number;
+    readonly sha256: string;
+    readonly gmac?: FileGmac | undefined;
+  },
   bytes: AsyncIterable<Buffer>,
   { folder, node }: { readonly folder: string; readonly node: string },
   onBytes: (doneBytes: number) => void,
 ): Promise<void> {
   const path = join(folder, step.file);
   const part = `${path}.part`;
-  const hash = createHash('sha256');
+  const hash = step.gmac === undefined ? createHash('sha256') : new GmacHasher(step.gmac.key);
   let arrivedBytes = 0;
   {
     await using handle = await open(part, 'w', 0o600);
@@ -31,7 +37,7 @@ export async function receiveFile(
     }
     await written.sync();
   }
-  if (arrivedBytes !== step.sizeBytes || hash.digest('hex') !== step.sha256)
+  if (arrivedBytes !== step.sizeBytes || hash.digest('hex') !== (step.gmac?.tag ?? step.sha256))
     throw new Failure({
       reason: 'stream-damaged',
       what: 'the received snapshot differs from the one in the plan',

@@ -13,7 +13,7 @@ const againAfterMs = 500;
 
 /**
  * Brings a snapshot onto the node. Its pages were checked before planning, so the planned sha256 proves that they are sound
- * here too. The file is hashed as it arrives, and again only if it may have changed since.
+ * here too. The file is checked as it arrives, and again only if it may have changed since.
  */
 export const receiveSnapshotStep: StepDriver<'receive'> = {
   apply: async (step, context) => {

@@ -6,6 +6,7 @@ import { SnapshotHasher } from '../../../core/database/checksum.ts';
 import { readSummary } from '../../../core/database/summary.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
+import { SequentialFileWriter } from '../../../core/files/growing-file.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import type { StepOfKind } from '../../../core/operation/plan.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
@@ -49,12 +50,15 @@ async function saveFromMember(
   const part = `${path}.part`;
   {
     await using handle = await open(part, 'w', 0o600);
+    const written = new SequentialFileWriter(handle);
     for await (const piece of bytes) {
+      // Hash while another thread writes.
+      const writing = written.write(piece);
       hash.update(piece);
-      for (let at = 0; at < piece.length;) at += (await handle.write(piece, at)).bytesWritten;
+      await writing;
       progress('saving the current data', hash.sizeBytes, source.dbSizeBytes);
     }
-    await handle.sync();
+    await written.sync();
   }
   const { sizeBytes, trailer, contentSha256 } = hash.finish();
   if (trailer !== 'matches' || contentSha256 !== end().sha256)

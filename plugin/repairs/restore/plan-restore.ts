@@ -161,8 +161,8 @@ function targetRevision({ snapshot, bump }: Pick<RestorePlanInput, 'snapshot' | 
 const leastSharedBytes = 8 * 1024 ** 2;
 
 /**
- * The phases before the first stop. If the work is shared, only the first node builds the database. The others follow
- * the upload, and one of them saves the current data meanwhile.
+ * The phases before the first stop. If the work is shared, the others follow the upload to the first node. Only
+ * that node builds the database, and one of the others saves the current data meanwhile.
  */
 function preparingPhases(
   facts: RestorePlanInput,
@@ -178,29 +178,26 @@ function preparingPhases(
     nodes.every(({ nodeState }) => nodeState.sharesBuild === true);
   const isFollowed = isShared && !isFetched;
   const safe = safetySnapshotNodes(nodes, isShared ? (others.at(-1)?.name ?? first) : first);
-  const receive = { kind: 'receive', file: snapshotFile, sizeBytes, sha256 } as const;
+  const gmac = nodes.every(({ nodeState }) => nodeState.checksGmac === true) ? snapshot.gmac : undefined;
+  const receive = { kind: 'receive', file: snapshotFile, sizeBytes, sha256, ...omitUndefined({ gmac }) } as const;
   const save = ({ name, places }: RestorableNode): Step[] =>
     safe.has(name) ? [{ kind: 'safeguard', file: safeguardFile, places: operationDirectories(facts.id, places) }] : [];
   const stage = [
     { node: first, does: { ...receive, ...(isFetched ? { isFetched } : {}) } },
-    ...stepsOnEachNode(isFollowed ? others : [], (node) => [
-      ...save(node),
-      { ...receive, from: first, whileArriving: true },
-    ]),
+    ...stepsOnEachNode(isFollowed ? others : [], () => [{ ...receive, from: first, whileArriving: true }]),
   ];
   const prepare = stepsOnEachNode(nodes, (node) => {
     const built = build(facts, node, { identity, ...(isShared ? { shared: { by: first, sizeBytes, sha256 } } : {}) });
     if (node.name === first) return isShared ? built.toSpliced(1, 0, ...save(node)) : [...save(node), ...built];
-    return isFollowed ? built : [{ ...receive, from: first }, ...save(node), ...built];
+    return [...(isFollowed ? [] : [{ ...receive, from: first }]), ...save(node), ...built];
   });
-  const saving = (steps: PhaseSteps) =>
-    steps.some(({ does }) => does.kind === 'safeguard') ? '; save the current data' : '';
+  const saving = prepare.some(({ does }) => does.kind === 'safeguard') ? '; save the current data' : '';
   const staging = isFetched
     ? `keep the snapshot that ${first} has fetched`
     : `copy the snapshot to ${isFollowed ? 'all nodes' : 'the first node'}`;
   return [
-    createPhase('stage', `${staging}${saving(stage)}`, stage),
-    createPhase('prepare', `stage and verify the snapshot${saving(prepare)}; build the new data`, prepare),
+    createPhase('stage', staging, stage),
+    createPhase('prepare', `stage and verify the snapshot${saving}; build the new data`, prepare),
   ];
 }
 

@@ -17,6 +17,8 @@ import { receiveFile } from '../../../../agent/host/fs/receive-file.ts';
 import { ReceivedFileHashes } from '../../../../agent/operation/arrivals.ts';
 import { receiveSnapshotStep } from '../../../../agent/operation/steps/receive.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import { examineSnapshot } from '../../../../core/backup/examine.ts';
+import { inMemorySource } from '../../../../core/files/source.ts';
 
 const snapshot = readFileSync(resolve(import.meta.dirname, '../../../core/snapshot/fixtures/etcd-3.5.db'));
 const sha256Of = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex');
@@ -70,6 +72,24 @@ describe('receiveFile', () => {
   ])('creates no file from a stream that is %s', async (_what, bytes, thrown) => {
     await expect(receiveFile(step, bytes, { folder, node: 'n1' }, () => undefined)).rejects.toMatchObject(thrown);
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
+  });
+
+  test("accepts only the examined bytes if the step has the examination's GMAC", async () => {
+    const examine = () =>
+      examineSnapshot({
+        source: inMemorySource('x.db', snapshot),
+        title: 'x.db',
+        signal: new AbortController().signal,
+      });
+    const { gmac } = await examine();
+    expect((await examine()).gmac?.key).not.toBe(gmac?.key);
+    // A wrong sha256 shows that the GMAC decides.
+    const receive = (bytes: Buffer) =>
+      receiveFile({ ...step, sha256: '', gmac }, sent(bytes), { folder, node: 'n1' }, () => undefined);
+    await expect(receive(flipped(snapshot))).rejects.toMatchObject({ reason: 'stream-damaged' });
+    expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
+    await receive(snapshot);
+    expect(readFileSync(join(folder, 'snapshot.db')).equals(snapshot)).toBe(true);
   });
 
   test('stops reading after the announced size', async () => {

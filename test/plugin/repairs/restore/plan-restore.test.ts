@@ -161,7 +161,7 @@ describe('phases', () => {
   });
 
   test.each([
-    ['an upload', 3, false, 'stage: cp1 receive; cp2 receive<cp1; cp3 safeguard, receive<cp1', 'cp1'],
+    ['an upload', 3, false, 'stage: cp1 receive; cp2 receive<cp1; cp3 receive<cp1', 'cp1'],
     ['a fetched backup', 3, true, 'stage: cp1 receive', 'cp1'],
     ['an upload with one old agent', 2, false, 'stage: cp1 receive', undefined],
   ])('shares the work on a large snapshot if all agents can: %s', (_what, newAgents, isFetched, stage, by) => {
@@ -170,6 +170,19 @@ describe('phases', () => {
     expect(lines(plan)[0]).toBe(stage);
     expect(stepsOf(plan, 'build').map(({ does }) => does.shared?.by)).toEqual([by, by, by]);
     expect(stepsOf(plan, 'safeguard')).toHaveLength(1);
+  });
+
+  test.each([3, 2])('uses the GMAC only if all three agents understand it, and %d do', (newAgents) => {
+    const gmac = { key: 'a'.repeat(32), tag: 'b'.repeat(32) };
+    const facts = factsOf(three.map((each, at) => ({ ...each, checksGmac: at < newAgents })));
+    const plan = v.parse(planSchema, planRestore({ ...facts, snapshot: { ...facts.snapshot, gmac } }));
+    const expected = newAgents === 3 ? gmac : undefined;
+    expect(stepsOf(plan, 'receive').map(({ does }) => does.gmac)).toEqual([expected, expected, expected]);
+  });
+
+  test('gives etcd a grace period, but not the control plane', () => {
+    const graces = stepsOf(planRestore(factsOf(three)), 'stop').map(({ does }) => does.graceSeconds);
+    expect(graces).toEqual([0, 0, 0, 1, 1, 1]);
   });
 
   test('stages the snapshot on the chosen first node, whatever the node order', () => {
