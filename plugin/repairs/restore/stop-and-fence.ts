@@ -21,7 +21,7 @@ import {
  * has nothing to finish: the data that it serves is about to be replaced.
  */
 const controlPlaneGraceSeconds = 0;
-/** Followers exit at once. The leader uses all of its grace period, trying to hand over to members that are stopping. */
+/** Enough for a follower. The leader uses any grace period in full, trying to hand over to members that are stopping. */
 const etcdGraceSeconds = 1;
 
 /**
