@@ -9,7 +9,9 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { isQuorumConfirmed } from '../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { InstallationClient } from '../access/installation.ts';
+import { openIncrementalBackupStream } from '../etcd/increment.ts';
 import { MemberClient } from '../etcd/member-client.ts';
+import { openSnapshot } from '../etcd/snapshot.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
 import { backupRecordsFolder } from '../install/places.ts';
 import type { NodeOperationService } from '../operation/operations.ts';
@@ -66,6 +68,9 @@ export class BackupService {
   readonly parts: BackupDependencies;
   /** Files that scheduled backups have begun writing to a store, and that have no manifest yet. */
   readonly unfinished: PersistentCache;
+  /** How backups are read from the member. A simulation replaces these. */
+  readonly openSnapshot: typeof openSnapshot = openSnapshot;
+  readonly openIncrement: typeof openIncrementalBackupStream = openIncrementalBackupStream;
 
   constructor(parts: BackupDependencies) {
     this.parts = parts;
@@ -185,9 +190,13 @@ export class BackupService {
         seal: sealOf(wish, opened),
         ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
         own: snapshotOwnerOf(this.parts.installation, wish.cluster),
+        known: {
+          runs: this.records.all.filter((each) => each.store === label),
+          schedules: this.schedules.filter((each) => each.store === label).map((each) => each.name),
+        },
         credentials: this.parts.installation.credentials(),
         unfinished: schedule === undefined ? undefined : this.unfinished,
-        open: wish.open,
+        open: wish.open ?? this.openSnapshot,
         onPlain: wish.onPlain,
         onEvent: (event) => {
           if (event.event === 'progress') run?.progress(event.doneBytes, event.totalBytes);

@@ -1,20 +1,28 @@
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { messageOf } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import { readSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
+import { listPeriod } from '../../core/snapshot/list-files.ts';
+import { parseBackupFileName, sanitizeClusterName, snapshotNamePrefix } from '../../core/snapshot/store-names.ts';
+import type { Store, StoredFile } from '../../core/store/store.ts';
 import type { BackupService } from './backups.ts';
-import { applyRetention, deleteBackupLeftovers } from './retain.ts';
+import { applyRetention, deleteBackupLeftovers, snapshotNameOf } from './retain.ts';
 import { snapshotOwnerOf } from './snapshot-owner.ts';
+
+/** Holding each schedule's last catalog keeps its manifests cached. */
+const lastCatalogs = new WeakMap<ScheduleRecord, readonly CatalogEntry[]>();
 
 /**
  * Cleans up after a scheduled backup: deletes leftovers, then applies retention. Never throws: the outcome is
  * recorded.
  * @param how.isThin whether to apply retention; false after a failed backup.
+ * @param how.tick the scheduled time of the backup.
  * @param how.stopped aborted when the schedule changes or the agent stops, which isn't a failure.
  */
 export async function cleanUpAfterBackup(
   backups: BackupService,
   schedule: ScheduleRecord,
-  how: { readonly isThin: boolean; readonly stopped: AbortSignal },
+  how: { readonly isThin: boolean; readonly stopped: AbortSignal; readonly tick: string },
   signal: AbortSignal,
 ): Promise<void> {
   const startedAt = new Date().toISOString();
@@ -45,11 +53,14 @@ export async function cleanUpAfterBackup(
       backups.parts.say(`nothing can be deleted from ${opened.label} now: ${held}`);
       return;
     }
+    const catalog = await readCandidates(store, { clusterName: cluster.name, schedule, tick: how.tick }, signal);
+    lastCatalogs.set(schedule, catalog);
     const { remove, refused, warning } = await applyRetention({
       store,
       own: snapshotOwnerOf(backups.parts.installation, cluster),
       schedule: schedule.name,
       rules: schedule.keep,
+      catalog,
       dryRun: false,
       signal,
       held,
@@ -68,4 +79,29 @@ export async function cleanUpAfterBackup(
     backups.parts.say(`cannot clean up ${schedule.store}: ${messageOf(thrown)}`);
     await backups.records.append({ ...facts, endedAt: new Date().toISOString(), result: 'failed', failure });
   }
+}
+
+/** Reads the backups that retention may delete, and all that its decision depends on. Always lists the store anew. */
+async function readCandidates(
+  store: Store,
+  {
+    clusterName,
+    schedule,
+    tick,
+  }: { readonly clusterName: string; readonly schedule: ScheduleRecord; readonly tick: string },
+  signal: AbortSignal,
+): Promise<readonly CatalogEntry[]> {
+  const prefix = sanitizeClusterName(snapshotNamePrefix(clusterName, schedule.name));
+  // Without rules the store grows forever, and the only thing to delete is a duplicate of this backup.
+  if (Object.keys(schedule.keep).length === 0) {
+    const period = { prefixes: [prefix], fromMs: Date.parse(tick), beforeMs: Date.parse(tick) + 60_000 };
+    return await readSnapshots(store, await listPeriod(store, period, signal), signal);
+  }
+  const files = new Map<string, StoredFile>();
+  for await (const file of store.list(signal)) {
+    const named = parseBackupFileName(snapshotNameOf(file.name))?.cluster;
+    // Accept any cluster name, because the cluster may have been renamed. The manifests decide which backups are ours.
+    if (named === prefix || named?.endsWith(`-${schedule.name}`) === true) files.set(file.name, file);
+  }
+  return await readSnapshots(store, files, signal);
 }

@@ -1,8 +1,15 @@
+import type { RunRecord } from '../../core/backup/node-state.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../core/retention/own.ts';
 import { readCatalogEntry } from '../../core/snapshot/catalog.ts';
 import { describeSizeDrop, type SnapshotContentStats } from '../../core/snapshot/holds-less.ts';
+import { listPeriod, listSnapshotFiles, type ListedFiles } from '../../core/snapshot/list-files.ts';
 import { manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { sanitizeClusterName, parseBackupFileName, parseTimeFromName } from '../../core/snapshot/store-names.ts';
+import {
+  sanitizeClusterName,
+  parseBackupFileName,
+  parseTimeFromName,
+  snapshotNamePrefix,
+} from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
 import { snapshotNameOf, type StoredSnapshot } from './retain.ts';
 
@@ -11,6 +18,13 @@ import { snapshotNameOf, type StoredSnapshot } from './retain.ts';
  * isn't ours.
  */
 const mostRead = 20;
+
+/** What this node knows about a store. The search begins at the last recorded backup, and lists everything if need be. */
+export interface KnownBackups {
+  readonly runs: readonly RunRecord[];
+  /** The names of the schedules that write to the store. */
+  readonly schedules: readonly string[];
+}
 
 /**
  * Finds the snapshots to compare a new snapshot with. Returns this cluster's newest snapshot that was complete at
@@ -22,29 +36,43 @@ export async function findEarlierSnapshots(options: {
   readonly store: Store;
   readonly own: SnapshotOwner;
   readonly begun: Date;
+  readonly known: KnownBackups;
   readonly signal: AbortSignal;
 }): Promise<readonly StoredSnapshot[]> {
   const { store, own, begun, signal } = options;
   const prefix = sanitizeClusterName(own.cluster.name);
-  const files = new Map<string, StoredFile>();
-  for await (const file of store.list(signal)) {
-    const named = parseBackupFileName(snapshotNameOf(file.name));
-    // Increments have no key counts.
-    if (named?.kind === 'db' && named.cluster.startsWith(prefix)) files.set(file.name, file);
-  }
-  const read = async (name: string): Promise<StoredSnapshot[]> => {
+  // Increments have no key counts.
+  const isFull = (name: string) => {
+    const named = parseBackupFileName(snapshotNameOf(name));
+    return named?.kind === 'db' && named.cluster.startsWith(prefix);
+  };
+  const read = async (name: string, files: ListedFiles): Promise<StoredSnapshot[]> => {
     const entry = await readCatalogEntry({ store, name, files, signal });
     return entry?.kind === 'snapshot' && whyForeignSnapshot(entry, own) === undefined ? [entry] : [];
   };
-  const names = [...files.keys()].filter((name) => files.has(manifestPath(name)));
-  names.sort((one, other) => parseTimeFromName(other) - parseTimeFromName(one));
-  for (const name of names.slice(0, mostRead)) {
-    const [newest] = await read(name);
-    const { verified, holdsLess } = newest?.manifest ?? {};
-    if (newest === undefined || verified === undefined || Date.parse(verified.at) > begun.getTime()) continue;
-    return [...(holdsLess === undefined ? [] : await read(holdsLess.than)), newest];
+  const findIn = async (files: ListedFiles): Promise<readonly StoredSnapshot[] | undefined> => {
+    const names = [...files.keys()].filter((name) => files.has(manifestPath(name)) && isFull(name));
+    names.sort((one, other) => parseTimeFromName(other) - parseTimeFromName(one));
+    for (const name of names.slice(0, mostRead)) {
+      const [newest] = await read(name, files);
+      const { verified, holdsLess } = newest?.manifest ?? {};
+      if (newest === undefined || verified === undefined || Date.parse(verified.at) > begun.getTime()) continue;
+      if (holdsLess === undefined) return [newest];
+      return [...(await read(holdsLess.than, await listSnapshotFiles(store, holdsLess.than, signal))), newest];
+    }
+    return undefined;
+  };
+  const { runs, schedules } = options.known;
+  const last = runs.findLast(({ kind, name }) => kind === 'backup' && name !== undefined);
+  if (last !== undefined) {
+    const fromMs = Math.min(parseTimeFromName(last.name ?? ''), begun.getTime());
+    const prefixes = [prefix, ...schedules.map((name) => snapshotNamePrefix(own.cluster.name, name))];
+    const found = await findIn(await listPeriod(store, { prefixes, fromMs }, signal));
+    if (found !== undefined) return found;
   }
-  return [];
+  const all = new Map<string, StoredFile>();
+  for await (const file of store.list(signal)) if (isFull(file.name)) all.set(file.name, file);
+  return (await findIn(all)) ?? [];
 }
 
 /** Finds the first snapshot in `before` that holds far more data than `one`, and describes the difference. */

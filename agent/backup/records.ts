@@ -4,6 +4,7 @@ import * as v from 'valibot';
 import { runRecord, type RunRecord } from '../../core/backup/node-state.ts';
 import { systemErrorCode } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
+import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
 import { backupRecordsFolder } from '../install/places.ts';
 
 /** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
@@ -20,6 +21,8 @@ export class BackupRunHistory {
   readonly #path: string;
   readonly #listeners: ((record: RunRecord) => void)[] = [];
   #runs: RunRecord[] = [];
+  /** Counted separately from `#runs`, which a restart trims without rewriting the file. */
+  #recordsInFile = 0;
   readonly #writes = new SerialQueue();
 
   constructor(stateDirectory: string) {
@@ -32,6 +35,7 @@ export class BackupRunHistory {
       throw thrown;
     });
     this.#runs = text.split('\n').flatMap((line) => decoded(line));
+    this.#recordsInFile = this.#runs.length;
     this.#runs = trimmed(this.#runs);
   }
 
@@ -54,8 +58,10 @@ export class BackupRunHistory {
 
   async #write(record: RunRecord): Promise<void> {
     await mkdir(dirname(this.#path), { recursive: true, mode: 0o700 });
-    if (this.#runs.length > keptRecords + surplusRecords) {
+    this.#recordsInFile += 1;
+    if (this.#recordsInFile > keptRecords + surplusRecords) {
       this.#runs = trimmed(this.#runs);
+      this.#recordsInFile = this.#runs.length;
       const part = `${this.#path}.part`;
       {
         await using file = await open(part, 'w', 0o600);
@@ -95,6 +101,13 @@ export function recentRuns(runs: readonly RunRecord[], most: number): RunRecord[
   const newest = new Map(runs.map((run, index) => [`${run.schedule} ${run.kind} ${run.result}`, index]));
   const kept = new Set(newest.values());
   return runs.filter((_, index) => index >= from || kept.has(index));
+}
+
+/** The name prefixes of the backups that runs have recorded since a given time. */
+export function prefixesInRuns(runs: readonly RunRecord[], sinceMs: number): ReadonlySet<string> {
+  const since = new Date(Math.max(0, sinceMs)).toISOString();
+  const names = runs.flatMap(({ kind, name, endedAt }) => (kind !== 'drill' && endedAt >= since ? (name ?? []) : []));
+  return new Set(names.flatMap((name) => parseBackupFileName(name)?.cluster ?? []));
 }
 
 function lineOf(record: RunRecord): string {

@@ -9,15 +9,17 @@ import type { RetentionDecision } from '../../core/retention/keep.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../core/retention/own.ts';
 import { readCatalogEntry, listSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../core/snapshot/confirmed.ts';
+import { listPeriod, listSnapshotFiles } from '../../core/snapshot/list-files.ts';
 import { manifestPath } from '../../core/snapshot/manifest.ts';
 import {
   bundleSuffix,
+  damageMarkerSuffix,
   sanitizeClusterName,
   filesOfSnapshot,
   parseBackupFileName,
   snapshotNamePrefix,
 } from '../../core/snapshot/store-names.ts';
-import type { Store, StoredFile } from '../../core/store/store.ts';
+import type { Store } from '../../core/store/store.ts';
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
 import { fileInUseKey } from './node-stores.ts';
 
@@ -32,6 +34,8 @@ export interface ApplyRetentionOptions extends Omit<RetentionOptions, 'inUse' | 
   /** Files that any agent is reading, as `URL NAME`. */
   readonly held: ReadonlySet<string>;
   readonly dryRun: boolean;
+  /** The backups to judge. Default: all in the store. */
+  readonly catalog?: readonly CatalogEntry[];
 }
 
 export type StoredSnapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
@@ -54,10 +58,11 @@ export async function applyRetention({
   store,
   held,
   dryRun,
+  catalog,
   signal,
   ...judging
 }: ApplyRetentionOptions): Promise<PruneResult> {
-  const entries = (await listSnapshots(store, { signal })).filter((entry) => entry.kind === 'snapshot');
+  const entries = (catalog ?? (await listSnapshots(store, { signal }))).filter((entry) => entry.kind === 'snapshot');
   const inUse = (name: string) => held.has(fileInUseKey(store.url, name));
   const { keep, remove, warning } = await planRetention(entries, { ...judging, inUse, nowMs: Date.now(), signal });
   const refused = dryRun ? new Map<string, Failure>() : await deleteEach(store, remove, signal);
@@ -136,7 +141,7 @@ export async function deleteBackupLeftovers(options: {
   readonly store: Store;
   readonly clusterName: string;
   readonly schedule: string | undefined;
-  readonly unfinished: Pick<PersistentCache, 'get' | 'forget'> | undefined;
+  readonly unfinished: Pick<PersistentCache, 'names' | 'forget'> | undefined;
   readonly limitMs: number;
   readonly signal: AbortSignal;
 }): Promise<number> {
@@ -145,18 +150,20 @@ export async function deleteBackupLeftovers(options: {
   const prefix = sanitizeClusterName(snapshotNamePrefix(clusterName, schedule));
   let gone = await store.sweep(olderThanMs, signal, (name) => prefixInName(name) === prefix);
   if (unfinished === undefined) return gone;
-  const files = new Map<string, Date>();
-  for await (const { name, modifiedAt } of store.list(signal)) files.set(name, modifiedAt);
-  for (const [name, modifiedAt] of files) {
-    if (parseBackupFileName(name)?.cluster !== prefix) continue;
+  const inStore = fileInUseKey(store.url, '');
+  for (const key of await unfinished.names()) {
+    const name = key.slice(inStore.length);
+    if (!key.startsWith(inStore) || parseBackupFileName(name)?.cluster !== prefix) continue;
+    const files = await listSnapshotFiles(store, name, signal);
+    const file = files.get(name);
+    if (file !== undefined && Date.now() - file.modifiedAt.getTime() < olderThanMs) continue;
     // Keep a file that has a manifest, even an unreadable one: the manifest may be from a newer version, or the file
     // may be intact although its manifest is damaged.
-    if (files.has(manifestPath(name)) || Date.now() - modifiedAt.getTime() < olderThanMs) continue;
-    const key = fileInUseKey(store.url, name);
-    if ((await unfinished.get(key)) === undefined) continue;
-    await deleteSnapshot(store, name, signal);
+    if (file !== undefined && !files.has(manifestPath(name))) {
+      await deleteSnapshot(store, name, signal);
+      gone += 1;
+    }
     await unfinished.forget(key);
-    gone += 1;
   }
   return gone;
 }
@@ -182,19 +189,12 @@ export async function findScheduledSnapshot(options: {
   readonly signal: AbortSignal;
 }): Promise<StoredSnapshot | undefined> {
   const { store, own, schedule, isIncrement = false, tickMs, signal } = options;
-  const prefix = sanitizeClusterName(snapshotNamePrefix(own.cluster.name, schedule));
-  const files = new Map<string, StoredFile>();
-  for await (const file of store.list(signal)) {
-    const named = parseBackupFileName(snapshotNameOf(file.name));
-    // If the name for the tick's exact time was already in use, the backup was named after one of the following
-    // seconds.
-    const afterMs = (named?.time.getTime() ?? -Infinity) - tickMs;
-    if (named?.kind === (isIncrement ? 'inc' : 'db') && named.cluster === prefix && afterMs >= 0 && afterMs < 60_000)
-      files.set(file.name, file);
-  }
+  const prefixes = [snapshotNamePrefix(own.cluster.name, schedule)];
+  // If the name for the tick's exact time was already in use, the backup was named after one of the following seconds.
+  const files = await listPeriod(store, { prefixes, fromMs: tickMs, beforeMs: tickMs + 60_000 }, signal);
   let unconfirmed: StoredSnapshot | undefined;
   for (const name of files.keys()) {
-    if (!files.has(manifestPath(name))) continue;
+    if (!files.has(manifestPath(name)) || parseBackupFileName(name)?.kind !== (isIncrement ? 'inc' : 'db')) continue;
     const entry = await readCatalogEntry({ store, name, files, signal });
     if (entry?.kind !== 'snapshot' || whyForeignSnapshot(entry, own) !== undefined) continue;
     const { schedule: of, increment } = entry.manifest;
@@ -205,8 +205,18 @@ export async function findScheduledSnapshot(options: {
   return unconfirmed;
 }
 
-/** Maps a manifest's name to its snapshot's name. Other names are unchanged. */
+/** Undefined unless the store has this snapshot, complete and undamaged. */
+export async function readNamedSnapshot(
+  store: Store,
+  name: string,
+  signal: AbortSignal,
+): Promise<StoredSnapshot | undefined> {
+  const entry = await readCatalogEntry({ store, name, files: await listSnapshotFiles(store, name, signal), signal });
+  return entry?.kind === 'snapshot' ? entry : undefined;
+}
+
+/** Maps the name of a manifest or damage note to its snapshot's name. Other names are unchanged. */
 export function snapshotNameOf(name: string): string {
-  const manifestEnd = manifestPath('');
-  return name.endsWith(manifestEnd) ? name.slice(0, -manifestEnd.length) : name;
+  const suffix = [manifestPath(''), damageMarkerSuffix].find((each) => name.endsWith(each));
+  return suffix === undefined ? name : name.slice(0, -suffix.length);
 }

@@ -64,7 +64,7 @@ export function backupRoutes(backups: BackupService): Routes {
         await cleanUpAfterBackup(
           backups,
           schedule,
-          { isThin: record.result === 'done' && !extra, stopped: never },
+          { isThin: record.result === 'done' && !extra, stopped: never, tick },
           tidying,
         );
       });

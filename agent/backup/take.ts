@@ -23,7 +23,7 @@ import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import { openSnapshot, type SnapshotStream, type SnapshotOptions } from '../etcd/snapshot.ts';
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
-import { findEarlierSnapshots, detectSnapshotShrinkage } from './compare-with-before.ts';
+import { findEarlierSnapshots, detectSnapshotShrinkage, type KnownBackups } from './compare-with-before.ts';
 import { writeRecoveryBundle } from './keep-bundle.ts';
 import { fileInUseKey } from './node-stores.ts';
 
@@ -41,6 +41,7 @@ export interface TakeBackupOptions {
   readonly pkiOf?: HostFilesystem | undefined;
   /** Identifies this cluster's earlier snapshots, which the new one is compared with. */
   readonly own: SnapshotOwner;
+  readonly known: KnownBackups;
   /** Signs the manifest. If undefined, the manifest is unsigned. */
   readonly credentials: CertificateAndKey | undefined;
   /** Aborts the backup, which then doesn't appear in listings. */
@@ -79,7 +80,7 @@ const countWithinMs = 5_000;
  * store. The backup then doesn't appear in listings.
  */
 export async function takeBackup(options: TakeBackupOptions): Promise<BackupResult> {
-  const { node, etcd, store, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
+  const { node, etcd, store, own, known, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
   const begun = new Date();
   const hash = new SnapshotHasher();
   const index = seal.compress === 'zstd' ? new BackupIndex() : undefined;
@@ -88,7 +89,7 @@ export async function takeBackup(options: TakeBackupOptions): Promise<BackupResu
   onEvent({ event: 'source', source });
   const expectedBytes = increment?.sizeBytes ?? source.dbSizeBytes;
   // Runs during the upload. If the store cannot be listed, there is nothing to compare with.
-  const earlier = increment ? [] : findEarlierSnapshots({ store, own: options.own, begun, signal }).catch(() => []);
+  const earlier = increment ? [] : findEarlierSnapshots({ store, own, known, begun, signal }).catch(() => []);
   const name = await freeName(options, begun, increment ? 'inc' : 'db');
   const key = fileInUseKey(store.url, name);
   let lacks: BackupResult['lacks'];

@@ -4,6 +4,7 @@
  */
 import { Failure, messageOf } from '../failure.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from './manifest.ts';
+import { cachedManifest } from './manifest-cache.ts';
 import { bundleSuffix, damageMarkerSuffix, parseBackupFileName, readmeName } from './store-names.ts';
 import { snapshotTimestampMs } from './taken-at.ts';
 
@@ -67,9 +68,23 @@ export async function listSnapshots(
   store: ListableStore,
   options: { readonly signal: AbortSignal },
 ): Promise<readonly CatalogEntry[]> {
-  const entries: CatalogEntry[] = [];
-  for await (const entry of iterateSnapshots(store, options)) entries.push(entry);
-  return entries.sort((one, other) => timeMs(other) - timeMs(one) || (one.name < other.name ? -1 : 1));
+  return await readSnapshots(store, await listFiles(store, options.signal), options.signal);
+}
+
+/** Like `listSnapshots`, for the files of an earlier listing. */
+export async function readSnapshots(
+  store: ListableStore,
+  files: ReadonlyMap<string, ListedFile>,
+  signal: AbortSignal,
+): Promise<readonly CatalogEntry[]> {
+  return sortNewestFirst(await Array.fromAsync(readEntries(store, files, signal)));
+}
+
+export function sortNewestFirst(entries: readonly CatalogEntry[]): readonly CatalogEntry[] {
+  return entries
+    .map((entry) => ({ entry, takenMs: timeMs(entry) }))
+    .sort((one, other) => other.takenMs - one.takenMs || (one.entry.name < other.entry.name ? -1 : 1))
+    .map(({ entry }) => entry);
 }
 
 /**
@@ -80,8 +95,20 @@ export async function* iterateSnapshots(
   store: ListableStore,
   { signal }: { readonly signal: AbortSignal },
 ): AsyncGenerator<CatalogEntry, void, undefined> {
+  yield* readEntries(store, await listFiles(store, signal), signal);
+}
+
+async function listFiles(store: ListableStore, signal: AbortSignal): Promise<ReadonlyMap<string, ListedFile>> {
   const files = new Map<string, ListedFile>();
   for await (const file of store.list(signal)) if (file.name !== readmeName) files.set(file.name, file);
+  return files;
+}
+
+async function* readEntries(
+  store: ListableStore,
+  files: ReadonlyMap<string, ListedFile>,
+  signal: AbortSignal,
+): AsyncGenerator<CatalogEntry, void, undefined> {
   const bundles = new Set([...files.keys()].filter((name) => name.endsWith(bundleSuffix)));
   const snapshots = [...files.keys()].filter((name) => !bundles.has(name) && !isDamageNote(name));
   const names = new Set(snapshots.map((name) => (isManifest(name, files) ? name.slice(0, -manifestEnd.length) : name)));
@@ -154,7 +181,8 @@ export async function readCatalogEntry({
       : incomplete('file', 'it has no manifest: it is being written, or was interrupted');
   let manifest: SnapshotManifest;
   try {
-    manifest = await knownManifest(store, name, { listed, signal });
+    const key = `${store.url} ${name} ${listed.sizeBytes} ${listed.modifiedAt.getTime()}`;
+    manifest = await cachedManifest(key, () => readStoredManifest(store, name, signal));
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     if (thrown.reason === 'store-file-missing') return undefined;
@@ -171,29 +199,6 @@ export async function readCatalogEntry({
 }
 
 export const damagedBackupText = 'it is damaged: its content has changed since it was saved';
-
-/** The size of the manifest cache. Each manifest takes about 3 KB. */
-const mostKnown = 5_000;
-const known = new Map<string, SnapshotManifest>();
-
-/**
- * Reads a manifest through a cache. An agent lists its stores at every backup, and manifests are written once, so only
- * new or modified ones are read.
- * @throws {Failure} like `readStoredManifest`.
- */
-async function knownManifest(
-  store: Pick<ListableStore, 'url' | 'read'>,
-  name: string,
-  { listed, signal }: { readonly listed: ListedFile; readonly signal: AbortSignal },
-): Promise<SnapshotManifest> {
-  const key = `${store.url} ${name} ${listed.sizeBytes} ${listed.modifiedAt.getTime()}`;
-  const manifest = known.get(key) ?? (await readStoredManifest(store, name, signal));
-  // Evict the least recently used entry first.
-  known.delete(key);
-  known.set(key, manifest);
-  for (const oldest of known.keys()) if (known.size > mostKnown) known.delete(oldest);
-  return manifest;
-}
 
 /** @throws {Failure} `manifest-unreadable`, or the store's error (`store-file-missing`). */
 export async function readStoredManifest(

@@ -25,11 +25,16 @@ export interface BackupFileNameParts {
 export function formatBackupFileName(
   name: Omit<BackupFileNameParts, 'kind'> & Partial<Pick<BackupFileNameParts, 'kind'>>,
 ): string {
-  const stamp = name.time
+  return `${backupNameStem(name.cluster, name.time)}.${name.kind ?? 'db'}${name.suffix}`;
+}
+
+/** How the names of all of a backup's files begin: `prod-20261121T101502Z`. Sorts by time. */
+export function backupNameStem(cluster: string, time: Date): string {
+  const stamp = time
     .toISOString()
     .replace(/\.\d+Z$/, 'Z')
     .replaceAll(/[-:]/g, '');
-  return `${sanitizeClusterName(name.cluster)}-${stamp}.${name.kind ?? 'db'}${name.suffix}`;
+  return `${sanitizeClusterName(cluster)}-${stamp}`;
 }
 
 /** Returns undefined if the name is not in our format. */

@@ -20,6 +20,12 @@ export interface Store {
   list(signal: AbortSignal): AsyncIterable<StoredFile>;
 
   /**
+   * Like `list`, but yields at least the files in the range, and skips as many others as the service allows. Absent if
+   * the driver can only list everything.
+   */
+  listRange?(range: NameRange, signal: AbortSignal): AsyncIterable<StoredFile>;
+
+  /**
    * Yields each folder right below this one as a store, for finding other tools' backups. They share this store's
    * connection, so close only this one. Absent if the driver can't list folders.
    */
@@ -72,6 +78,12 @@ export interface StoredFile {
   readonly sizeBytes: number;
   /** According to the store's clock. */
   readonly modifiedAt: Date;
+}
+
+/** The names that sort at or after `from`, and before `before`. Both are ASCII. */
+export interface NameRange {
+  readonly from: string;
+  readonly before: string;
 }
 
 export interface ReadRange {

@@ -105,7 +105,11 @@ export async function startGoogleServer(
   const list = (query: URLSearchParams) => {
     const prefix = query.get('prefix') ?? '';
     const after = query.get('pageToken') ?? '';
-    const names = [...objects.keys()].filter((name) => name.startsWith(prefix) && name > after).sort();
+    const isInRange = (name: string) =>
+      name >= (query.get('startOffset') ?? '') && name < (query.get('endOffset') ?? '\uffff');
+    const names = [...objects.keys()]
+      .filter((name) => name.startsWith(prefix) && name > after && isInRange(name))
+      .sort();
     const page = names.slice(0, pageSize);
     const items = page.filter((name) => !name.slice(prefix.length).includes('/')).map((name) => about(found(name)));
     return {

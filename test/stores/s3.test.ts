@@ -147,6 +147,12 @@ describe('under faults', () => {
     expect(manifests()).toBe(0);
   });
 
+  test('lists a range without the names before it', async () => {
+    for (const name of ['a', 'b-1', 'b-2']) await behind.write(name, inPieces(Buffer.from('x')), {}, never);
+    const listing = store.listRange?.({ from: 'b-1.db', before: 'b-:' }, never) ?? [];
+    expect(await Array.fromAsync(listing, ({ name }) => name)).toEqual(['b-2']);
+  });
+
   test('a read never mixes two versions of a file', async () => {
     await put('one');
     const reading = (async () => {

@@ -70,6 +70,14 @@ export function storeSuite(options: {
       expect(sha256(await readAll(store, 'reused'))).toBe(hash.digest('hex'));
     });
 
+    test('is listed by every range that contains its name', async () => {
+      for (const name of ['b-1', 'b-2', 'b-2.json', 'b-3', 'c'])
+        await store.write(name, inPieces(Buffer.from(name)), {}, never);
+      const listing = elsewhere.listRange?.({ from: 'b-2', before: 'b-:' }, never) ?? elsewhere.list(never);
+      const names = await Array.fromAsync(listing, ({ name }) => name);
+      expect(names).toEqual(expect.arrayContaining(['b-2', 'b-2.json', 'b-3']));
+    });
+
     test('can have an unusual name', async () => {
       const names = [
         'a',

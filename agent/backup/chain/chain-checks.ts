@@ -6,9 +6,15 @@ import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../../core/back
 import { omitUndefined } from '../../../core/defined.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../../core/retention/own.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
-import { listSnapshots, damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
+import { damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
+import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { sanitizeClusterName, parseBackupFileName, snapshotNamePrefix } from '../../../core/snapshot/store-names.ts';
+import {
+  sanitizeClusterName,
+  parseBackupFileName,
+  parseTimeFromName,
+  snapshotNamePrefix,
+} from '../../../core/snapshot/store-names.ts';
 import { snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
 import type { Store } from '../../../core/store/store.ts';
 import type { InstallationClient } from '../../access/installation.ts';
@@ -16,10 +22,15 @@ import { PersistentCache } from '../../host/fs/persistent-cache.ts';
 import { backupRecordsFolder } from '../../install/places.ts';
 import { markBackupIfDamaged } from '../damage.ts';
 import type { BackupStoreManager } from '../node-stores.ts';
-import type { BackupRunHistory } from '../records.ts';
-import type { StoredSnapshot } from '../retain.ts';
+import { prefixesInRuns, type BackupRunHistory } from '../records.ts';
+import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
 import { snapshotOwnerOf } from '../snapshot-owner.ts';
+import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './judge-chain.ts';
+import { readRecentBackups, type RecentBackups } from './recent-backups.ts';
+
+/** `status` warns only about the newest backup, which isn't always the last one recorded. */
+const latestRuns = 5;
 
 /** The parts of Backups that the checks use. */
 interface CheckedBackups {
@@ -38,6 +49,10 @@ export class BackupChainChecker {
   readonly #backups: CheckedBackups;
   readonly #saved: PersistentCache;
   readonly #last = new Map<string, BackupChainStatus>();
+  /** What each schedule's last check read. Holding the manifests keeps them cached. */
+  readonly #recent = new Map<string, RecentBackups>();
+  /** The results of `findPrefixes`, by schedule and store. It runs once, and only if the usual names have no chain. */
+  readonly #prefixes = new Map<string, readonly string[]>();
   readonly #queues = new Map<string, SerialQueue>();
   readonly #refreshing = new Map<string, Promise<unknown>>();
   /**
@@ -89,26 +104,12 @@ export class BackupChainChecker {
   }
 
   async #check(schedule: ScheduleRecord, signal: AbortSignal): Promise<BackupChainAssessment> {
-    const { node, stores, records } = this.#backups;
+    const { node, stores } = this.#backups;
     const at = new Date().toISOString();
     await using opened = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = opened;
-    const larger = records.all
-      .filter((run) => run.schedule === schedule.name && run.store === schedule.store)
-      .flatMap(({ holdsLess }) => holdsLess?.than ?? []);
-    const entries = await listSnapshots(store, { signal });
-    const gone = [...new Set(larger)].filter(
-      (than) => !entries.some(({ kind, name }) => kind === 'snapshot' && name === than),
-    );
-    const judged = await this.#judgeIntact(
-      store,
-      {
-        ...(await this.#ofSchedule(entries, schedule)),
-        drills: [...records.all, ...this.othersDrills].filter(({ drilled }) => drilled?.schedule === schedule.name),
-        recipients: schedule.encryptTo ?? definition.encryptTo ?? [],
-      },
-      signal,
-    );
+    const judged = await this.#judgeNewest(store, schedule, schedule.encryptTo ?? definition.encryptTo ?? [], signal);
+    const gone = await this.#findGone(store, schedule, signal);
     const newest = judged.links.at(-1);
     const check: BackupChainStatus = {
       at,
@@ -130,6 +131,68 @@ export class BackupChainChecker {
     if (JSON.stringify({ ...before, at }) !== JSON.stringify(check))
       await this.#saved.set(schedule.name, JSON.stringify(check));
     return judged;
+  }
+
+  /** Judges the schedule's backups, going back only as far as the newest chain that can be restored. */
+  async #judgeNewest(
+    store: Store,
+    schedule: ScheduleRecord,
+    recipients: readonly string[],
+    signal: AbortSignal,
+  ): Promise<BackupChainAssessment> {
+    const { name, keep } = schedule;
+    const { all } = this.#backups.records;
+    const drills = [...all, ...this.othersDrills].filter(({ drilled }) => drilled?.schedule === name);
+    // If a drill of an older backup has just failed, go back to that backup too, and mark it if it is damaged.
+    const checkedAt = (await this.last(name))?.at ?? '';
+    const failed = drills.filter(({ result, endedAt }) => result === 'failed' && endedAt >= checkedAt);
+    const drilledMs = Math.min(...failed.map(({ drilled }) => Date.parse(drilled?.tick ?? '')));
+    const place = `${name} ${store.url}`;
+    // The records have the earlier prefix if the cluster was renamed.
+    const prefixesSince = (timeMs: number) => [
+      snapshotNamePrefix(this.#backups.cluster().name, name),
+      ...(this.#prefixes.get(place) ?? []),
+      ...prefixesInRuns(
+        all.filter((run) => run.schedule === name && run.store === schedule.store),
+        timeMs,
+      ),
+    ];
+    // A size limit needs the size of every backup, but it also limits their number.
+    const listFromMs = keep.totalBytes === undefined ? this.#recent.get(name)?.fromMs : 0;
+    for await (const recent of readRecentBackups({ store, prefixesSince, listFromMs, signal })) {
+      const found = await this.#ofSchedule(recent.entries, schedule);
+      const judged = await this.#judgeIntact(store, { ...found, drills, recipients }, signal);
+      const brokenMs = judged.broken === undefined ? Infinity : parseTimeFromName(judged.broken.file);
+      // An earlier backup may have more data than an unconfirmed one, and may be the file that seems to be missing.
+      const isSettled =
+        judged.links.length > 0 &&
+        judged.trusted.some(({ manifest }) => isQuorumConfirmed(manifest)) &&
+        Math.min(brokenMs, drilledMs) >= recent.fromMs;
+      if (!isSettled && recent.fromMs > 0) continue;
+      this.#recent.set(name, recent);
+      if (judged.links.length === 0 && !this.#prefixes.has(place)) {
+        const isOfSchedule = async (entry: StoredSnapshot) =>
+          (await this.#ofSchedule([entry], schedule)).stored.length > 0;
+        const prefixes = await findPrefixes(store, isOfSchedule, signal);
+        this.#prefixes.set(place, prefixes);
+        if (prefixes.length > 0) return await this.#judgeNewest(store, schedule, recipients, signal);
+      }
+      return { ...judged, storedBytes: judged.storedBytes + recent.unreadBytes };
+    }
+    throw new Error('the last period must have all backups');
+  }
+
+  /** The larger snapshots that the schedule's latest backups were compared with, and that have since been deleted. */
+  async #findGone(store: Store, schedule: ScheduleRecord, signal: AbortSignal): Promise<string[]> {
+    const larger = this.#backups.records.all
+      .filter((run) => run.kind === 'backup' && run.result !== 'failed')
+      .filter((run) => run.schedule === schedule.name && run.store === schedule.store)
+      .slice(-latestRuns)
+      .flatMap(({ holdsLess }) => holdsLess?.than ?? []);
+    const gone: string[] = [];
+    for (const name of new Set(larger))
+      if ((await readNamedSnapshot(store, name, signal)) === undefined) gone.push(name);
+    return gone;
   }
 
   async #ofSchedule(

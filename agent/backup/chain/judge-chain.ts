@@ -11,7 +11,7 @@ export interface UnusableBackup {
 }
 
 export interface BackupChainInputs {
-  /** The schedule's own verified backups, newest first. */
+  /** The schedule's own verified backups, newest first. Those before the newest usable chain may be left out. */
   readonly stored: readonly StoredSnapshot[];
   /** The schedule's backups whose file is damaged, or is missing although the manifest exists. */
   readonly unusable: readonly UnusableBackup[];

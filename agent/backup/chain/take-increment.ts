@@ -2,7 +2,6 @@ import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { messageOf } from '../../../core/failure.ts';
 import { findSupersededIncrementals } from '../../../core/retention/merged.ts';
-import { openIncrementalBackupStream } from '../../etcd/increment.ts';
 import type { BackupService } from '../backups.ts';
 import { cleanUpAfterBackup } from '../clean-up.ts';
 import { fileInUseKey } from '../node-stores.ts';
@@ -43,7 +42,7 @@ export async function takeIncrementalBackup(
         plan.storedBytes = storedBytes;
         const mergedMs = Date.parse(lastMerged?.manifest.schedule?.tick ?? new Date(0).toISOString());
         plan.merges = schedule.incrementSeconds !== undefined && Date.parse(tick) - mergedMs >= mergeEveryMs;
-        const opened = await openIncrementalBackupStream(
+        const opened = await backups.openIncrement(
           own,
           node,
           before,
@@ -65,21 +64,26 @@ export async function takeIncrementalBackup(
     });
   // An increment that can't be restored must not push out a backup that can.
   if (record.result === 'done' && plan.isHealthy && !plan.startsChain)
-    await keepWithinSize(backups, schedule, plan.storedBytes + (record.storedBytes ?? record.sizeBytes ?? 0), signal);
+    await keepWithinSize(
+      backups,
+      { schedule, tick },
+      plan.storedBytes + (record.storedBytes ?? record.sizeBytes ?? 0),
+      signal,
+    );
   return record;
 }
 
 /** The next full backup may be a day away, and increments could fill the store before its retention runs. */
 async function keepWithinSize(
   backups: BackupService,
-  schedule: ScheduleRecord,
+  { schedule, tick }: { readonly schedule: ScheduleRecord; readonly tick: string },
   storedBytes: number,
   signal: AbortSignal,
 ): Promise<void> {
   if (storedBytes <= (schedule.keep.totalBytes ?? Infinity)) retainedAtMs.delete(schedule);
   else if (Date.now() - (retainedAtMs.get(schedule) ?? 0) >= retainsAgainMs) {
     retainedAtMs.set(schedule, Date.now());
-    await cleanUpAfterBackup(backups, schedule, { isThin: true, stopped: signal }, signal);
+    await cleanUpAfterBackup(backups, schedule, { isThin: true, stopped: signal, tick }, signal);
   }
 }
 

@@ -3,9 +3,10 @@ import { Failure } from '../../../core/failure.ts';
 import { isSameCluster } from '../../../core/retention/candidate.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../../core/retention/own.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { listSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
-import { isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
+import { iterateSnapshots, sortNewestFirst, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
+import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
+import { maxSnapshotTimestampMs, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
 import type { Store } from '../../../core/store/store.ts';
 
 type Snapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
@@ -19,6 +20,8 @@ interface Newest {
 }
 
 const mostSkipped = 5;
+/** How many manifests to read before the first attempt to choose. Doubles after each attempt. */
+const firstBatch = 64;
 
 /**
  * The snapshot that a restore would choose: the newest that belongs to this cluster, is verified, and is signed by this
@@ -30,9 +33,36 @@ export async function findBackupToDrill(
   { own, node }: { readonly own: SnapshotOwner; readonly node: string },
   signal: AbortSignal,
 ): Promise<Newest> {
+  const entries: CatalogEntry[] = [];
+  let batch = firstBatch;
+  for await (const entry of iterateSnapshots(store, { signal })) {
+    if (entries.push(entry) < batch || entry.kind !== 'snapshot') continue;
+    batch *= 2;
+    const { found, hasBrokenChain } = choose(entries, own);
+    // The unread backups could complete a broken chain, or have more data than an unconfirmed backup.
+    if (found === undefined || hasBrokenChain || !isQuorumConfirmed(found.entry.manifest)) continue;
+    const foundMs = snapshotTimestampMs(found.entry.manifest, found.entry.modifiedAt);
+    if (foundMs > maxSnapshotTimestampMs(entry.modifiedAt)) return found;
+  }
+  const { found, skipped } = choose(entries, own);
+  if (found !== undefined) return found;
+  const [newest] = skipped;
+  throw new Failure({
+    reason: 'no-snapshot',
+    what: `${store.url} has no snapshot of ${own.cluster.name} that is verified and signed by this installation`,
+    node,
+    why: newest === undefined ? undefined : `the newest, ${newest.name}: ${newest.why}`,
+    next: `${quotedCommand`kubectl etcd snapshot list ${store.url}`}; to drill another one, give its name`,
+  });
+}
+
+function choose(
+  entries: readonly CatalogEntry[],
+  own: SnapshotOwner,
+): { readonly found?: Newest; readonly skipped: Newest['skipped']; readonly hasBrokenChain: boolean } {
   const skipped: { name: string; why: string }[] = [];
-  const entries = await listSnapshots(store, { signal });
-  const snapshots = entries.filter((entry) => entry.kind === 'snapshot');
+  let hasBrokenChain = false;
+  const snapshots = sortNewestFirst(entries).filter((entry) => entry.kind === 'snapshot');
   const chains = new BackupChains(
     snapshots.filter((entry) => whyNotDrilled(entry, own) === undefined),
     entries.filter((entry) => entry.kind !== 'snapshot'),
@@ -48,17 +78,11 @@ export async function findBackupToDrill(
         ? 'its member was cut off, and another snapshot has more data'
         : undefined);
     if (against === undefined && typeof links !== 'string')
-      return { entry, links, skipped: skipped.slice(0, mostSkipped) };
+      return { found: { entry, links, skipped: skipped.slice(0, mostSkipped) }, skipped, hasBrokenChain };
+    hasBrokenChain ||= against === links;
     if (isSameCluster(entry.manifest.cluster, own.cluster)) skipped.push({ name: entry.name, why: against ?? '' });
   }
-  const [newest] = skipped;
-  throw new Failure({
-    reason: 'no-snapshot',
-    what: `${store.url} has no snapshot of ${own.cluster.name} that is verified and signed by this installation`,
-    node,
-    why: newest === undefined ? undefined : `the newest, ${newest.name}: ${newest.why}`,
-    next: `${quotedCommand`kubectl etcd snapshot list ${store.url}`}; to drill another one, give its name`,
-  });
+  return { skipped, hasBrokenChain };
 }
 
 function whyNotDrilled(snapshot: Snapshot, own: SnapshotOwner): string | undefined {

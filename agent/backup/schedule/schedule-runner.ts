@@ -50,7 +50,7 @@ export class ScheduleRunner {
     const refresh = () => this.#refresh(signal);
     installation.onChange(refresh);
     this.#backups.records.onRun((run) => {
-      // A check lists the whole store, so run at most one a minute if increments are only seconds apart.
+      // A check lists the store, so run at most one a minute if increments are only seconds apart.
       if (run.kind === 'increment' && new Date(run.tick ?? 0).getUTCSeconds() !== 0) return;
       if (run.result !== 'failed' || run.drilled !== undefined)
         this.#running.get(run.drilled?.schedule ?? run.schedule ?? '')?.keeper.wake();
@@ -220,7 +220,12 @@ export class ScheduleRunner {
     // Clean up under a separate time limit. Do so even after a failed backup, since leftovers may have caused the
     // failure.
     const tidying = AbortSignal.any([signal, backupTimeoutSignal(schedule.name, kind, task.limitMs)]);
-    await cleanUpAfterBackup(this.#backups, schedule, { isThin: record.result === 'done', stopped: signal }, tidying);
+    await cleanUpAfterBackup(
+      this.#backups,
+      schedule,
+      { isThin: record.result === 'done', stopped: signal, tick },
+      tidying,
+    );
     if (record.result === 'done' && schedule.defrag !== undefined) await this.#beside.defragment?.(schedule, signal);
   }
 

@@ -19,6 +19,10 @@ export class PersistentCache {
     return (await this.#all()).get(name);
   }
 
+  async names(): Promise<readonly string[]> {
+    return [...(await this.#all()).keys()];
+  }
+
   /** The value is on disk when this returns, unless the write failed. */
   async set(name: string, value: string): Promise<void> {
     const known = await this.#all();

@@ -8,7 +8,7 @@ import { isServerBusyStatus, serviceFailure } from '../objects/refusal.ts';
 import type { RangeReadResponse, RangeReadRequest } from '../read-with-resume.ts';
 import { RetryPolicy } from '../retry-policy.ts';
 import type { UploadPart, MultipartResult } from '../send-in-parts.ts';
-import type { StoredFile } from '../store.ts';
+import type { NameRange, StoredFile } from '../store.ts';
 import { credentialsMissingFailure, unclassifiedStoreFailure } from '../store-failure.ts';
 import type { AzureSession } from './azure-client.ts';
 
@@ -29,14 +29,15 @@ export class AzureBlobService implements ObjectService {
     this.url = session.url;
   }
 
-  async *list(abortSignal: AbortSignal): AsyncGenerator<StoredFile> {
+  async *list(abortSignal: AbortSignal, range?: NameRange): AsyncGenerator<StoredFile> {
     const { prefix } = this.#session;
+    const narrowed = `${prefix}${range === undefined ? '' : commonPrefix(range)}`;
     for (let continuationToken: string | undefined, more = true; more; more = Boolean(continuationToken)) {
       const from = continuationToken === undefined ? {} : { continuationToken };
       const page: ContainerListBlobHierarchySegmentResponse | undefined = await this.ask(
         abortSignal,
         async (container) => {
-          const pages = container.listBlobsByHierarchy('/', { prefix, abortSignal }).byPage(from);
+          const pages = container.listBlobsByHierarchy('/', { prefix: narrowed, abortSignal }).byPage(from);
           for await (const first of pages) return first;
           return undefined;
         },
@@ -201,4 +202,11 @@ class BlobInBlocks implements ObjectUpload {
 function codeOf(thrown: unknown): string | undefined {
   if (!(thrown instanceof RestError)) return undefined;
   return thrown.code ?? thrown.response?.headers.get('x-ms-error-code');
+}
+
+/** The beginning that all names in the range share. We narrow Azure's listings only by prefix. */
+function commonPrefix({ from, before }: NameRange): string {
+  let length = 0;
+  while (length < from.length && from[length] === before[length]) length += 1;
+  return from.slice(0, length);
 }

@@ -9,10 +9,11 @@ import { syncDirectory } from '../../files/sync-directory.ts';
 import { isValidStoredFileName, finalNameOfPartFile, uniquePartFileName, assertValidStoredFileName } from '../names.ts';
 import { resolveUnderHostRoot } from '../path-here.ts';
 import { fileExistsRefusal, fileMissingFailure, storeFullFailure, storeInterruptedFailure } from '../store-failure.ts';
-import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
+import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
 import { streamUntilAborted } from '../until-aborted.ts';
 import { directoryFailure, directoryMissingFailure } from './directory-failure.ts';
 import { FileSystemHangGuard } from './file-calls.ts';
+import { isDirectory } from './is-directory.ts';
 
 /**
  * Below 128 KiB: from that size on, the C library maps fresh memory for each buffer, which costs two seconds per
@@ -69,6 +70,10 @@ export class DirectoryStore implements Store {
     return this.#calls.each(this.#list(signal), signal);
   }
 
+  listRange(range: NameRange, signal: AbortSignal): AsyncGenerator<StoredFile> {
+    return this.#calls.each(this.#list(signal, range), signal);
+  }
+
   async isThere(signal: AbortSignal): Promise<boolean> {
     return await this.#calls.run(() => isDirectory(this.#directory), signal);
   }
@@ -107,9 +112,10 @@ export class DirectoryStore implements Store {
     // Nothing to close: no files stay open between calls.
   }
 
-  async *#list(signal: AbortSignal): AsyncGenerator<StoredFile, void, undefined> {
+  async *#list(signal: AbortSignal, range?: NameRange): AsyncGenerator<StoredFile, void, undefined> {
     for await (const name of this.#names()) {
       signal.throwIfAborted();
+      if (range !== undefined && (name < range.from || name >= range.before)) continue;
       const file = isValidStoredFileName(name) ? await this.#statIfThere(name) : undefined;
       if (file !== undefined) yield file;
     }
@@ -288,11 +294,4 @@ export class DirectoryStore implements Store {
       throw directoryFailure(this.url, doing, thrown);
     }
   }
-}
-
-async function isDirectory(path: string): Promise<boolean> {
-  return await lstat(path).then(
-    (status) => status.isDirectory(),
-    () => false,
-  );
 }

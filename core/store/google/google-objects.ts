@@ -8,7 +8,7 @@ import type { BeginUploadOptions, ObjectMetadata, ObjectService, ObjectUpload } 
 import { isServerBusyStatus, serviceFailure } from '../objects/refusal.ts';
 import type { RangeReadResponse, RangeReadRequest } from '../read-with-resume.ts';
 import { RetryPolicy } from '../retry-policy.ts';
-import type { StoredFile } from '../store.ts';
+import type { NameRange, StoredFile } from '../store.ts';
 import { GoogleErrorResponse, writeIdMetadataKey, type GoogleApi } from './google-api.ts';
 import { sendGoogleRequest, type GoogleRequest, type GoogleSession } from './google-session.ts';
 import { ResumableUpload } from './resumable-upload.ts';
@@ -38,7 +38,7 @@ export class GoogleObjectService implements ObjectService, GoogleApi {
     this.url = session.url;
   }
 
-  async *list(signal: AbortSignal): AsyncGenerator<StoredFile> {
+  async *list(signal: AbortSignal, range?: NameRange): AsyncGenerator<StoredFile> {
     const { prefix } = this.#session;
     const fields = 'items(name,size,timeCreated),nextPageToken';
     for (let pageToken: string | undefined = ''; pageToken !== undefined;) {
@@ -46,6 +46,7 @@ export class GoogleObjectService implements ObjectService, GoogleApi {
         delimiter: '/',
         prefix,
         fields,
+        ...(range && { startOffset: `${prefix}${range.from}`, endOffset: `${prefix}${range.before}` }),
         ...(pageToken === '' ? {} : { pageToken }),
       });
       const asked = { method: 'GET', url: `${this.bucketPath}/o?${query.toString()}` };

@@ -3,7 +3,7 @@ import type { Failure } from '../../failure.ts';
 import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
 import { readWithResume, type RangeReadResponse, type RangeReadRequest } from '../read-with-resume.ts';
 import { uploadInParts, type UploadPart, type MultipartResult } from '../send-in-parts.ts';
-import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
+import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
 import { fileExistsRefusal, fileMissingFailure } from '../store-failure.ts';
 import { ErrorTrackingSource } from '../watched-source.ts';
 
@@ -13,8 +13,8 @@ import { ErrorTrackingSource } from '../watched-source.ts';
  */
 export interface ObjectService {
   readonly url: string;
-  /** Everything directly below the prefix. */
-  list(signal: AbortSignal): AsyncIterable<StoredFile>;
+  /** Everything directly below the prefix. With a range, may skip the objects outside it. */
+  list(signal: AbortSignal, range?: NameRange): AsyncIterable<StoredFile>;
   /** @returns undefined if the bucket exists but the object doesn't. */
   inspect(name: string, signal: AbortSignal): Promise<ObjectMetadata | undefined>;
   get(name: string, from: RangeReadRequest, signal: AbortSignal): Promise<RangeReadResponse | 'nothing'>;
@@ -63,10 +63,14 @@ export class ObjectStore implements Store {
     this.url = service.url;
   }
 
-  async *list(signal: AbortSignal): AsyncGenerator<StoredFile> {
+  listRange(range: NameRange, signal: AbortSignal): AsyncGenerator<StoredFile> {
+    return this.list(signal, range);
+  }
+
+  async *list(signal: AbortSignal, range?: NameRange): AsyncGenerator<StoredFile> {
     signal.throwIfAborted();
     try {
-      for await (const file of this.#service.list(signal)) {
+      for await (const file of this.#service.list(signal, range)) {
         if (isValidStoredFileName(file.name)) yield file;
         signal.throwIfAborted();
       }

@@ -1,13 +1,17 @@
 import { ListObjectsV2Command, type ListObjectsV2CommandOutput } from '@aws-sdk/client-s3';
 import { isValidStoredFileName } from '../names.ts';
 import { unclassifiedStoreFailure } from '../store-failure.ts';
-import type { StoredFile } from '../store.ts';
+import type { NameRange, StoredFile } from '../store.ts';
 import type { S3Session } from './s3-client.ts';
 import { callS3 } from './s3-failure.ts';
 
 /** Lists all pages, skipping objects whose names aren't valid in a store. */
-export async function* listObjects(session: S3Session, signal: AbortSignal): AsyncGenerator<StoredFile> {
-  for await (const { Contents = [] } of listPages(session, signal))
+export async function* listObjects(
+  session: S3Session,
+  signal: AbortSignal,
+  range?: NameRange,
+): AsyncGenerator<StoredFile> {
+  for await (const { Contents = [] } of listPages(session, signal, range))
     for (const { Key = '', Size = 0, LastModified = new Date(0) } of Contents) {
       const name = Key.slice(session.prefix.length);
       if (isValidStoredFileName(name)) yield { name, sizeBytes: Size, modifiedAt: LastModified };
@@ -22,9 +26,16 @@ export async function* listFolders(session: S3Session, signal: AbortSignal): Asy
     );
 }
 
-async function* listPages(session: S3Session, signal: AbortSignal): AsyncGenerator<ListObjectsV2CommandOutput> {
+/** A range leaves `Prefix` as it is, because a bucket's policy may allow only that exact prefix. */
+async function* listPages(
+  session: S3Session,
+  signal: AbortSignal,
+  range?: NameRange,
+): AsyncGenerator<ListObjectsV2CommandOutput> {
   const { client, url, bucket, prefix } = session;
-  for (let from: { ContinuationToken?: string; StartAfter?: string } = {}, more = true; more;) {
+  // StartAfter excludes the key itself, so start slightly earlier.
+  const start = range === undefined ? {} : { StartAfter: `${prefix}${range.from.slice(0, -1)}` };
+  for (let from: { ContinuationToken?: string; StartAfter?: string } = start, more = true; more;) {
     const asked = { Bucket: bucket, Prefix: prefix, Delimiter: '/', ...from };
     const page = await callS3(session, 'list', signal, () =>
       client.send(new ListObjectsV2Command(asked), { abortSignal: signal }),
@@ -32,6 +43,7 @@ async function* listPages(session: S3Session, signal: AbortSignal): AsyncGenerat
     yield page;
     more = page.IsTruncated === true;
     const last = lastOf(page);
+    if (range !== undefined && last >= `${prefix}${range.before}`) return;
     if (page.NextContinuationToken !== undefined) from = { ContinuationToken: page.NextContinuationToken };
     // Some servers truncate without a continuation token. Stopping here would miss the newest files.
     else if (more && last > (from.StartAfter ?? '')) from = { StartAfter: last };

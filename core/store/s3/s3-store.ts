@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isValidStoredFileName, assertValidStoredFileName } from '../names.ts';
 import { fileExistsRefusal, unclassifiedStoreFailure, storeInterruptedFailure } from '../store-failure.ts';
-import type { ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
+import type { NameRange, ReadRange, Store, StoredFile, WriteOptions, WriteResult } from '../store.ts';
 import { ErrorTrackingSource } from '../watched-source.ts';
 import type { S3Session } from './s3-client.ts';
 import { callS3, parseS3Error, s3Failure } from './s3-failure.ts';
@@ -34,6 +34,10 @@ export class S3Store implements Store {
 
   list(signal: AbortSignal): AsyncGenerator<StoredFile> {
     return listObjects(this.#session, signal);
+  }
+
+  listRange(range: NameRange, signal: AbortSignal): AsyncGenerator<StoredFile> {
+    return listObjects(this.#session, signal, range);
   }
 
   async *subfolders(signal: AbortSignal): AsyncGenerator<Store> {

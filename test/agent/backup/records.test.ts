@@ -65,3 +65,14 @@ test('keeps the records of full backups through thousands of increments', async 
   expect(records.all.filter(({ kind }) => kind === 'backup')).toHaveLength(2);
   expect(records.all).toHaveLength(502);
 });
+
+test('shortens the file even if the agent restarts often', async () => {
+  const increment: RunRecord = { ...run('main'), kind: 'increment' };
+  const file = join(directory, 'backup/runs.jsonl');
+  mkdirSync(join(directory, 'backup'));
+  writeFileSync(file, `${JSON.stringify(increment)}\n`.repeat(5_000));
+  const records = new BackupRunHistory(directory);
+  await records.read();
+  await records.append(increment);
+  expect(readFileSync(file, 'utf8').split('\n').filter(Boolean)).toHaveLength(500);
+});

@@ -14,7 +14,7 @@ describe('cleaning up after interrupted backups', () => {
   const sweep = async (store: Store, limitMs = 60_000, named = [name]) => {
     const known = new Map(named.map((each) => [`file://s ${each}`, '']));
     const unfinished = {
-      get: (key: string) => Promise.resolve(known.get(key)),
+      names: () => Promise.resolve([...known.keys()]),
       forget: (key: string) => Promise.resolve(void known.delete(key)),
     };
     const gone = await deleteBackupLeftovers({

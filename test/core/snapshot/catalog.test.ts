@@ -81,6 +81,21 @@ describe('the catalog of a store', () => {
     expect(read).toEqual([`${b}.json`]);
   });
 
+  test('reads no manifest twice while the caller holds the last listing, however long it is', async () => {
+    const names = Array.from({ length: 5_100 }, (_, index) => `many-${index}.db`);
+    const files: Record<string, string> = {};
+    for (const name of names) Object.assign(files, { [name]: 'file' }, json(name, manifestOf(name)));
+    const store = storeOf(files);
+    const first = await listSnapshots(store, { signal });
+    const unreadable: ListableStore = {
+      ...store,
+      read: (name) => {
+        throw new Error(`${name} was read again`);
+      },
+    };
+    expect((await listSnapshots(unreadable, { signal })).length).toBe(first.length);
+  });
+
   test('lists the snapshots of all clusters, newest first', async () => {
     const store = storeOf({
       [b]: 'file',

@@ -1,0 +1,28 @@
+import { manifestPath } from '../../../core/snapshot/manifest.ts';
+import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
+import type { Store } from '../../../core/store/store.ts';
+import { readNamedSnapshot, snapshotNameOf, type StoredSnapshot } from '../retain.ts';
+
+/**
+ * Finds the name prefixes under which a store holds wanted backups, such as those from before the cluster was renamed.
+ * Lists the whole store, but reads only the newest manifest of each prefix.
+ * @throws {Failure} store errors.
+ */
+export async function findPrefixes(
+  store: Store,
+  isWanted: (snapshot: StoredSnapshot) => Promise<boolean>,
+  signal: AbortSignal,
+): Promise<readonly string[]> {
+  const newest = new Map<string, string>();
+  for await (const file of store.list(signal)) {
+    const name = snapshotNameOf(file.name);
+    const prefix = file.name === manifestPath(name) ? parseBackupFileName(name)?.cluster : undefined;
+    if (prefix !== undefined && name > (newest.get(prefix) ?? '')) newest.set(prefix, name);
+  }
+  const prefixes: string[] = [];
+  for (const [prefix, name] of newest) {
+    const entry = await readNamedSnapshot(store, name, signal);
+    if (entry !== undefined && (await isWanted(entry))) prefixes.push(prefix);
+  }
+  return prefixes;
+}

@@ -1,0 +1,73 @@
+import { readSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
+import { listPeriod, type ListedFiles } from '../../../core/snapshot/list-files.ts';
+import { manifestPath } from '../../../core/snapshot/manifest.ts';
+import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
+import type { Store } from '../../../core/store/store.ts';
+import { snapshotNameOf } from '../retain.ts';
+
+const minuteMs = 60_000;
+/** Backups of this period are always read with their whole chains, because merging builds on them and deletes them. */
+const recentMs = 30 * minuteMs;
+/** Also read this far before a full backup: it is compared with the increment that precedes it. */
+const marginMs = 10 * minuteMs;
+/** How far back to list, in turn, until a listing reaches a usable full backup. */
+const lookBacksMs = [3, 26, 8 * 24, 64 * 24].map((hours) => hours * 60 * minuteMs);
+
+export interface RecentBackups {
+  /** The backups whose names are dated `fromMs` or later, newest first. */
+  readonly entries: readonly CatalogEntry[];
+  /** 0 if the schedule has no earlier backups. */
+  readonly fromMs: number;
+  /** The size of the earlier backups that were listed but not read. */
+  readonly unreadBytes: number;
+}
+
+/**
+ * Yields ever longer periods of a schedule's backups, each beginning just before a full backup. The caller stops once
+ * it has found its chain, so the requests depend on that chain and not on the size of the store. The last period has
+ * all of the schedule's backups.
+ * @param options.listFromMs where to begin listing: usually the `fromMs` that was enough last time.
+ * @throws {Failure} store errors.
+ */
+export async function* readRecentBackups(options: {
+  readonly store: Store;
+  /** The name prefixes that the schedule has used since a given time. */
+  readonly prefixesSince: (timeMs: number) => Iterable<string>;
+  readonly listFromMs: number | undefined;
+  readonly signal: AbortSignal;
+}): AsyncGenerator<RecentBackups, void, undefined> {
+  const { store, prefixesSince, listFromMs, signal } = options;
+  const nowMs = Date.now();
+  const wider = [...lookBacksMs.map((backMs) => nowMs - backMs), 0].filter(
+    (timeMs) => timeMs >= 0 && timeMs < (listFromMs ?? Infinity),
+  );
+  let readFromMs = nowMs - recentMs - marginMs;
+  let periods = 0;
+  for (const listedFromMs of listFromMs === undefined ? wider : [listFromMs, ...wider]) {
+    const files = await listPeriod(store, { prefixes: prefixesSince(listedFromMs), fromMs: listedFromMs }, signal);
+    const named = [...files.values()].flatMap((file) => {
+      const parts = parseBackupFileName(snapshotNameOf(file.name));
+      return parts === undefined ? [] : [{ file, kind: parts.kind, timeMs: parts.time.getTime() }];
+    });
+    const starts = new Set(named.filter(({ kind }) => kind === 'db').map(({ timeMs }) => timeMs - marginMs));
+    const untried = [...starts].filter((timeMs) => timeMs >= listedFromMs && timeMs < readFromMs);
+    untried.sort((one, other) => other - one);
+    const read = async (fromMs: number): Promise<RecentBackups> => {
+      const { earlier = [], later = [] } = Object.groupBy(named, ({ timeMs }) =>
+        timeMs < fromMs ? 'earlier' : 'later',
+      );
+      const wanted: ListedFiles = new Map(later.map(({ file }) => [file.name, file]));
+      const unreadBytes = earlier
+        .filter(({ file }) => files.has(manifestPath(file.name)))
+        .reduce((sum, { file }) => sum + file.sizeBytes, 0);
+      return { entries: await readSnapshots(store, wanted, signal), fromMs, unreadBytes };
+    };
+    // Take longer and longer steps, so that a store full of unusable backups isn't judged once for each of them.
+    for (let index = 0; index < untried.length; index += 2 ** Math.max(0, periods - 2)) {
+      readFromMs = untried[index] ?? 0;
+      periods += 1;
+      yield await read(readFromMs);
+    }
+    if (listedFromMs === 0) yield await read(0);
+  }
+}
