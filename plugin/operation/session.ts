@@ -67,7 +67,7 @@ export async function openOperationOnAgents(
       taken.add(node);
       const reply = await catchFailure(askAgent(reach, agent, { target, schema: operationOpenedReply, send }, signal));
       if (reply instanceof Failure)
-        throw reply.reason === 'protocol-mismatch' ? tooOldForPlanRefusal(node, reply.why ?? reply.what) : reply;
+        throw reply.reason === 'protocol-mismatch' ? tooOldForPlanRefusal(node, unknownPartOf(reply)) : reply;
       if (!reply.taken) taken.delete(node);
       if (mustUnderstand && reply.isWhole !== true) await assertEarlyAgentUnderstands(reach, node, send.json, signal);
     }
@@ -75,6 +75,11 @@ export async function openOperationOnAgents(
     await closeOperationOnAgents(reach, plan, [...taken], 'withdrawn', by).catch(() => undefined);
     throw thrown;
   }
+}
+
+/** The schema's own message lists every kind of step that the agent does know. */
+function unknownPartOf({ what, why = what }: Failure): string {
+  return why.replace(/^.*Expected \(.*\) but received /, "it doesn't know ");
 }
 
 /** Sends only the fields in our own schema. Planners copy whole objects from the inspection, which may have more. */
