@@ -31,6 +31,7 @@ const onProcesses: readonly Story[] = [
     file: 'test/crash/recover.test.ts',
     cases: ['etcd 3.5 a recovery interrupted during the step force-new-cluster'],
   },
+  { claim: 'a year of backups costs no more than a month', file: 'test/agent/backup/year/year.test.ts' },
   { claim: 'backups go to a real SFTP server', file: 'test/stores/backups-sftp.test.ts' },
   { claim: 'on RKE2 it diagnoses, backs up and prints the repair steps', file: 'test/integration/handover.test.ts' },
 ];
