@@ -24,13 +24,25 @@ export function decodeInstructions<Schema extends v.GenericSchema>(
   return understood;
 }
 
+/**
+ * Fields that no step acts on: they only inform later commands. Early agents drop them, which must not block a repair in
+ * an outage.
+ */
+const notes: ReadonlySet<string> = new Set([
+  'force-new-cluster.source',
+  'leftOut.isMemberId',
+  'plan.isRebuild',
+  'plan.salvagedFrom',
+  'plan.unrecordedMoves',
+]);
+
 /** @throws {Failure} `agent-too-old`, naming the fields that `understood` lacks. */
 export function assertUnderstood(
   sent: unknown,
   understood: unknown,
   { what, node }: { readonly what: 'plan' | 'job'; readonly node: string },
 ): void {
-  const dropped = [...new Set(droppedFields(sent, understood, what))];
+  const dropped = [...new Set(droppedFields(sent, understood, what))].filter((field) => !notes.has(field));
   if (dropped.length > 0) throw tooOldForPlanRefusal(node, `it would ignore ${dropped.join(', ')}`);
 }
 

@@ -4,6 +4,7 @@ import * as v from 'valibot';
 import { coordinatorPath } from '../../../core/coordination/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { anyMemberId, type Plan } from '../../../core/operation/plan.ts';
+import { assertUnderstood } from '../../../core/operation/understood.ts';
 import { askAgent } from '../../../plugin/connect/agent/ask-agents.ts';
 import { getNodeByName } from '../../../plugin/connect/agent/reach.ts';
 import { agents, journals, plan, run, signal, takeUpAll } from './gated-agents.ts';
@@ -62,6 +63,25 @@ test('withdraws a plan before any step if an early agent drops a field', async (
 test('runs a plan that an early agent understands', async () => {
   await makeEarly('n2', 'beganWithoutQuorum');
   expect(await run({ ...plan, beganWithoutQuorum: false })).toBe(0);
+});
+
+test('runs a plan although an early agent drops its notes', async () => {
+  await makeEarly('n2', 'isRebuild', 'salvagedFrom', 'unrecordedMoves', 'isMemberId');
+  const notes: Partial<Plan> = {
+    isRebuild: true,
+    salvagedFrom: 'n1',
+    unrecordedMoves: [{ from: '10.0.0.1', to: '10.0.0.2' }],
+    leftOut: [{ node: 'a1b2', declaredDead: true, isMemberId: true }],
+  };
+  expect(await run({ ...plan, ...notes })).toBe(0);
+});
+
+test("a recovery needs an agent that raises the revisions, but not one that remembers the survivor's data", () => {
+  const recovery = (fields: object) => ({ phases: [{ steps: [{ does: { kind: 'force-new-cluster', ...fields } }] }] });
+  const sent = recovery({ raised: { by: 1 }, source: { folder: '/var/lib/etcd/member' } });
+  const compare = (kept: object) => () => assertUnderstood(sent, recovery(kept), { what: 'plan', node: 'n1' });
+  expect(compare({ raised: { by: 1 } })).not.toThrow();
+  expect(compare({})).toThrow('force-new-cluster.raised');
 });
 
 test("refuses if an early agent wouldn't check that etcd is still down", async () => {
