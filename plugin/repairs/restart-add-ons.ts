@@ -36,7 +36,8 @@ export function withAddOnRestarts(plan: Plan, nodeStates: readonly NodeState[]):
     what: `the agent on ${namesOf(older)} is too old to restart other static pods, such as kube-vip; on ${namesOf(withPods)}, restart each one that mounts a replaced file`,
     next: 'crictl stop $(crictl ps -q --name NAME)',
   };
-  return { ...plan, phases, aftermath: [byHand, ...(plan.aftermath ?? [])] };
+  // Every node gets the whole plan, and an older agent would refuse one with another node's restarts.
+  return { ...plan, aftermath: [byHand, ...(plan.aftermath ?? [])] };
 }
 
 function namesOf(states: readonly NodeState[]): string {
