@@ -1,6 +1,6 @@
 /**
  * Decides whether `doctor --fix` may renew certificates that still work, but expire soon. A renewal restarts working
- * members, so nothing else may be broken or unknown. Pure.
+ * members, so nothing that a restart depends on may be broken or unknown. Pure.
  */
 import { refusalFailure } from '../../../core/failure.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
@@ -12,6 +12,19 @@ import type { DiagnosisResult } from './diagnosis-result.ts';
 const expiring = new Set(['certificate-soon', 'authority-soon']);
 /** Notes that leave it open whether Kubernetes works. */
 const uncertain = new Set(['kubernetes-starting', 'kubernetes-unchecked']);
+/** Warnings that can last for months, and don't make a restart riskier. Waiting for them would let certificates expire. */
+const unrelated = new Set([
+  'access',
+  'agent-version',
+  'backup-chain-broken',
+  'backup-failed',
+  'backup-overdue',
+  'drill-failed',
+  'etcd-without-client-certificates',
+  'etcd-without-tls',
+  'even-number',
+  'files-readable',
+]);
 
 /** The renewals that are due; none unless the cluster is healthy. */
 export function earlyRenewals(diagnosed: DiagnosisResult): Remedy[] {
@@ -48,5 +61,8 @@ function dueRenewals({ findings, inspection }: DiagnosisResult): Remedy[] {
 }
 
 function obstaclesIn({ findings }: DiagnosisResult): Finding[] {
-  return findings.filter(({ rule, severity }) => !expiring.has(rule) && (severity !== 'info' || uncertain.has(rule)));
+  return findings.filter(({ rule, severity }) => {
+    if (severity === 'info') return uncertain.has(rule);
+    return !expiring.has(rule) && !(severity === 'warning' && unrelated.has(rule));
+  });
 }

@@ -69,6 +69,13 @@ test.each([
   expect(said).toMatch(new RegExp(`were not renewed: .* found .*${rule}`));
 });
 
+test.each(['agent-version', 'backup-overdue', 'even-number', 'files-readable'])(
+  'renews despite the warning %s',
+  async (rule) => {
+    expect((await fix(diagnosed(expiring(), { rule }))).commands).toEqual(['certs renew cp1']);
+  },
+);
+
 test('does not renew if the cluster breaks after the diagnosis', async () => {
   const { commands, said } = await fix(healthy, withSilentAgent);
   expect(commands).toEqual([]);
