@@ -8,6 +8,19 @@ import { nodeLibraries } from './node-libraries.ts';
 import { thirdPartyNotices } from './third-party-notices.ts';
 
 /**
+ * A command loads about a hundred modules, which import each other many hundreds of times. Node's resolver checks the
+ * file system for each import, which takes a third of the loading time. All our modules are in one folder, so skip that.
+ */
+const resolveOwnModules = String.raw`const modules = require('node:url').pathToFileURL(__dirname).href + '/modules/';
+require('node:module').registerHooks({
+  resolve: (name, context, next) =>
+    /^\.\/[\w.-]+\.mjs$/.test(name) && context.parentURL?.startsWith(modules)
+      ? { url: modules + name.slice(2), format: 'module', shortCircuit: true }
+      : next(name, context),
+});
+`;
+
+/**
  * Writes the programs to `program/` in the directory `into`, and the launchers of `command` beside that folder, so that the directory can be on a PATH.
  * Writes nothing unless the whole build succeeds.
  *
@@ -40,7 +53,7 @@ export async function writePrograms(options: {
   for (const name of await readdir(proto)) files.set(`proto/${name}`, await readFile(join(proto, name)));
   const setCodeHash = `globalThis.${codeHashGlobal} = '${hashOf(modules)}';`;
   for (const name of Object.keys(entries)) {
-    files.set(`${name}.cjs`, `${setCodeHash}\nrequire('./modules/${name}.mjs');\n`);
+    files.set(`${name}.cjs`, `${setCodeHash}\n${resolveOwnModules}require('./modules/${name}.mjs');\n`);
     files.set(name, launcher);
   }
   // Without this file, Node searches every parent directory for a package.json.

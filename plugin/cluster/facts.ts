@@ -5,6 +5,7 @@ import type { NodeObservation } from '../../core/cluster-view/observation.ts';
 import type { QuorumState, VoterState } from '../../core/cluster-view/quorum.ts';
 import { observationFromDetails, nodeDataFromState, withDiskData } from '../../core/cluster-view/read-observation.ts';
 import { buildClusterView, type ClusterView, quorumOf } from '../../core/cluster-view/view.ts';
+import { compareNames } from '../../core/compare-names.ts';
 import { Failure } from '../../core/failure.ts';
 import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { ListedMember, MemberStatus } from '../../core/protocol/messages.ts';
@@ -121,11 +122,9 @@ export function isDatabaseNearQuota({ details: { etcd, member } }: ReachableNode
   return etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= fullShare * etcd.quotaBytes;
 }
 
-const collator = new Intl.Collator('en', { numeric: true });
-
 /** etcd sorts members by ID, which means nothing to users. */
 function byName(one: MemberObservation, other: MemberObservation): number {
-  return collator.compare(memberDisplayName(one), memberDisplayName(other));
+  return compareNames(memberDisplayName(one), memberDisplayName(other));
 }
 
 /** A member's display name: its node, else its name, else its ID. */

@@ -1,3 +1,4 @@
+import { compareNames } from '../../core/compare-names.ts';
 import type { Failure } from '../../core/failure.ts';
 import { parseAlarm } from '../../core/protocol/alarm-text.ts';
 import type { AgentReport, MemberWithStatus, MembersReply, MemberStatus } from '../../core/protocol/messages.ts';
@@ -158,9 +159,7 @@ function whyStopped({ process }: AgentReport): string | undefined {
   return process.state === 'created' ? `etcd was created and not started${often}` : 'etcd does not run';
 }
 
-const collator = new Intl.Collator('en', { numeric: true });
-
 function byNode(a: MemberRow, b: MemberRow): number {
   if (a.node === null || b.node === null) return Number(a.node === null) - Number(b.node === null);
-  return collator.compare(a.node, b.node) || collator.compare(a.name, b.name);
+  return compareNames(a.node, b.node) || compareNames(a.name, b.name);
 }

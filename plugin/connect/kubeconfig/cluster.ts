@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { autoEnrollVariable } from '../../../core/access/names.ts';
+import { compareNames } from '../../../core/compare-names.ts';
 import { Failure, catchFailure, messageOf } from '../../../core/failure.ts';
 import { clusterName } from '../../../core/protocol/names.ts';
 import type { ExecTarget } from '../agent/exec-stream.ts';
@@ -137,7 +138,7 @@ export class KubernetesClusterClient extends KubernetesApi {
       name: pods
         .map((pod) => pod.metadata?.annotations?.[clusterNameAnnotation])
         .find((name) => v.is(clusterName, name)),
-      nodes: views.sort((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
+      nodes: views.sort((one, other) => compareNames(one.name, other.name)),
     };
   }
 
