@@ -1,4 +1,4 @@
-import { createSecureContext, type SecureContext } from 'node:tls';
+import { createSecureContext, type SecureContext, type SecureVersion } from 'node:tls';
 import { memoize } from './memoize.ts';
 
 type Pem = Buffer | string | undefined;
@@ -17,12 +17,14 @@ export function clientTlsContext({
   ca,
   cert,
   key,
+  minVersion,
 }: {
   readonly ca?: Pem;
   readonly cert?: Pem;
   readonly key?: Pem;
+  readonly minVersion?: SecureVersion | undefined;
 }): SecureContext {
   // Node takes an empty string for "not set", and would then trust the public CAs instead of none.
   const text = (pem: Pem) => (pem === undefined ? undefined : `${pem.toString()}\n`);
-  return contextOf(JSON.stringify({ ca: text(ca), cert: text(cert), key: text(key) }));
+  return contextOf(JSON.stringify({ ca: text(ca), cert: text(cert), key: text(key), minVersion }));
 }

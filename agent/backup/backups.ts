@@ -120,9 +120,9 @@ export class BackupService {
     return (await this.parts.operations.store.open().catch(() => undefined))?.plan.id;
   }
 
-  async role() {
+  async role(etcd = this.parts.etcd) {
     try {
-      using client = new MemberClient(await this.parts.etcd.endpoint());
+      using client = new MemberClient(await etcd.endpoint());
       const { learner, leader, header } = await client.status(answerWithinMs);
       if (learner) return 'learner';
       return leader === '0' ? 'no leader' : leader === header.memberId ? 'leader' : 'follower';

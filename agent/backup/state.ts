@@ -18,7 +18,12 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
   const { node, records, stores, underWay, parts } = backups;
   const nowMs = Date.now();
   const { schedules, unreadable } = readSchedules(parts.installation.register());
-  const [held, openOperation, role] = await Promise.all([backups.held(), backups.openOperation(), backups.role()]);
+  const [held, openOperation, role] = await Promise.all([
+    backups.held(),
+    backups.openOperation(),
+    // Shares the connection to etcd with the other requests of a `status`.
+    backups.role(parts.etcd.cached?.()),
+  ]);
   const planned = await Promise.all(
     schedules.map(async (schedule) => ({
       schedule: redactedSchedule(schedule),

@@ -9,6 +9,7 @@ import { connect, type TLSSocket } from 'node:tls';
 import { Failure, messageOf } from '../failure.ts';
 import { connectionAdvice } from '../system-advice.ts';
 import { connectionCauseOf } from '../system-errors.ts';
+import { clientTlsContext } from '../tls-context.ts';
 import type { CertificateAndKey } from './certificates.ts';
 import { agentServerName } from './names.ts';
 
@@ -88,12 +89,9 @@ async function dialAddress({
   const socket = connect({
     ...(through === undefined ? { host: address, port: target.port } : { socket: through }),
     servername: agentServerName(target.node),
-    ca: [authority],
-    cert: certificate,
-    key,
+    secureContext: clientTlsContext({ ca: authority, cert: certificate, key, minVersion: 'TLSv1.3' }),
     // Explicit, because NODE_TLS_REJECT_UNAUTHORIZED can change Node's default.
     rejectUnauthorized: true,
-    minVersion: 'TLSv1.3',
     ALPNProtocols: ['h2'],
   });
   // Errors are handled below, and later by the code that uses the connection. This listener catches any that occur in

@@ -1,6 +1,7 @@
 import { readFile } from 'node:fs/promises';
-import { Agent } from 'node:https';
+import { Agent, type RequestOptions } from 'node:https';
 import { omitUndefined } from '../../../core/defined.ts';
+import { clientTlsContext } from '../../../core/tls-context.ts';
 import type { Cluster, KubeConfig, User } from './client-node.ts';
 
 export type Authenticator = Pick<KubeConfig, 'applyToHTTPSOptions'>;
@@ -12,7 +13,7 @@ export async function authenticatorFor(cluster: Cluster, user: User): Promise<Au
     config.loadFromClusterAndUser(cluster, user);
     return config;
   }
-  const agent = new Agent();
+  const agent = new SharedContextAgent();
   return {
     applyToHTTPSOptions: async (options) => {
       const tls = omitUndefined({
@@ -26,6 +27,14 @@ export async function authenticatorFor(cluster: Cluster, user: User): Promise<Au
       Object.assign(options, tls, { agent, headers });
     },
   };
+}
+
+/** Parses the key and the certificates once, instead of for each of the connections that a command opens. */
+class SharedContextAgent extends Agent {
+  override createConnection(options: RequestOptions & Parameters<typeof clientTlsContext>[0]) {
+    const shared = { ...options, secureContext: clientTlsContext(options) };
+    return super.createConnection(shared);
+  }
 }
 
 async function readPem(file: string | undefined, base64: string | undefined): Promise<Buffer | undefined> {

@@ -41,6 +41,23 @@ test.each([
   }
 });
 
+test('refuses an agent that speaks only TLS 1.2', async () => {
+  const authority = createCertificateAuthority({ clusterName: 'prod' });
+  const { key, publicKey } = generatePemKeyPair();
+  const own = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp1', dnsName: agentServerName('cp1') });
+  const options = { cert: own.certificate, key, ALPNProtocols: ['h2'], maxVersion: 'TLSv1.2' as const };
+  const server = createServer(options, (socket) => socket.write('hello')).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const target = { node: 'cp1', addresses: ['127.0.0.1'], port: (server.address() as AddressInfo).port };
+  try {
+    await expect(
+      dialAgent(target, { key, ...own, authority: authority.certificate }, AbortSignal.timeout(5_000)),
+    ).rejects.toMatchObject({ why: expect.stringContaining('protocol version') });
+  } finally {
+    server.close();
+  }
+});
+
 test("times out on a server that accepts the connection but sends nothing, even without a caller's timeout", async () => {
   const authority = createCertificateAuthority({ clusterName: 'prod' });
   const { key, publicKey } = generatePemKeyPair();
