@@ -15,7 +15,7 @@ const answerWithinSeconds = stopTimeoutSeconds + startWithinSeconds;
  * @throws {Failure} `resident-silent`.
  */
 export async function waitForAgent(socketPath: string): Promise<void> {
-  await pollUntil({ timeoutMs: answerWithinSeconds * 1000, intervalMs: 200 }, async (hasTimedOut) => {
+  await pollUntil({ timeoutMs: answerWithinSeconds * 1000, intervalMs: 50 }, async (hasTimedOut) => {
     if (await isSocketListening(socketPath)) return undefined;
     if (hasTimedOut())
       throw new Failure({

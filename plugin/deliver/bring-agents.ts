@@ -39,6 +39,8 @@ interface Settled {
   readonly isLocal: boolean;
   readonly node: ClusterNodeInfo;
   readonly open: () => Promise<Duplex>;
+  /** Serves the whole enrollment, because each `open` starts Node.js on the machine. */
+  readonly session: AgentSession;
   readonly apiServer: ApiServerRecord | undefined;
   readonly isEnrolled: boolean;
   /** The cluster as recorded by an earlier installation. */
@@ -92,13 +94,16 @@ export async function deployAgents(options: {
     const started = await root.run(['/usr/bin/env', ...told, agent, 'reside']);
     if (started.code !== 0) throw notStarted(host, started.stderr || started.stdout);
     const open = () => root.open([agent, 'bridge']);
-    const { node, authority, register } = await stateOf(await open(), host, signal);
+    const session = opened.use(new AgentSession(await open(), host));
+    const asked = { timeoutMs: answersWithinMs, signal };
+    const { node, authority, register } = await session.get(accessApiPaths.state, accessState, asked);
     progress.state(`${node}: the agent answers`);
     sending.tell();
     return {
       destination,
       isLocal,
       open,
+      session,
       apiServer: await readKubeletApiServer(root),
       node: { name: node, addresses: isLocal ? [] : [host], agent: { pod: '', ready: true } },
       isEnrolled: authority !== undefined,
@@ -163,8 +168,12 @@ export async function deployAgents(options: {
         : (machine ?? first).open());
     },
   };
+  const sharedSession = (node: ClusterNodeInfo) => {
+    const session = ofMachine(node)?.session;
+    return session?.isOpen === true ? Promise.resolve(session.lend()) : undefined;
+  };
   const access = await enrollNodesAndSaveAccessFile({
-    reach,
+    reach: { ...reach, sharedSession },
     clusterName,
     apiServer: apiServer?.server,
     lifeSeconds,
@@ -190,11 +199,6 @@ function agentVariables(flags: AgentFlags): string[] {
   const port = flags.port === undefined ? [] : [`KUBECTL_ETCD_PORT=${parsePortFlag(flags.port)}`];
   const metrics = flags.metrics === undefined ? [] : [`KUBECTL_ETCD_METRICS=${parseMetricsFlag(flags.metrics)}`];
   return [...port, ...metrics];
-}
-
-async function stateOf(stream: Duplex, host: string, signal: AbortSignal) {
-  using session = new AgentSession(stream, host);
-  return await session.get(accessApiPaths.state, accessState, { timeoutMs: answersWithinMs, signal });
 }
 
 function notStarted(host: string, said: string): Failure {

@@ -2,6 +2,9 @@ import { lstat, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path';
 import { systemErrorCode } from '../../../core/failure.ts';
 
+/** Concurrent syncs share one commit of the file system's journal. */
+const syncsAtOnce = 8;
+
 /** A rename that survives a power loss once this returns. Both paths must be on one file system. */
 export async function renameDurably(from: string, to: string): Promise<void> {
   const made = await mkdir(dirname(to), { recursive: true, mode: 0o700 });
@@ -105,11 +108,10 @@ export async function pathSizeBytes(path: string): Promise<number> {
 
 /** Syncs every file and directory in a tree, bottom up. Doesn't follow symlinks. */
 export async function fsyncTree(folder: string): Promise<void> {
-  for (const entry of await readdir(folder, { withFileTypes: true })) {
-    const path = join(folder, entry.name);
-    if (entry.isDirectory()) await fsyncTree(path);
-    else if (entry.isFile()) await fsyncPath(path);
-  }
+  const entries = await readdir(folder, { withFileTypes: true });
+  for (const entry of entries) if (entry.isDirectory()) await fsyncTree(join(folder, entry.name));
+  const files = entries.filter((entry) => entry.isFile()).map(({ name }) => join(folder, name));
+  while (files.length > 0) await Promise.all(files.splice(0, syncsAtOnce).map(fsyncPath));
   await fsyncPath(folder);
 }
 

@@ -11,8 +11,12 @@ name=$2 arriving=
 trap 'code=$?; [ -z "$arriving" ] || rm -rf "$arriving"; exit $code' EXIT
 trap 'exit 1' HUP INT TERM PIPE
 
-is() { echo "$2  $1" | sha256sum -c - > /dev/null 2>&1; }
-whole() { [ -d "$1" ] && (cd "$1" && is SHA256SUMS "$list" && sha256sum -c SHA256SUMS > /dev/null 2>&1); }
+# Checks "HASH  FILE" lines. OpenSSL is several times faster, so sha256sum runs only if OpenSSL is missing or disagrees.
+matches() {
+  [ "$(echo "$1" | cut -c 67- | xargs openssl dgst -sha256 -r | tr '*' ' ')" = "$1" ] || echo "$1" | sha256sum -c -
+} > /dev/null 2>&1
+is() { matches "$2  $1"; }
+whole() { [ -d "$1" ] && (cd "$1" && is SHA256SUMS "$list" && matches "$(cat SHA256SUMS)"); }
 # With the host's libraries, or else with ours, as the launcher does.
 starts() {
   if "$1/node" --version > /dev/null 2>&1; then return; fi

@@ -20,7 +20,7 @@ interface Options {
 
 /** The agents and the kubelets have only just been started. */
 const startedWithinMs = 60_000;
-const pollEveryMs = 1_000;
+const pollEveryMs = 250;
 const stillStarting = new Set(['kubelet-not-running', 'runtime-unavailable', 'runtime-without-pods']);
 
 /**
