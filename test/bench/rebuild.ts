@@ -9,9 +9,10 @@ import type { Lab } from '../lab/cluster.ts';
 import { bridge } from '../lab/where.ts';
 import { makeBucket, startSwift } from '../stores/swift-server.ts';
 import { inTurns, pluginOf, rounds, type Plugin, roundsText } from './bench.ts';
-import { comparisonTable, each, median, seconds } from './figures.ts';
+import { comparisonTable, each, highest, median, seconds } from './figures.ts';
 import { confirmed, typed, type LabBench } from './lab-bench.ts';
 import { LabWatch } from './lab-watch.ts';
+import { MachineLoad } from './machine-load.ts';
 import { phaseIn, phasesIn } from './phases.ts';
 import { configurationFor, given, rebuildByHand } from './rebuild-lines.ts';
 import type { Table } from './results.ts';
@@ -45,11 +46,12 @@ export async function measureRebuild(bench: LabBench): Promise<Table> {
     await lab.happens('wipe', ...names);
     const begunMs = Date.now();
     await using watch = new LabWatch(lab.nodes);
+    using load = new MachineLoad();
     const result = await rebuild();
     const { firstMs, lastMs } = await watch.untilReadyAgain(begunMs);
     const took = { first: (firstMs - begunMs) / 1000, last: (lastMs - begunMs) / 1000 };
     say(`API servers after ${seconds(took.first)} to ${seconds(took.last)}`);
-    return { ...took, begunMs, result };
+    return { ...took, begunMs, result, busy: load.busySecondsUntil(firstMs) };
   };
   const machines = names.map((name) => `root@${name}`).join();
   const { script, ours } = await inTurns(bench, rounds.minutes, {
@@ -61,6 +63,12 @@ export async function measureRebuild(bench: LabBench): Promise<Table> {
   });
   const until = (phase: string) =>
     seconds(median(ours.map(({ result, begunMs }) => (phaseIn(result.stdout, phase).begunMs - begunMs) / 1000)));
+  const busy = (runs: readonly { readonly busy: number }[]) => seconds(median(each(runs, 'busy')));
+  const runs = ours.map(({ result }) => result);
+  const untilNoted = (pattern: RegExp) =>
+    seconds(median(runs.map(({ notes }) => notes.findLast(({ text }) => pattern.test(text))?.seconds ?? NaN)));
+  // Progress lines begin with a date.
+  const planned = runs.map(({ notes }) => notes.find(({ text }) => !/^\d{4}-/.test(text))?.seconds ?? NaN);
   return comparisonTable(
     `Rebuild three bare machines (lab, a small database, ${roundsText(bench, rounds.minutes)})`,
     [
@@ -68,15 +76,18 @@ export async function measureRebuild(bench: LabBench): Promise<Table> {
         work: 'from the command to the first API server',
         ours: each(ours, 'first'),
         theirs: each(script, 'first'),
-        aim: 1.3,
+        aim: 0.9,
       },
       { work: 'from the command to the last API server', ours: each(ours, 'last'), theirs: each(script, 'last') },
     ],
     [
       'We start from an encrypted backup in a bucket, and install the agents. The other way is a script of `kubeadm` and ' +
         '`etcdutl` on all machines at once. It has the snapshot and the PKI at hand, unpacked, and checks nothing.',
-      `We have set up the machines and their agents after ${until('stage')}, and start the API servers after ${until('start-api-server')}.`,
+      `The plan is shown after ${seconds(median(planned))}. All machines have their certificates and a kubelet after ${untilNoted(/are in place$/)}, ` +
+        `and an agent that answers after ${untilNoted(/the agent answers$/)}.`,
       `Our phases begin after: ${[...phasesIn(ours[0]?.result.stdout ?? '').keys()].map((name) => `${name} ${until(name)}`).join(', ')}.`,
+      `CPU time of the whole machine until the first API server: ours ${busy(ours)}, the script ${busy(script)}. ` +
+        `The plugin uses ${seconds(median(each(runs, 'processorSeconds')))} in all, and ${highest(each(runs, 'peakBytes'))}.`,
     ],
   );
 }

@@ -1,11 +1,14 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createInterface } from 'node:readline';
 import { watchProcess } from './peak-memory.ts';
 import type { Used } from './peak-memory.ts';
 
 export interface TimedRun extends Used {
   readonly seconds: number;
   readonly stdout: string;
+  /** The lines on standard error, and how long after the start each arrived. */
+  readonly notes: readonly { readonly seconds: number; readonly text: string }[];
 }
 
 /**
@@ -28,12 +31,13 @@ export async function runTimed(
   const closed = once(child, 'close') as Promise<[number | null]>;
   const watched = watchProcess(child.pid ?? 0);
   let stdout = '';
-  let stderr = '';
-  child.stderr.on('data', (chunk: Buffer) => (stderr += chunk.toString()));
+  const notes: TimedRun['notes'][number][] = [];
+  const elapsedSeconds = () => (performance.now() - begunMs) / 1000;
+  createInterface(child.stderr).on('line', (text) => notes.push({ seconds: elapsedSeconds(), text }));
   child.stdout.on('data', (chunk: Buffer) => (stdout += chunk.toString()));
   const [code] = await closed;
-  const seconds = (performance.now() - begunMs) / 1000;
-  const result = { seconds, ...watched.stop(), stdout };
+  const result = { seconds: elapsedSeconds(), ...watched.stop(), stdout, notes };
+  const stderr = notes.map(({ text }) => `${text}\n`).join('');
   if (!(options.exits ?? [0]).includes(code ?? -1))
     throw new Error(`${argv.slice(0, 6).join(' ')} ended with ${String(code)}: ${stderr}${stdout}`);
   return result;
