@@ -1,4 +1,5 @@
 import packageFile from '../package.json' with { type: 'json' };
+import { compareNames } from './compare-names.ts';
 
 /** The version of this program. The plugin and the agent of a release have the same version. */
 export const programVersion: string = packageFile.version;
@@ -26,10 +27,10 @@ export type BuildOrder = 'older' | 'same' | 'newer' | 'different';
 export function compareBuilds(build: string, own: string): BuildOrder {
   const [one, other] = [parseBuild(build), parseBuild(own)];
   const order =
-    compareNumerically(one.release, other.release) ||
+    compareNames(one.release, other.release) ||
     Number(one.prerelease === '') - Number(other.prerelease === '') ||
-    compareNumerically(one.prerelease, other.prerelease) ||
-    compareNumerically(one.number, other.number);
+    compareNames(one.prerelease, other.prerelease) ||
+    compareNames(one.number, other.number);
   if (order !== 0) return order < 0 ? 'older' : 'newer';
   return one.hash === other.hash || one.hash === undefined || other.hash === undefined ? 'same' : 'different';
 }
@@ -39,10 +40,4 @@ function parseBuild(build: string) {
   const [release = '', ...prerelease] = version.split('-');
   const [number = '', hash] = metadata.split('.');
   return { release, prerelease: prerelease.join('-'), number, hash };
-}
-
-/** Pads the numbers instead of using Intl, which takes several milliseconds to load. */
-function compareNumerically(one: string, other: string): number {
-  const padded = (text: string) => text.replace(/\d+/g, (digits) => digits.padStart(12, '0'));
-  return Number(padded(one) > padded(other)) - Number(padded(one) < padded(other));
 }
