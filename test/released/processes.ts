@@ -49,6 +49,7 @@ export async function run(
   words: readonly string[],
   environment: NodeJS.ProcessEnv,
   meanwhile?: (kill: () => void) => void,
+  onStart?: (pid: number) => void,
 ): Promise<Ran> {
   const child = spawn(program, words, {
     env: meanwhile === undefined ? environment : { ...environment, ...pluginCoordinates },
@@ -59,6 +60,7 @@ export async function run(
   child.stdout.on('data', (piece: Buffer) => (stdout += piece.toString()));
   child.stderr.on('data', (piece: Buffer) => (stderr += piece.toString()));
   meanwhile?.(() => child.kill('SIGKILL'));
+  if (child.pid !== undefined) onStart?.(child.pid);
   return await new Promise((resolve, reject) => {
     child.once('error', reject);
     child.once('close', (code) => resolve({ code, stdout, stderr }));

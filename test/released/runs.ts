@@ -17,6 +17,7 @@ import { openChains, restoreChains, searchChains } from './check-chains.ts';
 import { checkFiles } from './check-files.ts';
 import { decryptOnNode, searchIndex } from './check-index.ts';
 import { otherCommands, withoutQuorum } from './check-output.ts';
+import { runScripts } from './check-scripts.ts';
 import { nodes, folderOf, Cluster, copyPrivately, readJson } from './cluster.ts';
 import { root } from './processes.ts';
 import { checkRememberedFiles } from './remembered-files.ts';
@@ -92,5 +93,6 @@ async function checkCluster(trial: Trial, isNewest: boolean): Promise<void> {
   if (has('indexed.json')) await decryptOnNode(trial);
   if (!isNewest) return;
   await otherCommands(trial);
+  await runScripts(trial);
   await withoutQuorum(trial);
 }
