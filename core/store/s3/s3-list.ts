@@ -11,7 +11,9 @@ export async function* listObjects(
   signal: AbortSignal,
   range?: NameRange,
 ): AsyncGenerator<StoredFile> {
-  for await (const { Contents = [] } of listPages(session, signal, range))
+  // AWS's directory buckets list in no order, and can't start after a key.
+  const canSkip = !session.bucket.endsWith('--x-s3');
+  for await (const { Contents = [] } of listPages(session, signal, canSkip ? range : undefined))
     for (const { Key = '', Size = 0, LastModified = new Date(0) } of Contents) {
       const name = Key.slice(session.prefix.length);
       if (isValidStoredFileName(name)) yield { name, sizeBytes: Size, modifiedAt: LastModified };
