@@ -45,7 +45,10 @@ async function play(run: TestRun, story: Story, lab: SharedLab): Promise<boolean
 
 export async function playRelease(run: TestRun): Promise<void> {
   const changes = git('status', '--porcelain');
-  if (changes !== '') return run.fail(`the release run tests a commit; commit or stash these first:\n${changes}`);
+  if (changes !== '') {
+    run.fail(`the release run tests a commit; commit or stash these first:\n${changes}`);
+    return;
+  }
   const [commit, tree] = [git('rev-parse', '--short=8', 'HEAD'), treeOfCommit()];
   const passed = (existsSync(recordFile) ? JSON.parse(readFileSync(recordFile, 'utf8')) : {}) as Passed;
   // An interrupted run may have left a lab behind.

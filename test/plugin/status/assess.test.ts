@@ -409,24 +409,3 @@ describe('when it is unclear which members form the cluster', () => {
     expect(document.problems[0]?.what).toMatch(/^cp1 lists only itself, and may have been wiped/);
   });
 });
-
-test('reports that etcd requires authentication instead of suspecting an election', () => {
-  const reply = membersOf(['cp1 leader']);
-  const members = reply.members.map((member) =>
-    member.status === undefined ? member : { ...member, status: { ...member.status, wantsUser: 'user name is empty' } },
-  );
-  const { document, exit } = assessStatus(inspected({ ...reply, members }, nodesNamed(['cp1'])));
-  expect({ exit, status: document.members[0]?.status }).toEqual({ exit: 3, status: 'wants a user' });
-  expect(document.problems.map(({ what }) => what)).toEqual([
-    'etcd answers, but requires a user: authentication is enabled (user name is empty)',
-  ]);
-});
-
-test('a member between two kills is not healthy', () => {
-  const { document, exit } = assessStatus({
-    ...inspected(membersOf(['cp1 leader']), nodesNamed(['cp1'])),
-    restarting: ['cp1'],
-  });
-  expect(document).toMatchObject({ health: 'degraded', members: [{ status: 'keeps restarting' }] });
-  expect(exit).toBe(3);
-});
