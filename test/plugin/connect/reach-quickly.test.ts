@@ -48,6 +48,8 @@ const listener = new TlsListener({
 });
 let server: SmallApiServer;
 let home: string;
+/** Plain HTTP would load the Kubernetes client, which takes a busy machine longer than the fast path waits. */
+const serverUrl = () => `https://127.0.0.1:${server.tlsPort}`;
 
 beforeAll(async () => {
   server = await SmallApiServer.start();
@@ -59,12 +61,20 @@ beforeAll(async () => {
     holder: 'anna',
     issuedAt: '',
     expiresAt: '2100-01-01T00:00:00Z',
-    cluster: { name: 'prod', apiServers: [{ url: `http://127.0.0.1:${server.plainPort}` }] },
+    cluster: { name: 'prod', apiServers: [{ url: serverUrl() }] },
     nodes: [{ name: 'cp1', addresses: ['127.0.0.1'], port: listener.port }],
   };
   home = mkdtempSync('/tmp/kbq-');
   mkdirSync(join(home, '.kube/kubectl-etcd'), { recursive: true, mode: 0o700 });
   writeFileSync(join(home, '.kube/kubectl-etcd/prod.json'), JSON.stringify(access), { mode: 0o600 });
+  const cluster = { server: serverUrl(), 'insecure-skip-tls-verify': true };
+  const kubeconfig = {
+    'current-context': 'prod',
+    contexts: [{ name: 'prod', context: { cluster: 'prod', user: 'anna' } }],
+    clusters: [{ name: 'prod', cluster }],
+    users: [{ name: 'anna', user: { token: 'only-for-this-test' } }],
+  };
+  writeFileSync(join(home, '.kube/config'), JSON.stringify(kubeconfig));
 });
 afterAll(async () => {
   await server[Symbol.asyncDispose]();
@@ -74,9 +84,7 @@ afterAll(async () => {
 
 const get = async () => {
   server.asked.length = 0;
-  const ran = await runPlugin(['get', '/x', '-o', 'raw', '--server', `http://127.0.0.1:${server.plainPort}`], {
-    environment: { PATH: process.env['PATH'], HOME: home },
-  });
+  const ran = await runPlugin(['get', '/x', '-o', 'raw'], { environment: { PATH: process.env['PATH'], HOME: home } });
   return { ...ran, asked: server.asked.map((each) => each.path) };
 };
 const review = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
