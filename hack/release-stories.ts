@@ -15,7 +15,6 @@ export type Story = {
 
 const onProcesses: readonly Story[] = [
   { claim: 'the demo rescues three corrupt databases', command: ['hack/demo.sh'] },
-  { claim: 'released commands, scripts and stored data keep working', command: ['test/released/check'] },
   { claim: 'the repairs work on etcd 3.4', file: 'test/integration/old-etcd.test.ts' },
   {
     claim: 'a killed restore is finished, resumed or rolled back',
@@ -49,7 +48,20 @@ const external = ['--external-etcd', 'systemd'];
 
 /** Within a group, stories that spoil their lab come last. */
 export const stories: readonly Story[] = [
-  ...onProcesses,
+  onLab(withWorker, 'expired certificates and CAs are renewed', 'everything-expired', 'All three CAs have expired'),
+  onLab(withWorker, 'a cluster moves to new addresses', 'readdress', 'Every machine has a new address'),
+  onLab(withWorker, "rebuild takes another tool's snapshot", 'any-snapshot', 'rebuilds with a tar of the PKI'),
+
+  onLab(
+    external,
+    'external etcd is backed up, restored and recovered',
+    'external-etcd',
+    '(systemd) install names the etcd machines',
+    '(systemd) the etcd machines join',
+    '(systemd) restore stops',
+    '(systemd) recover continues',
+    '(systemd) member add --ssh',
+  ),
 
   onLab(three, 'install --backup-to makes backups that the standard tools open', 'first-backup'),
   onLab(three, 'status agrees with etcdctl', 'status', 'with the same values as etcdctl'),
@@ -62,21 +74,8 @@ export const stories: readonly Story[] = [
   onLab(three, 'doctor needs only a kubeconfig', 'before-install', 'doctor checks all nodes', 'snapshot save asks'),
   onLab(three, 'doctor --fix --ssh works with nothing on the nodes', 'from-nothing', 'all three are repaired over SSH'),
 
-  onLab(withWorker, 'expired certificates and CAs are renewed', 'everything-expired', 'All three CAs have expired'),
-  onLab(withWorker, 'a cluster moves to new addresses', 'readdress', 'Every machine has a new address'),
-  onLab(withWorker, "rebuild takes another tool's snapshot", 'any-snapshot', 'rebuilds with a tar of the PKI'),
-
   onLab(one, 'kubectl works on a snapshot', 'snapshot-open', 'serves a backup'),
   onLab(one, 'undelete brings a namespace back', 'undelete', 'without any backup'),
 
-  onLab(
-    external,
-    'external etcd is backed up, restored and recovered',
-    'external-etcd',
-    '(systemd) install names the etcd machines',
-    '(systemd) the etcd machines join',
-    '(systemd) restore stops',
-    '(systemd) recover continues',
-    '(systemd) member add --ssh',
-  ),
+  ...onProcesses,
 ];

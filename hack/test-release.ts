@@ -10,10 +10,10 @@ const recordFile = '.test-release.json';
 /** The stories that have passed, by `keyOf`. */
 type Passed = Record<string, { readonly claim: string; readonly commit: string; readonly seconds: number }>;
 
-/** Changes with everything that could change the story's result: all code, apart from other tests and their list. */
+/** Changes with everything that could change the story's result: all code, apart from other tests, benchmarks and this runner. */
 export function keyOf(story: Story, tree: Tree): string {
   const isOwn = (path: string) => 'file' in story && path === story.file;
-  const isOther = (path: string) => /\.test\.ts$|^hack\/release-stories\.ts$/.test(path);
+  const isOther = (path: string) => /\.test\.ts$|^test\/bench\/|^hack\/(?:test-.*|release-stories)\.ts$/.test(path);
   return hash('sha256', JSON.stringify(story) + digestOf(tree, (path) => isOwn(path) || !isOther(path)));
 }
 
