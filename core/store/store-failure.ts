@@ -19,7 +19,7 @@ export function fileExistsRefusal(url: string, name: string): Failure {
     reason: 'store-file-exists',
     what: `${url} already has a file ${name}`,
     why: 'files in a store are never overwritten',
-    next: 'use another name, or delete that file first',
+    next: 'use another name; if the name was generated, another backup began in the same second, so try again',
   });
 }
 
