@@ -35,7 +35,8 @@ testAll(
     done(await stage.plugin(['install', '--name', clusterName, ...backups], { environment }));
 
     const key = join(stage.work, `home/.kube/kubectl-etcd/${clusterName}.agekey`);
-    const withoutUs = `set -eo pipefail; cd ${stage.work}
+    // rclone fails if AWS_CA_BUNDLE is set, although this server uses plain HTTP.
+    const withoutUs = `set -eo pipefail; cd ${stage.work}; unset AWS_CA_BUNDLE; export RCLONE_CONFIG=rclone.conf
       rclone --s3-env-auth --s3-provider Other --s3-endpoint "$AWS_ENDPOINT_URL_S3" --s3-region "$AWS_REGION" \\
         copy --include '*.db.zst.age' :s3:backups/prod fetched
       age -d -i ${key} "$(ls fetched/*.db.zst.age | head -n1)" | zstd -d > snapshot.db
