@@ -11,11 +11,12 @@ import { playSample } from './test-sample.ts';
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
 const labStories = ['restore', 'recover', 'from-nothing'];
 
-/** Integration files that only `--all` runs: the second tier has no time for them on two slow cores. */
+/** Integration files that the second tier only samples, because it has no time for them on two slow cores. */
 const slowFiles = [
   /^test\/crash\/(?!restore\.|rejoin\.)/,
   /^test\/stores\/(?!backups-sftp\.)/,
   /^test\/integration\/(access|backups?|enrol|fallback|from-node|sealed|snapshot-diff|tls-attacks)\.test/,
+  /^test\/integration\/(alerts|damaged-member|every-kind|held-database|put-back-kinds|set-up-backups|wrong-member)\.test/,
   /^test\/packaging\/windows\./,
   /^test\/core\/wal\/read-wal\./,
 ];
