@@ -59,16 +59,20 @@ export async function openOperationOnAgents(
   const taken = new Set<string>();
   const send = planAsBody('POST', plan);
   const target = `${operationPath.operations}${mustUnderstand ? `?${wholeQueryParam}` : ''}`;
+  const request = { target, schema: operationOpenedReply, send };
+  signal.throwIfAborted();
   try {
     for (const node of nodes.toSorted()) {
-      const agent = getNodeByName(reach, node);
-      // Assume the node opened it until it says otherwise, because Ctrl-C may lose the response to a request that
-      // succeeded.
+      // Assume the node opened it until it says otherwise, because the response may get lost.
       taken.add(node);
-      const reply = await catchFailure(askAgent(reach, agent, { target, schema: operationOpenedReply, send }, signal));
+      // Ctrl-C waits for the response. Otherwise the withdrawal could overtake this request, and leave it open.
+      const reply = await catchFailure(
+        askAgent(reach, getNodeByName(reach, node), request, new AbortController().signal),
+      );
       if (reply instanceof Failure)
         throw reply.reason === 'protocol-mismatch' ? tooOldForPlanRefusal(node, unknownPartOf(reply)) : reply;
       if (!reply.taken) taken.delete(node);
+      signal.throwIfAborted();
       if (mustUnderstand && reply.isWhole !== true) await assertEarlyAgentUnderstands(reach, node, send.json, signal);
     }
   } catch (thrown) {

@@ -64,8 +64,8 @@ export class Agents implements AsyncDisposable {
   >();
   /** The gates: promises that `receive` steps wait for. A step without a gate runs immediately. */
   readonly gates = new Map<string, Promise<Buffer>>();
-  /** Promises that delay a node's response to opening an operation. */
-  readonly answers = new Map<string, Promise<unknown>>();
+  /** Hooks that delay a node's opening of an operation, or its response, or make the response an error. */
+  readonly opening = new Map<string, { before?: () => Promise<unknown>; after?: () => Promise<unknown> }>();
   /** The files requested from peers, such as `n2 one.db`. */
   readonly fetched: string[] = [];
   /** The nodes whose port the other agents can't reach. */
@@ -115,8 +115,15 @@ export class Agents implements AsyncDisposable {
     const { [takeUp]: taken } = routes;
     if (taken === undefined) throw new Error('an agent that takes up nothing');
     const late: typeof taken = async (asked) => {
-      const reply = await taken(early === undefined ? asked : withoutFields(asked, early.unknownFields));
-      await this.answers.get(node);
+      const { before, after } = this.opening.get(node) ?? {};
+      const received = early === undefined ? asked : withoutFields(asked, early.unknownFields);
+      const json: IncomingRequest['json'] = async (schema) => {
+        const plan = await received.json(schema);
+        await before?.();
+        return plan;
+      };
+      const reply = await taken({ ...received, json });
+      await after?.();
       return reply;
     };
     const known = Object.entries(routes).filter(([path]) => early === undefined || path !== coordinatorCandidatePath);

@@ -111,18 +111,29 @@ describe('one operation at a time', () => {
     expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', undefined]);
   });
 
-  test('on Ctrl-C while the operation is being opened, also withdraws it from a node whose response never arrived', async () => {
-    const answer = Promise.withResolvers<undefined>();
-    agents.answers.set('n2', answer.promise);
-    const interrupted = new AbortController();
-    const ended = run(plan, interrupted.signal);
-    ended.catch(() => undefined);
-    await until(async () => (await agents.store('n2').open()) !== undefined);
-    interrupted.abort(new Error('interrupted'));
-    await expect(ended).rejects.toThrow('interrupted');
-    answer.resolve(undefined);
+  test('also withdraws the operation from a node that has opened it, but whose response is lost', async () => {
+    agents.opening.set('n2', { after: () => Promise.reject(new Error('lost')) });
+    await expect(run()).rejects.toMatchObject({ node: 'n2' });
     expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', undefined]);
-    for (const node of agents.nodes) expect(await agents.store(node).open()).toBeUndefined();
+  });
+
+  test.each([
+    ['n2', undefined],
+    ['n3', 'closed withdrawn'],
+  ])('leaves nothing open after Ctrl-C while %s is slow to open the operation', async (slow, lastJournal) => {
+    const interrupted = new AbortController();
+    const opened = Promise.withResolvers<undefined>();
+    agents.opening.set(slow, {
+      before: async () => {
+        interrupted.abort(new Error('interrupted'));
+        // Long enough for a withdrawal that doesn't wait to arrive first.
+        await sleep(300);
+      },
+      after: () => Promise.resolve(opened.resolve(undefined)),
+    });
+    await expect(run(plan, interrupted.signal)).rejects.toThrow('interrupted');
+    await opened.promise;
+    expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', lastJournal]);
   });
 
   test('runs only one of two concurrent operations, and does not leave the other open on any node', async () => {
