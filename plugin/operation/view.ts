@@ -2,6 +2,7 @@ import type { OperationProgressEvent, RunDirection } from '../../core/coordinati
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatPercent, formatSize, formatTime } from '../report/units.ts';
+import { isHungUp } from './hang-up.ts';
 
 const redrawMs = 100;
 const toldAfterMs = 5_000;
@@ -38,6 +39,8 @@ export class OperationProgressDisplay implements Disposable {
     this.#timer.unref();
     this.#signal = signal;
     this.#interrupted = () => {
+      // Whether the operation goes on depends on who coordinates it, and the command's last words tell that.
+      if (isHungUp(signal)) return;
       terminal.note(
         mayContinue
           ? 'interrupted: cancels the operation if nothing has been stopped yet'

@@ -16,6 +16,7 @@ import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol
 import { scaledDelayMs } from '../../../core/time-scale.ts';
 import { getNodeByName, openSession, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { Terminal } from '../../report/terminal.ts';
+import { isHungUp } from '../hang-up.ts';
 import { respondingCandidates, fetchCoordinatorCandidates } from './candidates.ts';
 
 const againAfterMs = 500;
@@ -183,9 +184,4 @@ export class CoordinatorWatcher {
       exit: exitCode.resumable,
     });
   }
-}
-
-/** Whether the terminal went away, for example with an SSH session. Unlike Ctrl-C, that is no request to stop. */
-function isHungUp({ reason }: AbortSignal): boolean {
-  return reason instanceof Failure && reason.cause === 'SIGHUP';
 }
