@@ -91,7 +91,11 @@ export async function applyRemedies(fixing: FixContext): Promise<FixResult> {
     );
     assertCanConfirm(flags, fixing.context.terminal, cluster);
     if (remedy.loses !== undefined && flags.yes === true && flags.allowDataLoss !== true)
-      return { last: await whatIsLeft(last, ran, fixing), ran, stopped: wouldLose(remedy) };
+      return {
+        last: await whatIsLeft(last, ran, fixing),
+        ran,
+        stopped: wouldLose(remedy, failedWithoutLoss(last, ran)),
+      };
     if (!hasSaved) await saveWhatAnswers(last.inspection, fixing);
     hasSaved = true;
     const begunMs = performance.now();
@@ -250,11 +254,25 @@ async function assertStillBest(remedy: Remedy, before: Inspection, { inspectAndD
   });
 }
 
-function wouldLose(remedy: Remedy): Failure {
+/** The remedies that would still help and lose nothing, but whose last attempt has failed. */
+function failedWithoutLoss({ findings }: DiagnosisResult, ran: readonly AttemptedRemedy[]): AttemptedRemedy[] {
+  const lossless = runnableRemedies(findings).filter(({ loses }) => loses === undefined);
+  return [...new Set(lossless.map(formatRemedyCommand))]
+    .flatMap((command) => ran.findLast((each) => formatRemedyCommand(each) === command) ?? [])
+    .filter(({ failure }) => failure !== undefined);
+}
+
+/** @param failed remedies that may have failed for a passing reason, so that the loss could still be avoided. */
+function wouldLose(remedy: Remedy, failed: readonly AttemptedRemedy[]): Failure {
+  const failures = failed.map(
+    (each) => `${formatRemedyCommand(each)} loses nothing, but failed: ${each.failure ?? ''}`,
+  );
+  const avoid = 'first remove the cause of that failure and run this again, which may avoid the loss';
+  const accept = `to accept the loss, run this again with --allow-data-loss; to preview that repair: ${formatRemedyCommand(remedy)} --dry-run`;
   return refusalFailure({
     reason: 'would-lose-writes',
     what: `stopped before ${formatRemedyCommand(remedy)}, which loses ${remedy.loses ?? ''}`,
-    why: 'every remaining remedy loses data',
-    next: `to accept the loss, run this again with --allow-data-loss; to preview that repair: ${formatRemedyCommand(remedy)} --dry-run`,
+    why: ['every remaining remedy loses data', ...failures].join('\n'),
+    next: failed.length === 0 ? accept : `${avoid}\n${accept}`,
   });
 }

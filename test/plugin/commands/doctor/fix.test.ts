@@ -125,6 +125,39 @@ test('doctor --fix says why it cannot avoid a loss, and drops a restore once the
 
 test.each([
   [
+    'is refused',
+    true,
+    /^every remaining remedy loses data$/,
+    /^to accept the loss, run this again with --allow-data-loss/,
+  ],
+  [
+    'has failed',
+    false,
+    /\nkubectl etcd recover loses nothing, but failed: the disk is full$/,
+    /^first remove the cause/,
+  ],
+])('doctor --fix says how to go on after the remedy that loses nothing %s', async (_what, isRefused, why, next) => {
+  const terminal = capturingTerminal(() => undefined);
+  const remedies: Remedy[] = [{ kind: 'recover' }, { kind: 'restore', snapshot: 'latest', loses: 'a day' }];
+  const runCommand: CommandContext['runCommand'] = (args) =>
+    args[0] === 'recover' && (isRefused || !args.includes('--dry-run'))
+      ? Promise.reject(new Failure({ reason: 'no-space', what: 'the disk is full' }))
+      : Promise.resolve(exitCode.done);
+  const { signal } = new AbortController();
+  const { stopped } = await applyRemedies({
+    flags: { yes: true, clusterName: 'prod-eu1' },
+    context: { terminal, environment: {}, signal, run: () => Promise.resolve(), runCommand },
+    open: () => Promise.reject(new Error('nothing connects')),
+    terminal,
+    inspectAndDiagnose: () => Promise.resolve({ inspection: inspected(), findings: [{ ...finding, remedies }] }),
+  });
+  expect(stopped).toMatchObject({ reason: 'would-lose-writes', exit: 5 });
+  expect(stopped?.why).toMatch(why);
+  expect(stopped?.next).toMatch(next);
+});
+
+test.each([
+  [
     'runs a remedy that was refused only for a moment',
     (tries: number) => tries === 1,
     'not-repairable',
