@@ -24,6 +24,7 @@ const watched = ({ silentMinutes, timeScale }) => ({
 
 export default {
   maxWorkers: 2,
+  testSequencer: '<rootDir>/test/environment/largest-first.ts',
   // Two cores run the tests and everything they start, so this limit only ends hangs.
   testTimeout: 30_000,
   coverageProvider: 'v8',
