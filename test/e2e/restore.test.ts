@@ -39,7 +39,7 @@ describe('restore', () => {
     caseMs,
   );
 
-  test(
+  testAll(
     'restores with all data directories wiped and the API servers down',
     async () => {
       await restoring.writeLater();
