@@ -65,7 +65,7 @@ export class Agents implements AsyncDisposable {
   /** The gates: promises that `receive` steps wait for. A step without a gate runs immediately. */
   readonly gates = new Map<string, Promise<Buffer>>();
   /** Hooks that delay a node's opening of an operation, or its response, or make the response an error. */
-  readonly opening = new Map<string, { before?: () => Promise<unknown>; after?: () => Promise<unknown> }>();
+  readonly opening = new Map<string, { before?: () => Promise<void>; after?: () => Promise<void> | void }>();
   /** The files requested from peers, such as `n2 one.db`. */
   readonly fetched: string[] = [];
   /** The nodes whose port the other agents can't reach. */

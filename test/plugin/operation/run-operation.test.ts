@@ -129,7 +129,7 @@ describe('one operation at a time', () => {
         // Long enough for a withdrawal that doesn't wait to arrive first.
         await sleep(300);
       },
-      after: () => Promise.resolve(opened.resolve(undefined)),
+      after: () => opened.resolve(undefined),
     });
     await expect(run(plan, interrupted.signal)).rejects.toThrow('interrupted');
     await opened.promise;
