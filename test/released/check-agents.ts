@@ -102,7 +102,7 @@ export async function agentState(trial: Trial): Promise<void> {
       ...(has('said/certs-auto.json') ? [() => trial.json('certs auto', [], { said: 'certs-auto' })] : []),
       () => trial.json('access list', [], { said: 'access-list' }),
       () => trial.json('kept list', []),
-      () => trial.json('status', [], { codes: [0, 3] }),
+      () => statusWithBackups(trial),
       () => trial.json('doctor', [], { codes: [0, 1, 3] }),
       () => trial.json('version', [], { codes: [0, 3] }),
       () => trial.json('certs check', []),
@@ -110,6 +110,14 @@ export async function agentState(trial: Trial): Promise<void> {
     ],
     (run) => run(),
   );
+}
+
+/** `status` doesn't wait for the backups of a slow agent, and their fields would then seem to be gone. */
+async function statusWithBackups(trial: Trial): Promise<void> {
+  await until('a status with backups', async () => {
+    const { backups } = (await trial.json('status', [], { codes: [0, 3] })) as { backups: unknown };
+    return backups !== null;
+  });
 }
 
 /** Checks that the agent still knows what it last sent to each webhook, so that it won't notify twice. */

@@ -71,6 +71,8 @@ export class Cluster {
       KUBECTL_ETCD_CACHE,
       LANG: 'C.UTF-8',
       HOME: join(root, 'home'),
+      // HOME is new for each version, so the cache in it would be too.
+      NODE_COMPILE_CACHE: join(checkout, 'node_modules/.cache/compiled'),
       TMPDIR: join(root, 'tmp'),
       // Keep the AWS SDK away from the cloud's metadata service.
       AWS_EC2_METADATA_DISABLED: 'true',
