@@ -11,6 +11,8 @@ import { closingLines, declaredCases, fileResults, patternOf, withRetries, type 
 
 const durationsFile = '.test-durations.json';
 const progressEveryMs = 30_000;
+/** Jest loads all modules again for each file. With these flags, which its workers inherit, that costs less CPU. */
+const garbageCollection = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--single-threaded-gc'];
 
 const say = (line: string) => process.stdout.write(`${line}\n`);
 const secondsSince = (ms: number) => Math.round((performance.now() - ms) / 1000);
@@ -110,6 +112,7 @@ export class TestRun implements Disposable {
     const [report, coverage] = [join(folder, 'report.json'), join(folder, 'coverage-final.json')];
     // A failed test may leave a server running, and without --forceExit Jest would wait for it.
     const command = tool('jest/bin/jest.js', '--forceExit', `--maxWorkers=${workers}`, '--json');
+    command.splice(1, 0, ...garbageCollection);
     command.push(`--outputFile=${report}`, '--reporters=default', '--reporters=./hack/test-progress.ts');
     if (this.#options.coverage) command.push('--coverage', `--coverageDirectory=${folder}`);
     if (titles !== undefined) command.push(`--testNamePattern=${patternOf(titles)}`);
