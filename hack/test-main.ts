@@ -9,7 +9,7 @@ import { succeeds, TestRun, tool } from './test-run.ts';
 import { playSample } from './test-sample.ts';
 
 /** The end-to-end tests that the second tier runs in the lab, most important first. `--all` runs every file in test/e2e. */
-const labStories = ['restore', 'recover', 'from-nothing'];
+const labStories = ['restore', 'from-nothing'];
 
 /** Integration files that the second tier only samples, because it has no time for them on two slow cores. */
 const slowFiles = [

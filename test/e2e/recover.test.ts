@@ -2,7 +2,6 @@ import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { pausedEtcd, poweredOff, untilEtcd } from './injuries.ts';
 import { consent, recoverCaseMs as caseMs, Recovering } from './recovering.ts';
 import { done, expectCode } from '../local/expect-code.ts';
-import { testAll } from '../local/tier.ts';
 
 describe('recover', () => {
   let recovering: Recovering;
@@ -31,7 +30,7 @@ describe('recover', () => {
     caseMs,
   );
 
-  testAll(
+  test(
     'recovers with two of three nodes powered off, then fences and rejoins them when they boot',
     async () => {
       const { stage } = recovering;

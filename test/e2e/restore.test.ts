@@ -49,7 +49,7 @@ describe('restore', () => {
     caseMs,
   );
 
-  test(
+  testAll(
     'rolls back from a node after the plugin is killed midway',
     async () => {
       await restoring.writeLater();
