@@ -143,10 +143,14 @@ async function usualTier(run: TestRun, tier: Options['tier']): Promise<void> {
   run.skip([...others, ...filesOf('vm')], 'left to --all');
 }
 
-function runTier(run: TestRun, { tier, part }: Options): Promise<void> {
-  if (tier === 'timed') return timed(run);
-  if (tier === 'release') return playRelease(run);
-  return tier === 'all' ? everything(run, part) : usualTier(run, tier);
+async function runTier(run: TestRun, { tier, part }: Options): Promise<void> {
+  // An interrupted run may have left a lab behind. It would slow every test down, and may have the wrong shape.
+  const usesLab = tier !== 'first' && tier !== 'integration';
+  if (usesLab && !(await run.check('lab is down', ['hack/lab', 'down']))) return;
+  if (tier === 'timed') await timed(run);
+  else if (tier === 'release') await playRelease(run);
+  else if (tier === 'all') await everything(run, part);
+  else await usualTier(run, tier);
 }
 
 /** The test files of a room (source folder), given as either `status` or `plugin/commands/status`. */

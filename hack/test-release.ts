@@ -51,8 +51,6 @@ export async function playRelease(run: TestRun): Promise<void> {
   }
   const [commit, tree] = [git('rev-parse', '--short=8', 'HEAD'), treeOfCommit()];
   const passed = (existsSync(recordFile) ? JSON.parse(readFileSync(recordFile, 'utf8')) : {}) as Passed;
-  // An interrupted run may have left a lab behind.
-  if (!(await run.check('lab is down', ['hack/lab', 'down']))) return;
   if (!(await run.check('etcd is fetched', [process.execPath, 'test/lab/fetch-etcd.ts']))) return;
   if (!(await run.check('Kubernetes is fetched', [process.execPath, 'test/lab/fetch-kubernetes.ts']))) return;
   const lab = new SharedLab(run);

@@ -8,6 +8,7 @@ import { array, looseObject, optional, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { Failure, exitCode } from '../../core/failure.ts';
 import { attempt, run, until } from './command.ts';
+import { installPackages } from './packages.ts';
 import { bridge, labDirectory, mark } from './where.ts';
 import type { Node } from './where.ts';
 
@@ -28,6 +29,8 @@ export async function bridgeOwner(): Promise<'nobody' | 'us' | { readonly other:
  * have only one lab.
  */
 export async function refuseAnotherLab(): Promise<void> {
+  // `up` and `down` begin with this check, so on a new machine nothing has installed `ip` yet.
+  await installPackages(['iproute2']);
   const owner = await bridgeOwner();
   if (typeof owner === 'string') return;
   throw new Failure({
