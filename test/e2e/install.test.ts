@@ -84,7 +84,10 @@ describe('install and uninstall', () => {
       expect(ran.stdout).toMatch(/^demo: 3 of 3 agents answer\n/);
       for (const node of ['cp1', 'cp2', 'cp3'])
         expect(ran.stdout).toMatch(
-          new RegExp(`^${node} +0\\.1\\.0 +${node}, static-pod, /etc/kubernetes/manifests/etcd\\.yaml$`, 'm'),
+          new RegExp(
+            `^${node} +0\\.1\\.0\\+\\d+\\.\\w+ +${node}, static-pod, /etc/kubernetes/manifests/etcd\\.yaml$`,
+            'm',
+          ),
         );
       const pods = await installation();
       const again = await stage.plugin(['install']);
