@@ -41,10 +41,12 @@ export class OperationProgressDisplay implements Disposable {
     this.#interrupted = () => {
       // Whether the operation goes on depends on who coordinates it, and the command's last words tell that.
       if (isHungUp(signal)) return;
+      // The nodes have not heard of it yet, and never will if the process ends now.
+      const request = mayContinue
+        ? 'to cancel the operation if nothing has been stopped yet'
+        : 'to stop before the next step, and waiting for running steps';
       terminal.note(
-        mayContinue
-          ? 'interrupted: cancels the operation if nothing has been stopped yet'
-          : `interrupted: stops before the next step, once running steps have finished. Press Ctrl-C again to leave at once. To see how far it got: kubectl etcd operation show ${plan.id}`,
+        `interrupted: asking the nodes ${request}. A second Ctrl-C exits at once, but the operation may then continue or stay open. To see how far it got: kubectl etcd operation show ${plan.id}`,
       );
     };
     signal.addEventListener('abort', this.#interrupted);

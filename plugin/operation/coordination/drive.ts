@@ -51,9 +51,10 @@ export async function executeOperation(parts: ExecuteOperationOptions, task: Tas
     parts.coordinator ??
     known.find(({ coordinates }) => coordinates?.goal === goal && coordinates.version === (plan.version ?? 0))?.node;
   const choice = running === undefined ? chooseCoordinator(candidates, parts) : { node: running };
+  // Created first, so that a Ctrl-C while the operation is being opened gets an answer too.
+  using view = new OperationProgressDisplay(terminal, plan, { signal, mayContinue: reach.hasOnlyApiServer === true });
   await task.open?.();
 
-  using view = new OperationProgressDisplay(terminal, plan, { signal, mayContinue: reach.hasOnlyApiServer === true });
   const lastTerm = Math.max(0, ...known.map(({ term }) => term));
   const run = fromHere(parts, { ...task, view, term: lastTerm + 1 });
   const isAllDone = goal === 'done' && allSteps(plan).every(({ id }) => run.states.get(id) === 'done');

@@ -88,7 +88,7 @@ describe('without the plugin', () => {
     send('SIGHUP');
     expect(await ended).toMatchObject({ reason: 'not-followed', exit: 6 });
     expect(await ended).toMatchObject({ next: expect.stringContaining(`operation resume ${plan.id}`) as unknown });
-    expect(agents.screen.written.stderr).not.toContain('stops before the next step');
+    expect(agents.screen.written.stderr).not.toContain('asking the nodes');
     expect(await state()).toBe('running a, coordinated by n1');
     const resumed = runResume(parts(plan.id));
     await until(() => agents.screen.written.stderr.includes('following it'));

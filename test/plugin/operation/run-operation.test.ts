@@ -84,7 +84,7 @@ describe('running an operation', () => {
     interrupted.abort(new Error('interrupted'));
     await sleep(100);
     expect(agents.screen.written.stderr).toMatch(
-      /^interrupted: stops before the next step.*Press Ctrl-C again to leave at once\. To see how far it got: kubectl etcd operation show r-2222$/m,
+      /^interrupted: asking the nodes to stop before the next step.*may then continue or stay open\. To see how far it got: kubectl etcd operation show r-2222$/m,
     );
     slow.resolve(snapshot);
     await expect(ended).rejects.toMatchObject({ exit: 6 });
@@ -134,6 +134,7 @@ describe('one operation at a time', () => {
     await expect(run(plan, interrupted.signal)).rejects.toThrow('interrupted');
     await opened.promise;
     expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', lastJournal]);
+    expect(agents.screen.written.stderr).toMatch(/^interrupted: .*stay open.*operation show r-2222$/m);
   });
 
   test('runs only one of two concurrent operations, and does not leave the other open on any node', async () => {
