@@ -40,7 +40,7 @@ describe('install --ssh', () => {
 
       const doctor = await plugin('doctor');
       expect(doctor.stdout + doctor.stderr).toMatch(
-        /etcd cannot accept writes on cp1[^]*only if they are off for good.*doctor --fix --dead cp2,cp3$/m,
+        /etcd cannot accept writes on cp1[^]*only if they are off for good.*\n +kubectl etcd doctor --fix --dead cp2,cp3$/m,
       );
       const declared = await plugin('doctor', '--dead', 'cp2,cp3');
       expect(declared.stdout + declared.stderr).toContain('recover --dead cp2 --dead cp3');
