@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { chooseEncoding, isEncrypted } from '../../core/backup/encoding.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
 import type { RunRecord } from '../../core/backup/node-state.ts';
 import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from '../../core/backup/schedule.ts';
@@ -19,7 +20,7 @@ import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../serve/ro
 import { ActiveRuns } from './active-runs.ts';
 import { BackupChainChecker } from './chain/chain-checks.ts';
 import { BackupDiskGuard } from './node-disks.ts';
-import { BackupStoreManager, type StoreHandle } from './node-stores.ts';
+import { BackupStoreManager } from './node-stores.ts';
 import { fetchPeerBackupStates, filesInUseByAgents } from './peer-states.ts';
 import { BackupRunHistory } from './records.ts';
 import { SentNotifications } from './sent-notifications.ts';
@@ -177,8 +178,9 @@ export class BackupService {
     try {
       await using opened = await this.stores.open(wish.store, signal);
       label = opened.label;
+      const seal = chooseEncoding(wish, opened.definition);
       // Check before reading anything from etcd.
-      if (wish.withPki === true && sealOf(wish, opened).encryptTo.length === 0) throw unencryptedPkiFailure(this.node);
+      if (wish.withPki === true && seal.encryptTo.length === 0) throw unencryptedPkiFailure(this.node);
       const taken = await takeBackup({
         node: this.node,
         store: opened.store,
@@ -187,7 +189,7 @@ export class BackupService {
         outside: wish.outside,
         signal,
         etcd: await localOrRemoteMemberEndpoint(this.parts.etcd),
-        seal: sealOf(wish, opened),
+        seal,
         ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
         own: snapshotOwnerOf(this.parts.installation, wish.cluster),
         known: {
@@ -233,13 +235,7 @@ export class BackupService {
 /** Whether a schedule's backups are encrypted, according to this node's definition of the store. */
 export function isScheduleEncrypted(schedule: ScheduleRecord, stores: BackupStoreManager): boolean {
   const store = stores.definitions().find(({ name }) => name === schedule.store);
-  return (schedule.encryptTo ?? store?.encryptTo ?? []).length > 0;
-}
-
-/** Takes each setting from the request, then from the store's definition. The default is zstd without encryption. */
-function sealOf(wish: BackupEncodingSettings, { definition }: StoreHandle) {
-  const encryptTo = wish.encryptTo ?? definition.encryptTo ?? [];
-  return { compress: wish.compress ?? definition.compress ?? ('zstd' as const), encryptTo };
+  return isEncrypted(schedule, store);
 }
 
 /**

@@ -16,6 +16,7 @@ import {
 } from '../../core/backup/store-messages.ts';
 import { activeStoresOrSchedules, type StoreOrScheduleRecord } from '../../core/access/register.ts';
 import { CronSchedule } from '../../core/backup/cron.ts';
+import { isEncrypted } from '../../core/backup/encoding.ts';
 import { redactedSchedule } from '../../core/backup/notify-url.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { readSchedules, scheduleRecord, type ScheduleRecord, type ScheduleSpec } from '../../core/backup/schedule.ts';
@@ -110,8 +111,7 @@ export function storeAndScheduleRoutes(
           schedule.store,
           known.map(({ name }) => name),
         );
-      const encrypted = (schedule.encryptTo ?? store.encryptTo ?? []).length > 0;
-      if (schedule.withPki === true && !encrypted) throw unencryptedPkiFailure(node);
+      if (schedule.withPki === true && !isEncrypted(schedule, store)) throw unencryptedPkiFailure(node);
       const made = { by: requesterOf(asked, node, by), at: new Date().toISOString() };
       let unchanged = false;
       const { record, told, unreached } = await installation.put(

@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
+import { chooseEncoding } from '../../../core/backup/encoding.ts';
 import { backupChainStatus, type BackupChainStatus, type RunRecord } from '../../../core/backup/node-state.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { omitUndefined } from '../../../core/defined.ts';
@@ -108,7 +109,7 @@ export class BackupChainChecker {
     const at = new Date().toISOString();
     await using opened = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = opened;
-    const judged = await this.#judgeNewest(store, schedule, schedule.encryptTo ?? definition.encryptTo ?? [], signal);
+    const judged = await this.#judgeNewest(store, schedule, chooseEncoding(schedule, definition).encryptTo, signal);
     const gone = await this.#findGone(store, schedule, signal);
     const newest = judged.links.at(-1);
     const check: BackupChainStatus = {
