@@ -1,6 +1,6 @@
 /** Chooses the backup to restore, and says what speaks against the choice. Pure. */
 import { databaseContents, type SurveyedBackup } from '../protocol/found-backups.ts';
-import { byRevision, takenMs, verifiedFacts, whichIsLater, type Identified } from './history.ts';
+import { byRevision, findParallelHistory, takenMs, verifiedFacts, whichIsLater, type Identified } from './history.ts';
 import { isNamedLikeSnapshot } from './names.ts';
 import { clockToleranceMs } from './taken-time.ts';
 
@@ -31,8 +31,8 @@ export interface BackupChoice<Backup = SurveyedBackup> {
 const mostClusters = 4;
 const mostFullerChecked = 3;
 const copiedWithinMs = 30 * 60_000;
-/** A cluster that has stayed small for this long was shrunk on purpose. Weekly backups must fit in. */
-const shrunkForGoodMs = 10 * 24 * 3_600_000;
+/** A cluster that has stayed small for this long was shrunk on purpose, and a history that has stopped for this long is over. */
+const settledAfterMs = 10 * 24 * 3_600_000;
 
 /** @returns undefined if none of the backups is usable. */
 export function chooseBackup<Backup extends SurveyedBackup>(
@@ -77,8 +77,32 @@ export function choosePerCluster<Backup extends SurveyedBackup>(backups: readonl
   const contents = databaseContents.find((kind) => usable.some(({ identity }) => identity.contents === kind));
   const sorted = usable.filter(({ identity }) => identity.contents === contents).sort(byRevision);
   return [...Map.groupBy(sorted, ({ identity }) => identity.clusterUid).values()]
-    .flatMap((own) => chooseInCluster<Backup>(own) ?? [])
+    .flatMap((own) => withParallelHistory<Backup>(chooseInCluster<Backup>(own), own) ?? [])
     .sort((one, other) => likelyTimeMs(other.best) - likelyTimeMs(one.best));
+}
+
+/** A clone shares the cluster's UID, so its backups may be the newest without being the right ones. */
+function withParallelHistory<Backup extends SurveyedBackup>(
+  choice: BackupChoice<Backup> | undefined,
+  own: readonly Identified<Backup>[],
+): BackupChoice<Backup> | undefined {
+  if (choice === undefined) return undefined;
+  const { best, rivals, abandoned } = choice;
+  const backup = findParallelHistory(
+    best,
+    own.filter((each) => each !== best),
+    settledAfterMs,
+  );
+  if (backup === undefined || rivals.some((rival) => rival.backup === backup)) return choice;
+  return {
+    best,
+    abandoned: abandoned.filter((each) => each !== backup),
+    dependsOn: [...choice.dependsOn, backup],
+    rivals: [
+      ...rivals,
+      { backup, why: 'seems to be from a second history that went on at the same time, as on a clone' },
+    ],
+  };
 }
 
 /** @param own sorted by revision. */
@@ -117,10 +141,12 @@ function mayHoldMore<Backup extends SurveyedBackup>(
   lower: readonly Identified<Backup>[],
 ): Identified<Backup>[] {
   const found: Identified<Backup>[] = [];
-  for (const each of lower) {
+  for (const [at, each] of lower.entries()) {
     const last = found.at(-1) ?? best;
     if (found.length === mostFullerChecked || holdsFarMore(last, best)) break;
-    if (takenMs(best) - takenMs(each) > shrunkForGoodMs) break;
+    // Only an old backup that is small too shows that the cluster has stayed small. A gap or a wrong clock doesn't.
+    const nextMs = takenMs(lower[at - 1] ?? best);
+    if (takenMs(best) - nextMs > settledAfterMs && takenMs(each) <= nextMs) break;
     const isBeforeDeletions = each.identity.revision < (verifiedFacts(last).emptiedAtRevision ?? 0);
     const isLarger = (each.identity.leaves ?? 0) >= 1.7 * (last.identity.leaves ?? Infinity);
     if (isBeforeDeletions || isLarger || holdsFarMore(each, best)) found.push(each);
@@ -140,7 +166,7 @@ function moreObjects(one: SurveyedBackup, other: SurveyedBackup): string {
 function mayBePredecessor(other: Identified, best: Identified): boolean {
   const gapMs = createdMs(best) - takenMs(other);
   // Leases alone carry an empty cluster past the revision of a young predecessor.
-  if (gapMs >= 0 && takenMs(best) - createdMs(best) <= shrunkForGoodMs) return true;
+  if (gapMs >= 0 && takenMs(best) - createdMs(best) <= settledAfterMs) return true;
   return other.identity.revision > best.identity.revision && !(takenMs(other) > createdMs(best));
 }
 

@@ -17,7 +17,7 @@ export function takenMs({ identity }: SurveyedBackup): number {
 
 /**
  * Which backup has the state that the cluster was in last. It takes two independent signs to overrule the revisions,
- * and one to cast doubt on them.
+ * and one to cast doubt on them. Times alone never overrule them: only a restore does.
  * @param higher its revision is at least that of `lower`.
  */
 export function whichIsLater(higher: Identified, lower: Identified): 'higher' | 'lower' | 'unclear' {
@@ -27,20 +27,57 @@ export function whichIsLater(higher: Identified, lower: Identified): 'higher' | 
   if (lastWrite === higher.identity.lastWrite || (continues.includes(lastWrite) && !isOnlyLowerRestored))
     return 'higher';
   const isForked = contradicts.includes(lastWrite);
-  const wasHigherRestored = wasRestoredBetween(lower.identity, higher.identity);
   const lowerLeadsMs = takenMs(lower) - takenMs(higher);
   const isFileLater = Date.parse(lower.modifiedAt) > Date.parse(higher.modifiedAt);
   if (lowerLeadsMs > 0) {
-    if (isOnlyLowerRestored || (isForked && isFileLater && !wasHigherRestored)) return 'lower';
+    if (isOnlyLowerRestored) return 'lower';
     return isForked || lowerLeadsMs > clockToleranceMs ? 'unclear' : 'higher';
   }
-  // Without leases that say otherwise, a restore and the files' dates are the only signs left.
-  if (isForked && isOnlyLowerRestored) return isFileLater && Number.isNaN(lowerLeadsMs) ? 'lower' : 'unclear';
+  if (isForked && isOnlyLowerRestored) return 'unclear';
   if (lowerLeadsMs <= 0) return 'higher';
-  if (isForked) return wasHigherRestored && !isFileLater ? 'higher' : 'unclear';
+  // There are no leases to go by. A file's date may raise a doubt, but never settles one.
+  if (isForked) return 'unclear';
   const mayFollowRestore = wasRestored(lower) !== false || higher.kind === 'data-directory';
   const isBehind = lower.identity.revision < higher.identity.revision;
   return isOnlyLowerRestored || (isFileLater && isBehind && mayFollowRestore) ? 'unclear' : 'higher';
+}
+
+/**
+ * The newest backup of a history that went on beside that of `best`, as a clone's or a staging copy's does. Undefined
+ * if there is no sign of one.
+ * @param others the cluster's other backups.
+ * @param withinMs how far back to look for backups that take turns.
+ */
+export function findParallelHistory<Backup extends Identified>(
+  best: Identified,
+  others: readonly Backup[],
+  withinMs: number,
+): Backup | undefined {
+  const { continues = [], contradicts = [] } = verifiedFacts(best);
+  const lastWriteOf = ({ identity }: Identified) => identity.lastWrite ?? '';
+  const recent = others.filter((each) => takenMs(best) - takenMs(each) <= withinMs);
+  const ancestors = recent.filter((each) => mayLeadTo(each, best) && !contradicts.includes(lastWriteOf(each)));
+  const followsRestore = (other: Identified) => wasRestored(best) === true && !mayLeadTo(other, best);
+  const isParallel = (other: Identified) => {
+    if (other.identity.lastWrite === best.identity.lastWrite && other.identity.revision === best.identity.revision)
+      return false;
+    if (continues.includes(lastWriteOf(other))) return false;
+    // A restore explains why two backups disagree about a write. A clone leaves no such trace.
+    if (contradicts.includes(lastWriteOf(other)) && !followsRestore(other)) return true;
+    // After compaction, the only sign is that the backups of the two histories take turns.
+    return ancestors.some(
+      (earlier) =>
+        takenMs(other) - takenMs(earlier) > clockToleranceMs &&
+        !(mayLeadTo(earlier, other) && ancestors.some((each) => each === other)),
+    );
+  };
+  return others.toSorted((one, other) => takenMs(other) - takenMs(one) || 0).find(isParallel);
+}
+
+/** Whether one etcd, without a restore, can have been in the first state and later in the second. */
+function mayLeadTo({ identity: earlier }: Identified, { identity: later }: Identified): boolean {
+  const isLogShorter = (later.raftIndex ?? Infinity) < (earlier.raftIndex ?? 0);
+  return earlier.revision <= later.revision && !isLogShorter && !wasRestoredBetween(earlier, later);
 }
 
 /** Each revision takes a raft entry, and a restore starts counting entries anew. Undefined if the index is unknown. */

@@ -67,7 +67,7 @@ test.each<[when: string, other: SurveyedBackup, best: string, rivals: string[]]>
   ['follows a restore', compacted('b', 2, { revision: 8000, raftIndex: 500 }), 'b', []],
   ['is later, but only by its clock', compacted('b', 2, { revision: 8000 }), 'a', ['b']],
   ['has far more objects', compacted('b', 48, { revision: 8000, objects: 900 }), 'a', ['b']],
-  ['had far more objects weeks ago', compacted('b', 500, { revision: 8000, objects: 900 }), 'a', []],
+  ['had far more objects, and seems weeks older', compacted('b', 500, { revision: 8000, objects: 900 }), 'a', ['b']],
   ['has another CA', compacted('b', 1, { clusterUid: uids.theirs, ca: 'theirs' }), 'a', []],
   ['has our CA, but another UID', compacted('b', 1, { clusterUid: uids.theirs }), 'b', ['a']],
 ])('chooses between compacted backups if the other %s', (_, other, best, rivals) => {
@@ -97,4 +97,62 @@ test.each<[string, SurveyedBackup]>([
   expect(chooseBackup([newest, other], { uids: [uids.ours], authorities: [] })?.rivals).toMatchObject([
     { backup: other },
   ]);
+});
+
+const restoredAt = (revision: number, since: number) => ({ revision: revision + since, raftIndex: since * 1.2 });
+
+test.each<[when: string, backups: SurveyedBackup[], best: string, rivals: string[]]>([
+  [
+    'the cluster has stayed small for weeks',
+    [
+      compacted('big', 600, { revision: 7000, objects: 900 }),
+      compacted('b', 500, { revision: 8000 }),
+      compacted('a', 1, {}),
+    ],
+    'a',
+    [],
+  ],
+  [
+    'a small backup only seems old, because its clock was behind',
+    [
+      compacted('big', 48, { revision: 7000, objects: 900 }),
+      compacted('b', 9000, { revision: 8000 }),
+      compacted('a', 1, {}),
+    ],
+    'a',
+    ['big'],
+  ],
+  [
+    'one backup has a clock that was a year behind',
+    [compacted('c', 48, { revision: 7000 }), compacted('b', 9000, { revision: 8000 }), compacted('a', 1, {})],
+    'a',
+    [],
+  ],
+  [
+    'a busier clone takes turns with the original',
+    [compacted('x1', 30, { revision: 7000 }), compacted('p', 20, { revision: 5000 }), compacted('x2', 1, {})],
+    'x2',
+    ['p'],
+  ],
+  [
+    'staging was restored with a revision bump, and takes turns with production',
+    [compacted('s1', 30, restoredAt(1e9, 100)), compacted('p', 20, {}), compacted('s2', 1, restoredAt(1e9, 900))],
+    's2',
+    ['p'],
+  ],
+  [
+    'staging was restored without a bump, and takes turns with production',
+    [compacted('s1', 30, restoredAt(5000, 100)), compacted('p', 20, {}), compacted('s2', 1, restoredAt(5000, 900))],
+    's2',
+    ['p'],
+  ],
+  [
+    'the cluster itself was restored',
+    [compacted('p', 40, {}), compacted('r1', 30, restoredAt(5000, 100)), compacted('r2', 1, restoredAt(5000, 900))],
+    'r2',
+    [],
+  ],
+])('chooses among compacted backups if %s', (_, backups, best, rivals) => {
+  const choice = chooseBackup(backups, anyCluster);
+  expect([choice?.best.path, choice?.rivals.map(({ backup }) => backup.path)]).toEqual([best, rivals]);
 });

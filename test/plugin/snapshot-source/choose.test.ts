@@ -163,7 +163,6 @@ describe.each([
       /bad, .*altered/,
     ],
     ['an abandoned history', { restored, monday, ruined }, restored, /ruined, which is from a history/],
-    ['an abandoned history without leases', undated, undated.restored, /ruined, which is from a history/],
     ['a node whose clock is ahead', { monday, skewed }, skewed, new RegExp(hoursAgo(47).toISOString().slice(0, 19))],
     ['clocks that were all set back', { slowClock, tuesday }, slowClock, /Using .*slowClock/],
   ])('chooses correctly despite %s', async (_what, files, expected, words) => {
@@ -183,6 +182,35 @@ describe.each([
       uids.ours,
     ],
     ['etcd was wiped and started anew', { tuesday, reborn }, /tuesday .* before etcd was wiped/, uids.theirs],
+    ["only the files' dates say which history came last", undated, /set the revision back/, uids.ours],
+    [
+      'a clone is busier than the original',
+      { wednesday, clone: tuesday.objects(50, 'pods').leases(0, 0, 0) },
+      /wednesday .* second history/,
+      uids.ours,
+    ],
+    [
+      'a clone is quieter than the original',
+      { wednesday, clone: tuesday.leases(0, 0, 0) },
+      /clone .* may have been taken later/,
+      uids.ours,
+    ],
+    [
+      'staging takes turns with production',
+      {
+        early: monday.restored().leases(30, 30, 30),
+        tuesday,
+        late: monday.restored().leases(30, 30, 30).leases(2, 2, 2),
+      },
+      /tuesday .* second history/,
+      uids.ours,
+    ],
+    [
+      "the original's clock is far behind its clone's",
+      { slowClock, clone: tuesday.objects(50, 'pods').leases(0, 0, 0) },
+      /slowClock .* second history/,
+      uids.ours,
+    ],
     ['the signs of a restore disagree', { b: undated.restored, a: undated.ruined }, /set the revision back/, uids.ours],
     [
       'a newer file is encrypted',
