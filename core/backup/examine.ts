@@ -14,9 +14,10 @@ import { kubeadmConfigKey, kubernetesVersionInEtcdValue, newestVersion } from '.
 import type { DatabaseContents } from '../protocol/found-backups.ts';
 import type { LiveKey } from '../protocol/key-records.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
-import { type VerifyOptions, verifySnapshot } from '../snapshot/verify.ts';
+import { adviceForSoundPages, type VerifyOptions, verifySnapshot } from '../snapshot/verify.ts';
 import { contentsWithKey } from '../survey/contents.ts';
 import { readTakenTime } from '../survey/taken-time.ts';
+import { snapshotEtcdVersion } from './newer-etcd.ts';
 
 /** What a plan needs to know about a snapshot, read after every page was verified. */
 export interface SnapshotFacts {
@@ -114,7 +115,7 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
         .slice(0, 5)
         .map(({ text }) => text)
         .join('\n'),
-      next: 'nothing was touched; use another snapshot, or fetch this one again from its source',
+      next: `nothing was touched; ${adviceForSoundPages(verdict, title) ?? 'use another snapshot, or fetch this one again from its source'}`,
     });
   const isOverQuota = summary.alarms.some(({ alarm }) => alarm === 'NOSPACE');
   return {
@@ -125,7 +126,7 @@ export async function examineSnapshot(options: Examining): Promise<SnapshotExami
     withoutChecksum: verdict.trailer !== 'matches',
     revision: summary.revision,
     lastRevision: lastSnapshotRevision(summary),
-    etcdVersion: summary.storageVersion ?? summary.clusterVersion ?? manifest?.etcdVersion,
+    etcdVersion: snapshotEtcdVersion(summary, manifest),
     alarms: summary.alarms,
     members: summary.members,
     ...(isOverQuota ? { liveBytes: await measureLiveDataSize(source, signal) } : {}),

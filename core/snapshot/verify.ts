@@ -2,6 +2,7 @@
 import { checkDatabase, type DatabaseCheckResult } from '../bbolt/check.ts';
 import { CorruptionError } from '../bbolt/damage.ts';
 import type { Database } from '../bbolt/database.ts';
+import { readMetaPages } from '../bbolt/meta.ts';
 import type { Page } from '../bbolt/page.ts';
 import { hasChecksumTrailer, checksumTrailerBytes, type FileHashes } from '../database/checksum.ts';
 import { hashInThread, hashSource, hashInThreadMinBytes } from '../database/hash-source.ts';
@@ -11,6 +12,7 @@ import { summarizeDatabase, type SnapshotSummary } from '../database/summary.ts'
 import { omitUndefined } from '../defined.ts';
 import { Failure } from '../failure.ts';
 import type { RandomAccessSource } from '../files/source.ts';
+import { quotedCommand } from '../shell.ts';
 import type { SnapshotManifest } from './manifest.ts';
 
 export interface SnapshotProblem {
@@ -25,6 +27,8 @@ export interface SnapshotProblem {
     | 'differs-from-manifest';
   /** A sentence without a full stop. */
   readonly text: string;
+  /** Set if the file shows how it came to be altered. */
+  readonly likelyCause?: 'opened-for-writing';
   readonly page?: number;
   readonly offset?: number;
 }
@@ -80,7 +84,9 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
   const { hashes, walk } = await hashAndWalk(options);
   const { database, checked } = walk;
   const isAltered = checked !== undefined && hashes.trailer === 'differs';
-  const found = [...walk.problems, ...(isAltered ? [alteredProblem(hashes)] : []), ...walk.damages];
+  const hasSoundPages = walk.problems.length + walk.damages.length === 0;
+  const altered = isAltered ? [alteredProblem(hashes, hasSoundPages && (await hasOnlyGainedFreelist(source)))] : [];
+  const found = [...walk.problems, ...altered, ...walk.damages];
   const summary =
     database &&
     (await summarizeDatabase(database).catch((thrown: unknown) => {
@@ -212,12 +218,42 @@ function damageProblem(damage: CorruptionError): SnapshotProblem {
   return { reason: 'damaged', text: damage.why ?? damage.what, offset, ...omitUndefined({ page }) };
 }
 
-function alteredProblem(hashes: FileHashes): SnapshotProblem {
+function alteredProblem(hashes: FileHashes, hasGainedFreelist: boolean): SnapshotProblem {
+  const offset = hashes.sizeBytes - checksumTrailerBytes;
+  if (hasGainedFreelist)
+    return {
+      reason: 'altered',
+      likelyCause: 'opened-for-writing',
+      text: `etcd's checksum no longer matches, probably because an old etcdctl has run "snapshot status" on the file: all pages are sound, and the last write added a freelist and changed no key`,
+      offset,
+    };
   return {
     reason: 'altered',
     text: `its content was altered after etcd wrote it: its sha256 is ${hashes.contentSha256}, not the one that etcd put in its last ${checksumTrailerBytes} bytes`,
-    offset: hashes.sizeBytes - checksumTrailerBytes,
+    offset,
   };
+}
+
+/** bbolt adds a freelist to a file that it opens for writing, as `snapshot status` of etcdctl 3.2 does (etcd#11157). */
+async function hasOnlyGainedFreelist(source: RandomAccessSource): Promise<boolean> {
+  const { current, older } = await readMetaPages(source);
+  return older?.freelist === undefined && current?.freelist !== undefined && current.root === older?.root;
+}
+
+/** How to use a snapshot whose only problem is etcd's checksum. Undefined for any other result. */
+export function adviceForSoundPages(
+  { problems, sizeBytes }: Pick<SnapshotVerificationResult, 'problems' | 'sizeBytes'>,
+  name: string,
+): string | undefined {
+  const [problem, ...others] = problems;
+  if (problem?.reason !== 'altered' || others.length > 0) return undefined;
+  const salvage = quotedCommand`kubectl etcd salvage ${name} --dry-run`;
+  if (problem.likelyCause === undefined)
+    return `use another snapshot, or fetch this one again from its source; if there is no other, see what it still holds: ${salvage}`;
+  return [
+    `to use it, unpack it if necessary, and make a copy without the checksum: head -c ${sizeBytes - checksumTrailerBytes} FILE > COPY`,
+    `or salvage it, which marks every key as possibly stale because no checksum confirms it: ${salvage}`,
+  ].join('\n');
 }
 
 /**

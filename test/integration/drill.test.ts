@@ -14,6 +14,7 @@ import type { DrillEvent } from '../../core/backup/drill-messages.ts';
 import { readKeyBucketSummary, readStatus } from '../../core/database/status.ts';
 import { openFile } from '../../core/files/source.ts';
 import { realEtcd } from '../agent/etcd-tools/real-etcd.ts';
+import { writeSnapshot } from '../core/snapshot/fixtures/bbolt-writer.ts';
 import { fixtures, flipped } from '../core/snapshot/fixtures/fixtures.ts';
 import type { EtcdVersion } from '../lab/where.ts';
 import { describeEach } from '../local/tier.ts';
@@ -136,6 +137,24 @@ describeEach<EtcdVersion>(['3.5', '3.4'], ['3.5'])('etcd %s', (suite) => {
         expect.objectContaining({ reason: 'drill-differs' }),
       );
   });
+});
+
+test('fails for a snapshot of a newer etcd, as a restore does', async () => {
+  const { folder, version } = await realEtcd('3.5');
+  const bytes = writeSnapshot({ key: {}, meta: {}, cluster: { clusterVersion: '3.99.0' } });
+  const drill = runRestoreDrill({
+    snapshot: 's',
+    from: 'stored',
+    plain: inPieces(bytes),
+    expectedBytes: bytes.length,
+    manifest: undefined,
+    etcdVersion: version,
+    etcdFolder: folder,
+    place: { node: 'n1', root, stateDirectory },
+    signal: AbortSignal.timeout(20_000),
+    onEvent: () => undefined,
+  });
+  await expect(drill).rejects.toMatchObject({ reason: 'snapshot-of-newer-etcd' });
 });
 
 test('fails if the node has no tools for the etcd version', async () => {

@@ -1,6 +1,7 @@
 import { statfs, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { DrillEvent, DrillReport } from '../../../core/backup/drill-messages.ts';
+import { newerSnapshotRefusals, snapshotEtcdVersion } from '../../../core/backup/newer-etcd.ts';
 import { readKeyBucketSummary } from '../../../core/database/status.ts';
 import { readSummary } from '../../../core/database/summary.ts';
 import { omitUndefined } from '../../../core/defined.ts';
@@ -9,7 +10,7 @@ import { requireFreeSpace, getFreeDiskSpace } from '../../../core/files/room.ts'
 import { openFile } from '../../../core/files/source.ts';
 import { restoredClusterIdentity } from '../../../core/operation/identity.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { verifySnapshot } from '../../../core/snapshot/verify.ts';
+import { adviceForSoundPages, verifySnapshot } from '../../../core/snapshot/verify.ts';
 import type { ApiServerProgram } from '../../api-server/api-server-program.ts';
 import { buildDataDirFromSnapshot } from '../../etcd-tools/build-data.ts';
 import { findEtcdProgram } from '../../etcd-tools/find-etcd.ts';
@@ -33,7 +34,7 @@ export interface RestoreDrillOptions {
   /** Size of the database; an estimate is enough. */
   readonly expectedBytes: number;
   readonly manifest: SnapshotManifest | undefined;
-  /** The etcd version to run: from the manifest, or else this node's. */
+  /** The etcd version to run. It should be this node's, which a restore would use. */
   readonly etcdVersion: string;
   readonly etcdFolder?: string | undefined;
   /** If set, the drill also checks that this API server can list every resource. */
@@ -94,6 +95,8 @@ export async function runRestoreDrill(drill: RestoreDrillOptions): Promise<Drill
     if (apiServer !== undefined) await assertMemoryForScratchCluster(drill.expectedBytes, place);
     await timed('fetch', (tell) => writeDatabase({ ...drill, file, tell }));
     const expected = await timed('verify', (tell) => verified({ file, manifest, node, signal, tell }));
+    const [tooNew] = newerSnapshotRefusals(expected.etcdVersion, version);
+    if (tooNew !== undefined) throw tooNew;
     const bumpRevision = tool.canBump ? revisionBump : 0;
     const restoredRevision = expected.revision + bumpRevision;
     await timed('restore', (tell) =>
@@ -222,10 +225,18 @@ async function verified(options: {
       what: 'the snapshot is damaged, and was not restored',
       node,
       why: verdict.problems[0]?.text,
-      next: 'do not rely on it; to see the damage: kubectl etcd snapshot verify SNAPSHOT; to save another: kubectl etcd snapshot save',
+      next:
+        adviceForSoundPages(verdict, 'SNAPSHOT') ??
+        'do not rely on it; to see the damage: kubectl etcd snapshot verify SNAPSHOT; to save another: kubectl etcd snapshot save',
     });
-  const { revision, compactedRevision } = await readSummary(source);
-  return { ...(await readKeyBucketSummary(source, { signal })), revision, compactedRevision, trailer: verdict.trailer };
+  const summary = await readSummary(source);
+  return {
+    ...(await readKeyBucketSummary(source, { signal })),
+    revision: summary.revision,
+    compactedRevision: summary.compactedRevision,
+    etcdVersion: snapshotEtcdVersion(summary, manifest),
+    trailer: verdict.trailer,
+  };
 }
 
 async function contentOf(file: string, bumpedTo: number | undefined, signal: AbortSignal) {

@@ -54,6 +54,7 @@ const ofTheBackup: ReadonlySet<string> = new Set([
   'seal-damaged',
   'snapshot-altered',
   'snapshot-damaged',
+  'snapshot-of-newer-etcd',
   'store-file-missing',
 ]);
 
@@ -162,7 +163,8 @@ export class DrillService {
   }): Promise<DrillReport> {
     const { operations } = this.#backups.parts;
     const nodeState = await operations.nodeState();
-    const etcdVersion = drill.manifest?.etcdVersion ?? nodeState.etcdVersion;
+    // A restore runs the node's etcd, whichever version wrote the snapshot.
+    const etcdVersion = nodeState.etcdVersion ?? drill.manifest?.etcdVersion;
     if (etcdVersion === undefined)
       throw new Failure({
         reason: 'etcd-version-unknown',

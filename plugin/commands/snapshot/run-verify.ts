@@ -2,7 +2,7 @@ import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { once } from '../../../core/once.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
-import { verifySnapshot, type SnapshotVerificationResult } from '../../../core/snapshot/verify.ts';
+import { adviceForSoundPages, verifySnapshot, type SnapshotVerificationResult } from '../../../core/snapshot/verify.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -22,6 +22,8 @@ export async function runVerify(
   const verdict = await verdictOn(options);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(verdict, format));
   else terminal.print(joinWithNewlines(sentences(verdict)));
+  const advice = adviceForSoundPages(verdict, verdict.name);
+  if (advice !== undefined) terminal.note(`Next: ${advice}`);
   return verdict.sound ? exitCode.done : exitCode.failed;
 }
 

@@ -1,6 +1,7 @@
 /** Finds every reason to refuse a restore before anything is touched. */
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
-import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
+import { newerSnapshotRefusals } from '../../../core/backup/newer-etcd.ts';
+import { minorOf } from '../../../core/etcd-versions.ts';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
@@ -37,7 +38,7 @@ export function requireRestorableNodes(inspection: RestoreInspection): Restorabl
     ...nodeRefusals(inspection),
     ...snapshotOriginRefusals(inspection),
     ...authenticationRefusals(snapshot),
-    ...newerSnapshotRefusals(nodes, snapshot),
+    ...newerSnapshotRefusals(snapshot.etcdVersion, nodes[0]?.etcdVersion),
     ...[...nodeStates, ...(inspection.roles?.apiServerNodes ?? [])].flatMap((nodeState) =>
       encryptionRefusals(nodeState, snapshot),
     ),
@@ -143,22 +144,6 @@ function versionRefusals(nodes: readonly RestorableNode[]): Failure[] {
       what: 'the members run different etcd versions, which cannot all use the same data',
       why: nodes.map(({ name, etcdVersion }) => `${name}: ${etcdVersion}`).join(', '),
       next: 'finish the etcd upgrade first',
-    }),
-  ];
-}
-
-function newerSnapshotRefusals([node]: readonly RestorableNode[], { etcdVersion: written }: SnapshotFacts): Failure[] {
-  const running = node && minorOf(node.etcdVersion);
-  if (written === undefined || running === undefined || !isNewerMinor(written, running)) return [];
-  return [
-    refusalFailure({
-      reason: 'snapshot-of-newer-etcd',
-      what: `the snapshot was written by etcd ${minorOf(written)}, but ${running} runs here`,
-      why: "an older etcd cannot read a newer one's data",
-      next: [
-        `upgrade etcd to ${minorOf(written)}, then restore`,
-        `or let etcd ${minorOf(written)} rewrite the snapshot for ${running}: restore it to a temporary etcd on a private machine, run "etcdctl downgrade enable VERSION", and save a new snapshot once the storage version has changed (needs etcd 3.6 or later, and goes down one minor version at a time)`,
-      ].join('\n'),
     }),
   ];
 }

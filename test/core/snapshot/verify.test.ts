@@ -1,11 +1,11 @@
-import { appendFile, mkdir, open, truncate } from 'node:fs/promises';
+import { appendFile, mkdir, open, readFile, truncate } from 'node:fs/promises';
 import * as path from 'node:path';
-import { gzipSync, zstdCompressSync } from 'node:zlib';
+import { gunzipSync, gzipSync, zstdCompressSync } from 'node:zlib';
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import { openFile, type RandomAccessSource } from '../../../core/files/source.ts';
 import { manifestFormat, readManifest, writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { verifySnapshot } from '../../../core/snapshot/verify.ts';
+import { adviceForSoundPages, verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { fixtures, flipped, inMemory, readFixture, resealed, temporaryFile } from './fixtures/fixtures.ts';
 
 async function verify(bytes: Uint8Array, manifest?: SnapshotManifest) {
@@ -320,4 +320,17 @@ describe('verification with a separate hashing thread', () => {
     await expect(verifySnapshot({ source, signal: stop.signal, onProgress })).rejects.toThrow('Ctrl-C');
     expect(hashedBytes).toBeLessThan(source.sizeBytes / 2);
   });
+});
+
+test('recognizes a snapshot to which an old etcdctl has added a freelist, and names a way to use it', async () => {
+  const bytes = gunzipSync(await readFile(path.join(import.meta.dirname, 'fixtures/inspected-by-etcdctl-3.2.db.gz')));
+  const verdict = await verify(bytes);
+  expect(verdict.problems).toMatchObject([{ reason: 'altered', likelyCause: 'opened-for-writing' }]);
+  const [, length] = /head -c (\d+)/.exec(adviceForSoundPages(verdict, 'a.db') ?? '') ?? [];
+  expect(await verify(bytes.subarray(0, Number(length)))).toMatchObject({ sound: true, trailer: 'absent' });
+
+  const whole = await readFixture('etcd35');
+  const advice = adviceForSoundPages(await verify(flipped(whole, whole.length - 1)), 'a.db');
+  expect(advice).toContain('salvage a.db');
+  expect(advice).not.toContain('head -c');
 });

@@ -1,0 +1,30 @@
+/** Whether an etcd can read a snapshot. `restore` and `drill` both ask here, so that they can't disagree. */
+import type { SnapshotSummary } from '../database/summary.ts';
+import { isNewerMinor, minorOf } from '../etcd-versions.ts';
+import { refusalFailure, type Failure } from '../failure.ts';
+import type { SnapshotManifest } from '../snapshot/manifest.ts';
+
+/** The etcd version whose format the snapshot has. Undefined if not recorded. */
+export function snapshotEtcdVersion(
+  summary: SnapshotSummary,
+  manifest: SnapshotManifest | undefined,
+): string | undefined {
+  return summary.storageVersion ?? summary.clusterVersion ?? manifest?.etcdVersion;
+}
+
+/** @returns `snapshot-of-newer-etcd`, or nothing if the snapshot is readable or a version is unknown. */
+export function newerSnapshotRefusals(written: string | undefined, onNode: string | undefined): Failure[] {
+  const running = onNode === undefined ? undefined : minorOf(onNode);
+  if (written === undefined || running === undefined || !isNewerMinor(written, running)) return [];
+  return [
+    refusalFailure({
+      reason: 'snapshot-of-newer-etcd',
+      what: `the snapshot was written by etcd ${minorOf(written)}, but ${running} runs here`,
+      why: "an older etcd cannot read a newer one's data",
+      next: [
+        `upgrade etcd to ${minorOf(written)}, then restore`,
+        `or let etcd ${minorOf(written)} rewrite the snapshot for ${running}: restore it to a temporary etcd on a private machine, run "etcdctl downgrade enable VERSION", and save a new snapshot once the storage version has changed (needs etcd 3.6 or later, and goes down one minor version at a time)`,
+      ].join('\n'),
+    }),
+  ];
+}
