@@ -19,7 +19,7 @@ import {
   KeyUsageFlags,
   SubjectAlternativeName,
 } from '@peculiar/asn1-x509';
-import { certOrganizationForRole, type Role } from './read-certificate.ts';
+import { certOrganizationForRole, readCertificate, type Role } from './read-certificate.ts';
 import {
   x509Extension,
   distinguishedNameOf,
@@ -48,6 +48,12 @@ export function generatePemKeyPair(): { readonly key: string; readonly publicKey
     publicKeyEncoding: { type: 'spki', format: 'pem' },
   });
   return { key: privateKey, publicKey };
+}
+
+/** The cluster's name at the time that its CA was created, and that time. A very long name is truncated. */
+export function readAuthorityOrigin(certificate: string): { readonly clusterName: string; readonly createdMs: number } {
+  const { name, notBefore } = readCertificate(certificate);
+  return { clusterName: name.replace(/^kubectl-etcd /, ''), createdMs: notBefore.getTime() + backdatedMs };
 }
 
 /** A new self-signed CA for one cluster's installation. It can't sign intermediate CAs. */

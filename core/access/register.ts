@@ -20,6 +20,11 @@ export const apiServerRecord = v.object({
 });
 export type ApiServerRecord = v.InferOutput<typeof apiServerRecord>;
 
+/** kubeadm gives every cluster this name, and so do agents that are installed while the API server is down. */
+export const unchosenClusterName = 'kubernetes';
+
+const mostFormerNames = 20;
+
 export const clusterRecord = v.object({
   version,
   name: clusterName,
@@ -27,6 +32,8 @@ export const clusterRecord = v.object({
   uid: v.optional(clusterUid),
   /** The API servers that the agents stand in for during an outage. */
   apiServers: v.pipe(v.array(apiServerRecord), v.maxLength(100)),
+  /** The names that the cluster had before, oldest first. Its earlier snapshots carry them. */
+  formerNames: v.optional(v.pipe(v.array(clusterName), v.maxLength(mostFormerNames))),
 });
 export type ClusterRecord = v.InferOutput<typeof clusterRecord>;
 
@@ -206,9 +213,20 @@ export function upsertNodeRecord(whole: AgentRegistry, record: Omit<NodeRecord, 
   return mergeRegistries(whole, { ...emptyRegistry, nodes: [{ ...record, version: known + 1 }] });
 }
 
-export function upsertClusterRecord(whole: AgentRegistry, cluster: Omit<ClusterRecord, 'version'>): AgentRegistry {
-  const version = (whole.cluster?.version ?? 0) + 1;
-  return mergeRegistries(whole, { ...emptyRegistry, cluster: { ...cluster, version } });
+/** Adds the next version of the cluster's record. If the name changes, the old name is remembered. */
+export function upsertClusterRecord(
+  whole: AgentRegistry,
+  cluster: Omit<ClusterRecord, 'version' | 'formerNames'>,
+): AgentRegistry {
+  const before = whole.cluster;
+  const names = before === undefined ? [] : [...(before.formerNames ?? []), before.name];
+  const formerNames = names.filter((name) => name !== cluster.name).slice(-mostFormerNames);
+  const { name, uid, apiServers } = cluster;
+  const record = { version: (before?.version ?? 0) + 1, name, ...(uid === undefined ? {} : { uid }), apiServers };
+  return mergeRegistries(whole, {
+    ...emptyRegistry,
+    cluster: formerNames.length === 0 ? record : { ...record, formerNames },
+  });
 }
 
 /** The definitions that have not been removed. */

@@ -80,8 +80,14 @@ export async function connectToKubeconfigCluster(
     const open = openOrBypassKubelet(through, access, openDirect, terminal);
     // A rebuilt cluster may have the address of the one that the access file is for.
     const isSame = access.access.cluster.uid === discovered.uid;
+    // After a restore of another cluster's snapshot, the pods carry that cluster's name until the next `install`.
+    const isNameInDoubt = discovered.name !== undefined && discovered.name !== access.access.cluster.name;
+    const ownName = isNameInDoubt
+      ? await (await import('./enrolled-name.ts')).fetchEnrolledName({ ...through, open }, discovered.name, signal)
+      : undefined;
     return {
       ...through,
+      cluster: { ...through.cluster, name: ownName ?? through.cluster.name },
       apiServer,
       ...(mayEverything ? { openDirect } : {}),
       open: withConnectionReuse(shortcut !== undefined && isSame ? shortcut(open) : open),

@@ -13,7 +13,7 @@ import { accessApiPaths } from '../../core/access/paths.ts';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import { emptyRegistry } from '../../core/access/register.ts';
 import { confirmNewNodes } from '../../plugin/commands/install/confirm-new-nodes.ts';
-import { fetchEnrolledName } from '../../plugin/commands/install/enrolled-name.ts';
+import { fetchEnrolledName } from '../../plugin/connect/enrolled-name.ts';
 import { reachAgentsCa } from '../../plugin/commands/member/reach-agents-ca.ts';
 import { AgentSession, type RequestBody } from '../../plugin/connect/agent/agent-session.ts';
 import { askAgent, askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
@@ -56,8 +56,12 @@ test('gives a later node the same CA, and reports an unresponsive node', async (
   await first.enrol();
   await using later = await LoneAgent.start({}, 'cp2');
   const reach = both(first, later);
-  expect(await fetchEnrolledName(later.reach, signal())).toBeUndefined();
-  expect(await fetchEnrolledName({ ...reach, cluster: { name: 'default', uid: 'new' } }, signal())).toBe('local');
+  expect(await fetchEnrolledName(later.reach, undefined, signal())).toBeUndefined();
+  expect(await fetchEnrolledName({ ...reach, cluster: { name: 'default', uid: 'new' } }, undefined, signal())).toBe(
+    'local',
+  );
+  // As on staging, where a restore has brought production's DaemonSet.
+  expect(await fetchEnrolledName(reach, 'prod', signal())).toBe('local');
   const enrolled = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect(enrolled.added).toEqual(['cp2']);
   expect(enrolled.register.nodes.map(({ name }) => name)).toEqual(['cp1', 'cp2']);

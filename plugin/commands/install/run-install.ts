@@ -5,9 +5,11 @@ import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/bac
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { CommandContext } from '../../connect/context.ts';
+import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
 import { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
 import { apiServerOf, loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
+import { connectThroughApi } from '../../connect/reach-through-api.ts';
 import { withSshFallback } from '../../connect/reach.ts';
 import { defaultClusterName, parseMetricsFlag, parsePortFlag, type AgentFlags } from '../../deliver/agent-flags.ts';
 import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
@@ -22,7 +24,6 @@ import { Progress } from '../../report/progress.ts';
 import { showStatus } from '../../status/show.ts';
 import { confirmNewNodes } from './confirm-new-nodes.ts';
 import { dryRunFormat, showDryRun, type DryRunFlags } from './dry-run.ts';
-import { fetchEnrolledName } from './enrolled-name.ts';
 import { nextInstallTime, resolveInstallTimestamp } from './installed-at.ts';
 import { validateClusterName, installationObjects, podTemplateLabelValue } from './objects.ts';
 import { printInstallResult } from './outcome.ts';
@@ -61,7 +62,8 @@ export async function runInstall(options: {
   const cluster = new KubernetesClusterClient(config, signal);
   using progress = new Progress(terminal, 'connecting to the API server');
 
-  const { nodes, uid, unsupported } = await cluster.discover();
+  const discovered = await cluster.discover();
+  const { nodes, uid, unsupported } = discovered;
   if (unsupported !== undefined) throw unsupported;
   const [present, isOpenShift, kinds] = await Promise.all([
     cluster.installed(),
@@ -70,8 +72,14 @@ export async function runInstall(options: {
   ]);
   const apiServer = apiServerOf(config);
   const defaultName = defaultClusterName(config.getCurrentCluster()?.name, uid);
+  // The DaemonSet may have come with another cluster's snapshot, so the agents' own name comes first.
+  const running = connectThroughApi(cluster, {
+    ...discovered,
+    nodes: nodes.filter(({ agent }) => agent?.ready === true),
+  });
+  const ownName = flags.name ?? (await fetchEnrolledName(running, present?.name, signal));
   let clusterName = validateClusterName(
-    flags.name ?? present?.name ?? (await nameFromOutage(apiServer, uid)) ?? defaultName,
+    ownName ?? present?.name ?? (await nameFromOutage(apiServer, uid)) ?? defaultName,
   );
 
   const autoEnroll = flags.autoEnroll ?? present?.autoEnroll ?? false;
@@ -110,10 +118,10 @@ export async function runInstall(options: {
     return waitForAgents({ cluster, template, installedAt: at, courier, progress, timeoutMs, signal });
   };
   let agents = await install(installedAt);
-  // Only now can the agents be asked whether somebody else has already named the cluster.
-  const isUnnamed = flags.name === undefined && clusterName === defaultName;
-  if (isUnnamed) clusterName = (await fetchEnrolledName(agents.reach, signal)) ?? clusterName;
-  if (clusterName !== choices.clusterName)
+  // Agents that had no working pods can be asked only now.
+  if (ownName === undefined && (present?.name !== undefined || clusterName === defaultName))
+    clusterName = (await fetchEnrolledName(agents.reach, present?.name, signal)) ?? clusterName;
+  if (flags.name === undefined && clusterName !== (present?.name ?? choices.clusterName))
     progress.state(`keeping the name ${clusterName}, which the agents already have`);
   // After a restore, the running agents may be newer than the DaemonSet and would refuse to be replaced.
   const newest = newestOf(agents.reports);

@@ -42,9 +42,8 @@ export function tryLoadKubeConfig(
  */
 export async function requireSingleAccessFile(none: Failure, other?: Failure): Promise<LoadedAccessFile> {
   const { found, refused } = await loadAccessFiles();
-  const clusters = new Set(found.map(({ access: { cluster } }) => cluster.uid ?? cluster.name));
   const [longest] = found.toSorted((one, other) => other.access.expiresAt.localeCompare(one.access.expiresAt));
-  if (longest !== undefined && clusters.size === 1) return longest;
+  if (longest !== undefined && found.every((file) => isForSameCluster(file, longest))) return longest;
   const instead =
     longest === undefined
       ? `or put an access file in ${accessDirectory()}\nto create one on a machine that has a kubeconfig:\nkubectl etcd access save`
@@ -56,6 +55,12 @@ export async function requireSingleAccessFile(none: Failure, other?: Failure): P
     cause: none,
     next: [none.next, ...(other ? [failureAsHint(other)] : []), instead, ...refused.map(failureAsHint)].join('\n'),
   });
+}
+
+/** A copy, such as staging, has the same UID, but another name and other agents. */
+function isForSameCluster({ access: one }: LoadedAccessFile, { access: other }: LoadedAccessFile): boolean {
+  if ((one.cluster.uid ?? one.cluster.name) !== (other.cluster.uid ?? other.cluster.name)) return false;
+  return one.cluster.name === other.cluster.name || one.authority === other.authority;
 }
 
 /** Formats a failure as one line, for use as a hint under another failure. */

@@ -136,7 +136,7 @@ function withThisCluster(
   const { uid } = reach.cluster;
   const wanted = { name, ...(uid === undefined ? {} : { uid }), apiServers };
   const same =
-    before !== undefined && JSON.stringify({ ...before, version: 0 }) === JSON.stringify({ version: 0, ...wanted });
+    before?.name === name && before.uid === uid && JSON.stringify(before.apiServers) === JSON.stringify(apiServers);
   return same ? register : upsertClusterRecord(register, wanted);
 }
 

@@ -27,6 +27,7 @@ import { restoreFollowUps } from './aftermath.ts';
 import { excludedMachines, nodesByRole } from './api-server-nodes.ts';
 import { chooseRestoreRevisionBump } from './bump.ts';
 import { selectNodes, parseNodeSelection } from './left-out.ts';
+import { fetchNamingHistory } from './naming-history.ts';
 import { newCaFollowUp, publicationAfterRestore, publicationWarnings } from './new-control-plane.ts';
 import { missingApiServerWarnings } from './no-api-server.ts';
 import { kubernetesVersionGap, separateBuiltInRoles } from './other-kubernetes.ts';
@@ -36,7 +37,12 @@ import { assertSameCluster, requireRestorableNodes } from './refusals.ts';
 import { restoreWarnings, uncomparedDataWarnings } from './risks.ts';
 import { renderRestorePlan } from './show-plan.ts';
 import { computeDataLoss, chooseDownloadNode, stageDownloadedBackup } from './snapshot-place.ts';
-import { snapshotOriginWarning, needsClusterIdentifiers, identifySnapshotCluster } from './whose-snapshot.ts';
+import {
+  snapshotOriginWarning,
+  needsClusterIdentifiers,
+  needsNamingHistory,
+  identifySnapshotCluster,
+} from './whose-snapshot.ts';
 
 export interface RestoreFlags extends PlanFlags, SnapshotSourceFlags {
   readonly bumpRevision: string;
@@ -155,13 +161,12 @@ async function inspectAndPlan({
   const { nodeStates, unreached } = seen;
   const { cluster } = reach;
   const answering = nodeStates.map(({ node }) => node);
+  const origin = { cluster, snapshot, isFromNodes: isJustSaved || salvagedNode !== undefined };
   const identities = {
-    cluster,
-    snapshot,
-    marks: needsClusterIdentifiers({ cluster, snapshot })
-      ? await fetchClusterIdentifiers(reach, answering, signal)
-      : [],
-    isFromNodes: isJustSaved || salvagedNode !== undefined,
+    ...origin,
+    marks: needsClusterIdentifiers(origin) ? await fetchClusterIdentifiers(reach, answering, signal) : [],
+    naming: needsNamingHistory(origin) ? await fetchNamingHistory(reach, answering, signal) : undefined,
+    peerUrls: nodeStates.flatMap(({ etcd }) => etcd?.peerUrls ?? []),
     differentCluster: flags.differentCluster,
     allowNonKubernetes: flags.allowNonKubernetes,
   };

@@ -1,16 +1,23 @@
 /** Decides whether a snapshot is from this cluster. Pure. */
+import { unchosenClusterName } from '../../../core/access/register.ts';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import type { ClusterIdentifiers } from '../../../core/protocol/cluster-marks.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { unknownEtcdClusterId } from '../../../core/snapshot/confirmed.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { contentsText } from '../../../core/survey/contents.ts';
+import type { NamingHistory } from './naming-history.ts';
 
 export interface SnapshotOriginEvidence {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly snapshot: Pick<SnapshotFacts, 'file' | 'clusterUid' | 'authorities' | 'manifest' | 'contents'>;
   /** What the nodes' files say. Needed only if `needsClusterIdentifiers`. */
   readonly marks?: readonly ClusterIdentifiers[] | undefined;
+  /** Needed only if `needsNamingHistory`. Without it, names are not compared. */
+  readonly naming?: NamingHistory | undefined;
+  /** The peer URLs of this cluster's members. */
+  readonly peerUrls?: readonly string[] | undefined;
   /** Set if this command made the snapshot from the nodes' own data. */
   readonly isFromNodes?: boolean | undefined;
 }
@@ -23,9 +30,6 @@ export interface ClusterIdentityEvidence extends SnapshotOriginEvidence {
   readonly canAsk?: boolean | undefined;
 }
 
-/** kubeadm gives every cluster this name, and so do agents that are installed while the API server is down. */
-const defaultName = 'kubernetes';
-
 function uidOf({ clusterUid, manifest }: SnapshotOriginEvidence['snapshot']): string | undefined {
   return clusterUid ?? manifest?.cluster.uid;
 }
@@ -36,6 +40,18 @@ export function needsClusterIdentifiers({ cluster, snapshot }: SnapshotOriginEvi
   return (snapshot.contents ?? 'cluster') !== 'cluster' || (uid !== undefined && uid !== cluster.uid);
 }
 
+/** Whether the snapshot was saved under another name than the cluster has now. */
+export function needsNamingHistory({ cluster, snapshot: { manifest }, isFromNodes }: SnapshotOriginEvidence): boolean {
+  return (
+    manifest !== undefined && namesItsSource(manifest) && isFromNodes !== true && manifest.cluster.name !== cluster.name
+  );
+}
+
+/** The manifest of a salvaged or imported snapshot only repeats the name of the cluster that it was meant for. */
+function namesItsSource({ salvaged, cluster }: SnapshotManifest): boolean {
+  return salvaged === undefined && cluster.etcdClusterId !== unknownEtcdClusterId;
+}
+
 export type SnapshotClusterMatch =
   /** `because` names the evidence, or what is missing, in words for the plan. */
   { readonly whose: 'ours' | 'unknown'; readonly because: string } | { readonly whose: 'another' };
@@ -44,8 +60,32 @@ const ours = (because: string): SnapshotClusterMatch => ({ whose: 'ours', becaus
 const unknown = (because: string): SnapshotClusterMatch => ({ whose: 'unknown', because });
 const another: SnapshotClusterMatch = { whose: 'another' };
 
-/** Uses the best evidence there is: the cluster's UID, the UID in the nodes' files, their CA, the cluster's name. */
+/** A cluster's identity is its UID plus its name: a copy that was restored from its snapshot has the same UID. */
 export function identifySnapshotCluster(origins: SnapshotOriginEvidence): SnapshotClusterMatch {
+  const verdict = byContents(origins);
+  return verdict.whose === 'ours' ? (byOtherName(origins, verdict.because) ?? verdict) : verdict;
+}
+
+/** Judges a snapshot that has this cluster's contents under another name. Undefined if the names don't matter. */
+function byOtherName(origins: SnapshotOriginEvidence, sameContents: string): SnapshotClusterMatch | undefined {
+  const { cluster, snapshot, naming, peerUrls = [] } = origins;
+  const { manifest } = snapshot;
+  if (manifest === undefined || naming === undefined || !needsNamingHistory(origins)) return undefined;
+  const { name } = manifest.cluster;
+  if (naming.names.includes(name)) return ours(`${sameContents}; the cluster was called ${name} before`);
+  if ([name, cluster.name].includes(unchosenClusterName)) return undefined;
+  const isBeforeInstall = Date.parse(manifest.time) < (naming.sinceMs ?? Infinity);
+  // Agents that arrived during the outage can't know which name or addresses the cluster had.
+  if (isBeforeInstall && cluster.uid === undefined) return undefined;
+  const hasOurMember = manifest.members.some((member) => member.peerUrls.some((url) => peerUrls.includes(url)));
+  if (isBeforeInstall && hasOurMember)
+    return ours(`${sameContents}; it was saved from these members as ${name}, before the agents were installed`);
+  if (!isBeforeInstall && !hasOurMember) return another;
+  return unknown(`${sameContents}, but was saved as ${name}, which may be an earlier name or a copy of this cluster`);
+}
+
+/** Uses the best evidence there is: the cluster's UID, the UID in the nodes' files, their CA, the cluster's name. */
+function byContents(origins: SnapshotOriginEvidence): SnapshotClusterMatch {
   const { cluster, snapshot, marks = [] } = origins;
   const uid = uidOf(snapshot);
   if (uid === undefined) return withoutUid(origins);
@@ -71,7 +111,7 @@ function withoutUid(origins: SnapshotOriginEvidence): SnapshotClusterMatch {
   if (name === undefined || name === cluster.name)
     return byOrigin(origins) ?? unknown('it has no readable kube-system UID');
   // Agents that arrived during the outage know neither the cluster's UID nor the name that it had.
-  return cluster.uid === undefined && cluster.name === defaultName
+  return cluster.uid === undefined && cluster.name === unchosenClusterName
     ? unknown(`it has no readable kube-system UID, and its manifest calls the cluster ${name}`)
     : another;
 }
@@ -83,9 +123,8 @@ function byOrigin({
   isFromNodes,
 }: SnapshotOriginEvidence): SnapshotClusterMatch | undefined {
   if (isFromNodes === true) return ours("it was just made from the nodes' own data");
-  if (manifest?.cluster.name !== cluster.name || cluster.name === defaultName) return undefined;
-  // The manifest of a salvaged or imported snapshot only repeats the name of the cluster that it was meant for.
-  if (manifest.salvaged !== undefined || manifest.cluster.etcdClusterId === unknownEtcdClusterId) return undefined;
+  if (manifest?.cluster.name !== cluster.name || cluster.name === unchosenClusterName) return undefined;
+  if (!namesItsSource(manifest)) return undefined;
   return ours(`its manifest names ${cluster.name}; there is no UID to compare`);
 }
 
@@ -144,7 +183,7 @@ function wouldRemoveKubernetes({ cluster, snapshot, marks = [], isFromNodes }: S
 
 /** Refuses another cluster's snapshot, and one of unknown origin if nobody can be asked about it. */
 function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
-  const { cluster, snapshot, differentCluster, canAsk = false } = identities;
+  const { snapshot, differentCluster, canAsk = false } = identities;
   const uid = uidOf(snapshot);
   const of = snapshot.manifest?.cluster.name ?? snapshot.clusterUid;
   const isNamed = differentCluster !== undefined && (differentCluster === of || differentCluster === uid);
@@ -152,7 +191,8 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
   const { whose } = verdict;
   if (whose === 'ours') {
     // Earlier versions required the flag whenever the cluster's UID was unknown, so scripts may still pass it.
-    if (differentCluster === undefined || (isNamed && needsClusterIdentifiers(identities))) return [];
+    const wasInDoubt = needsClusterIdentifiers(identities) || needsNamingHistory(identities);
+    if (differentCluster === undefined || (isNamed && wasInDoubt)) return [];
     return [
       refusalFailure({
         reason: 'not-a-different-cluster',
@@ -178,18 +218,26 @@ function otherClusterRefusals(identities: ClusterIdentityEvidence): Failure[] {
         overrule,
       }),
     ];
-  const hasOurCa = sharesAuthority(identities);
-  const ofCa = hasOurCa
-    ? "it has this cluster's CA, so it may be from before etcd was started empty here"
-    : `its Kubernetes CA is not the one on the nodes of ${cluster.name}`;
   return [
     refusalFailure({
       reason: 'different-cluster',
       what: 'this snapshot is from another cluster',
-      why: [...comparison(identities), ...(hasOurCa === undefined ? [] : [ofCa])].join('\n'),
+      why: [...comparison(identities), ...howTheyDiffer(identities)].join('\n'),
       next: `nothing was touched; to restore it anyway: ${flag}`,
       overrule,
     }),
+  ];
+}
+
+function howTheyDiffer(origins: SnapshotOriginEvidence): string[] {
+  if (byContents(origins).whose === 'ours')
+    return ["the names differ, and the UID is the same because one cluster was restored from the other's snapshot"];
+  const hasOurCa = sharesAuthority(origins);
+  if (hasOurCa === undefined) return [];
+  return [
+    hasOurCa
+      ? "it has this cluster's CA, so it may be from before etcd was started empty here"
+      : `its Kubernetes CA is not the one on the nodes of ${origins.cluster.name}`,
   ];
 }
 

@@ -212,3 +212,11 @@ test.each([
   expect(pruned.certificates).toHaveLength(kept);
   expect(pruned.revocations).toHaveLength(kept);
 });
+
+test('the cluster record remembers former names through later changes', () => {
+  const { cluster } = ['first', 'second', 'first', 'third', 'third'].reduce(
+    (register, name) => upsertClusterRecord(register, { name, apiServers: [] }),
+    emptyRegistry,
+  );
+  expect(cluster).toMatchObject({ name: 'third', formerNames: ['second', 'first'] });
+});

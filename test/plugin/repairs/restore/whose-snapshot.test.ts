@@ -128,3 +128,38 @@ test.each<[contents: DatabaseContents, target: string, more: Partial<ClusterIden
   expect(reasons(given)).toEqual(isRefused ? ['snapshot-not-kubernetes'] : []);
   expect(reasons({ ...given, allowNonKubernetes: true })).toEqual([]);
 });
+
+describe("a snapshot with this cluster's UID and another name", () => {
+  const peerUrls = ['https://10.0.0.1:2380'];
+  const savedAs = (name: string, { isEarly = false, isHere = false, names = [prod.name] } = {}) => {
+    const members = [
+      { id: '1', name: 'cp1', peerUrls: isHere ? peerUrls : ['https://10.9.0.1:2380'], clientUrls: [], learner: false },
+    ];
+    const manifest = { ...manifestOf({ name, uid: prod.uid }), members };
+    const naming = { names, sinceMs: Date.parse(manifest.time) + (isEarly ? 1 : -1) };
+    return { cluster: prod, snapshot: { ...snapshot, manifest }, naming, peerUrls };
+  };
+  const beforeOutage = savedAs('old', { isEarly: true });
+
+  test.each<[whose: string, when: string, evidence: Partial<ClusterIdentityEvidence>]>([
+    ['another', 'staging saved it', savedAs('staging')],
+    ['ours', 'the cluster was renamed', savedAs('old', { names: ['old'] })],
+    ['ours', "it has kubeadm's default name", savedAs('kubernetes')],
+    ['ours', 'these members saved it before the install', savedAs('context', { isEarly: true, isHere: true })],
+    ['ours', 'the agents know no name', { ...savedAs('old'), cluster: { ...prod, name: 'kubernetes' } }],
+    [
+      'ours',
+      'the agents arrived in the outage',
+      { ...beforeOutage, cluster: { ...prod, uid: undefined }, marks: [files(prod.uid)] },
+    ],
+    ['unknown', 'other members saved it before the install', savedAs('staging', { isEarly: true })],
+    ['unknown', 'a clone with the same addresses may have saved it', savedAs('staging', { isHere: true })],
+  ])('is %s if %s', (whose, _when, evidence) => {
+    expect(identifySnapshotCluster({ ...late, ...evidence }).whose).toBe(whose);
+  });
+
+  test('needs --different-cluster, even at a terminal', () => {
+    expect(reasons({ ...savedAs('staging'), canAsk: true })).toEqual(['different-cluster']);
+    expect(reasons({ ...savedAs('staging'), differentCluster: 'staging' })).toEqual([]);
+  });
+});
