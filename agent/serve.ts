@@ -14,6 +14,7 @@ import { FetchedBackupCache } from './backup/fetch/fetched-backups.ts';
 import { backupFetchRoutes } from './backup/fetch/routes.ts';
 import { runDatabaseCheckLoop } from './backup/keep-checking.ts';
 import { Notifier } from './backup/notify/notifier.ts';
+import { notifyRoutes } from './backup/notify/routes.ts';
 import { scratchClusterRoutes } from './backup/open/routes.ts';
 import { ScratchWorkspace } from './backup/open/scratch-workspace.ts';
 import { backupRoutes } from './backup/routes.ts';
@@ -160,6 +161,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       ...backupRoutes(backups),
       ...backupFetchRoutes(fetched, backups, operations),
       ...drillRoutes(drills, fetched, node),
+      ...notifyRoutes(backups),
       ...scratchClusterRoutes(scratch, fetched, node),
       [agentApiPath.peers]: async () => ({ json: await inspectPeers(etcd, operations) }),
       [installerRestorePath]: async () => ({ json: await handover.inspect() }),

@@ -23,6 +23,14 @@ export const scheduleReply = v.object({
 });
 export type ScheduleReply = v.InferOutput<typeof scheduleReply>;
 export const schedulesReply = v.object({ node: nodeName, schedules: v.array(scheduleRecord) });
+
+/** POST /v1/schedules/test-notify */
+export const testNotifyRequest = v.object({ schedule: storeOrScheduleName });
+/** `to` is the target without its secret. `why` is set if it didn't accept the message. */
+const notifyDelivery = v.object({ to: v.string(), why: v.optional(v.string()) });
+export type NotifyDelivery = v.InferOutput<typeof notifyDelivery>;
+export const testNotifyReply = v.object({ deliveries: v.array(notifyDelivery) });
+export type TestNotifyReply = v.InferOutput<typeof testNotifyReply>;
 export type SchedulesReply = v.InferOutput<typeof schedulesReply>;
 
 /** POST /v1/backup/take */

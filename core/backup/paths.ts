@@ -33,6 +33,8 @@ export const backupPath = {
   schedules: '/v1/schedules',
   /** POST */
   removeSchedule: '/v1/schedules/remove',
+  /** POST: sends a test message from this node to a schedule's `--notify` targets. */
+  testNotify: '/v1/schedules/test-notify',
   /**
    * POST: takes a backup now on this node; streams JSON lines (`backupEvent`). Disconnecting cancels it and leaves no
    * files.

@@ -135,6 +135,15 @@ test('notifies a webhook once about failing backups, and reports a webhook that 
     const told = JSON.stringify(await askAnyAgent(reach, { target, schema: unknown() }, signal));
     expect(told).not.toContain('a-secret');
   }
+  const tested = await plugin('schedule', 'set', 'main', '--test-notify');
+  expectCode(tested, 0);
+  expect(tested.stderr).toMatch(/n1: http:\S+\/\.\.\. accepted the test message/);
+  expect(heard.splice(0)).toMatchObject([{ event: 'test' }]);
+  isWell = false;
+  const rejected = await plugin('schedule', 'set', 'main', '--test-notify');
+  expectCode(rejected, 3);
+  expect(rejected.stderr).toMatch(/n1 cannot notify http:\S+\/\.\.\.: 127\.0\.0\.1 answers 410/);
+  isWell = true;
   const events = () => heard.map(({ event }) => event).join();
   const hears = (expected: string) =>
     until(`told ${expected}`, () => Promise.resolve(events() === expected || events()), { timeoutMs: 60_000 });

@@ -1,3 +1,4 @@
+import type { NotifyDelivery } from '../../../core/backup/messages.ts';
 import { redactedNotifyUrl } from '../../../core/backup/notify-url.ts';
 import { messageOf } from '../../../core/failure.ts';
 import type { BackupDependencies } from '../backups.ts';
@@ -14,15 +15,24 @@ export async function sendNotification(
   message: NotificationMessage,
   parts: Pick<BackupDependencies, 'hostRoot' | 'say'>,
 ): Promise<{ readonly isTold: boolean; readonly why: string }> {
-  const refusals = await Promise.all(
+  const deliveries = await deliverToEach(urls, message, parts);
+  const why = deliveries.flatMap((each) => (each.why === undefined ? [] : `${each.to}: ${each.why}`)).join('; ');
+  if (why !== '') parts.say(`cannot notify ${why}`);
+  return { isTold: deliveries.some((each) => each.why === undefined), why };
+}
+
+/** Sends a message to each target. Never fails, and the results contain no secret URL. */
+export function deliverToEach(
+  urls: readonly string[],
+  message: NotificationMessage,
+  parts: Pick<BackupDependencies, 'hostRoot'>,
+): Promise<NotifyDelivery[]> {
+  return Promise.all(
     urls.map((url) =>
       (url.startsWith('exec:') ? runNotifyProgram(url, message, parts) : postWebhook(url, message)).then(
-        () => undefined,
-        (thrown: unknown) => `${redactedNotifyUrl(url)}: ${messageOf(thrown)}`,
+        () => ({ to: redactedNotifyUrl(url) }),
+        (thrown: unknown) => ({ to: redactedNotifyUrl(url), why: messageOf(thrown) }),
       ),
     ),
   );
-  const why = refusals.filter((refusal) => refusal !== undefined).join('; ');
-  if (why !== '') parts.say(`cannot notify ${why}`);
-  return { isTold: refusals.includes(undefined), why };
 }

@@ -9,24 +9,40 @@ import { connectThroughApi } from '../../connect/reach-through-api.ts';
 import { withSshFallback } from '../../connect/reach.ts';
 import { guessSshDestinations } from '../../connect/ssh/guess-destinations.ts';
 import { withSshConnections } from '../../deliver/ssh-machines.ts';
+import { validateConfirmationFlags, type ConfirmationFlags } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
+import { confirmUninstall, describeUninstall } from './confirm-uninstall.ts';
 import { installationObjects } from './objects.ts';
 import { manualRemovalCommands, removeInstalledAgents } from './remove-residents.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
+
+export interface UninstallFlags extends ConfirmationFlags {
+  readonly timeout: string;
+  readonly ssh?: readonly string[];
+}
 
 const pollEveryMs = 500;
 
 /** Removes the agents from their nodes, then all objects that install has created. Exit code 3 if a node could not be cleaned. */
 export async function runUninstall(options: {
-  readonly flags: ConnectionFlags & { readonly timeout: string; readonly ssh?: readonly string[] };
+  readonly flags: ConnectionFlags & UninstallFlags;
   readonly context: CommandContext;
 }): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
-  const endMs = performance.now() + parseTimeoutFlag(flags.timeout);
+  const timeoutMs = parseTimeoutFlag(flags.timeout);
+  validateConfirmationFlags(flags);
   const cluster = new KubernetesClusterClient(loadKubeConfig(flags, context), signal);
-  using progress = new Progress(terminal, 'deleting the agents');
+  using connecting = new Progress(terminal, 'connecting to the agents');
+  const reach = connectThroughApi(cluster, await cluster.discover());
+  const known = await withExternalEtcdNodes({ ...reach, apiServer: apiServerOf(cluster.config) }, signal);
+  const all = await withSshConnections(await withSshFallback(known, context), flags.ssh, context);
+  const loss = await describeUninstall(all, signal);
+  connecting.end();
+  if (loss !== undefined) await confirmUninstall(loss, { cluster: all.cluster.name, flags, context });
 
+  const endMs = performance.now() + timeoutMs;
+  using progress = new Progress(terminal, 'deleting the agents');
   const untilGone = async (what: string, isThere: () => Promise<boolean>) => {
     progress.wait(`waiting until ${what} gone`);
     while (await isThere()) {
@@ -40,9 +56,6 @@ export async function runUninstall(options: {
     }
   };
 
-  const reach = connectThroughApi(cluster, await cluster.discover());
-  const known = await withExternalEtcdNodes({ ...reach, apiServer: apiServerOf(cluster.config) }, signal);
-  const all = await withSshConnections(await withSshFallback(known, context), flags.ssh, context);
   const { kept, failed } = await removeInstalledAgents(all, signal);
   const outside = all.nodes.filter(({ name }) => failed.get(name)?.reason === 'socket-only');
   const objects = installationObjects({ clusterName: '' }).reverse();

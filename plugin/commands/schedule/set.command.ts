@@ -1,4 +1,3 @@
-import type { SetFlags } from '../../backups/schedule/run-set.ts';
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import {
   encryptToFlag,
@@ -8,6 +7,7 @@ import {
   retentionFlags,
 } from '../../command-line/flags.ts';
 import { splitUrlsOrFiles } from '../../command-line/lists.ts';
+import type { SetCommandFlags } from './run-set.ts';
 import { scheduleArgument } from './shared-flags.ts';
 
 export const set = defineCommand({
@@ -41,6 +41,7 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
       splitUrlsOrFiles,
     ),
     '--no-notify': 'Turn off notifications',
+    '--test-notify': 'Send a test message from every node to the webhooks and programs of --notify',
     '--jitter <time>': 'Delay each backup by a random time up to this; default: 1m',
     '--timeout <time>': 'How long a backup may take; default: 1h',
     '--suspend': 'Pause the schedule',
@@ -50,7 +51,8 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
   examples: {
     'Back up every two hours; keep the last three, and daily and weekly ones':
       'kubectl etcd schedule set main --every 2h --store offsite --keep-last 3 --keep-daily 7 --keep-weekly 4',
-    'Notify a Slack channel when backups fail': 'kubectl etcd schedule set main --notify slack-webhook.txt',
+    'Notify a Slack channel when backups fail':
+      'kubectl etcd schedule set main --notify slack-webhook.txt --test-notify',
     'Save what has changed every five minutes, and all of it every night':
       'kubectl etcd schedule set main --cron "0 3 * * *" --increments 5m',
     'Change only the time': 'kubectl etcd schedule set main --cron "0 4 * * *"',
@@ -59,9 +61,9 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
   },
   exits: {
     done: 'set on all nodes',
-    degraded: 'set, but an agent is not updated yet; the output names it',
+    degraded: 'set, but an agent is not updated yet, or a test message failed; the output names the node',
     refused: 'refused; nothing was changed',
   },
-  run: async (given: CommandHandlerInput<SetFlags & { readonly output?: string }>, name: string) =>
-    (await import('../../backups/schedule/run-set.ts')).runScheduleSet({ ...given, name }),
+  run: async (given: CommandHandlerInput<SetCommandFlags>, name: string) =>
+    (await import('./run-set.ts')).runSetAndTest({ ...given, name }),
 });

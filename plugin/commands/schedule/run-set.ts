@@ -1,0 +1,27 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { once } from '../../../core/once.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import { runScheduleSet, type SetFlags } from '../../backups/schedule/run-set.ts';
+import { testNotifications } from '../../backups/schedule/test-notify.ts';
+import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
+
+export interface SetCommandFlags extends SetFlags {
+  readonly testNotify?: boolean;
+  readonly output?: string;
+}
+
+/** Sets the schedule, and tests its notifications on request. A test may page someone, so it is never automatic. */
+export async function runSetAndTest(
+  options: CommandInput<ClusterAccessFlags & SetCommandFlags> & { readonly name: string },
+): Promise<ExitCode> {
+  const { name, flags, context } = options;
+  const open = once(options.open);
+  const exit = await runScheduleSet({ ...options, open });
+  if (flags.testNotify === true) {
+    const tested = await testNotifications(await open(), name, context);
+    return exit === exitCode.done ? tested : exit;
+  }
+  if (Array.isArray(flags.notify))
+    context.terminal.note(`To send a test message: ${quotedCommand`kubectl etcd schedule set ${name} --test-notify`}`);
+  return exit;
+}
