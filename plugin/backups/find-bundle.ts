@@ -99,7 +99,7 @@ async function checked(
   parts: StoreContext,
 ): Promise<AsyncIterable<Buffer>> {
   if (manifest?.bundle === undefined) throw new Error('a manifest without a bundle');
-  const { name, sizeBytes, sha256 } = manifest.bundle;
+  const { name } = manifest.bundle;
   const warning = enforceSignatureVerdict(
     name,
     (await createSignatureChecker(parts)).of(manifest),
@@ -107,10 +107,18 @@ async function checked(
     'it could bring a foreign CA into your cluster; to check a bundle from an earlier installation, give its access file: --access FILE',
   );
   if (warning !== undefined) parts.context.terminal.note(`warning: ${warning}`);
+  return await readVerifiedBundle(read(name), manifest.bundle);
+}
+
+/** Buffers a bundle, and compares it with its entry in a trusted manifest. @throws {Failure} `snapshot-altered`. */
+export async function readVerifiedBundle(
+  bytes: AsyncIterable<Buffer>,
+  { name, sizeBytes, sha256 }: NonNullable<SnapshotManifest['bundle']>,
+): Promise<AsyncIterable<Buffer>> {
   const pieces: Buffer[] = [];
   const hash = new SizeAndSha256Hasher();
   let readBytes = 0;
-  for await (const piece of read(name)) {
+  for await (const piece of bytes) {
     readBytes += piece.length;
     if (readBytes > Math.min(sizeBytes, mostBytes))
       throw snapshotModifiedFailure(name, 'it is longer than its manifest says');

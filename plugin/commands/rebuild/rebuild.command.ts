@@ -4,6 +4,7 @@ import {
   allowUnsignedFlag,
   consentFlags,
   dryRunFlag,
+  encryptToFlag,
   ageIdentityFlag,
   outputFlag,
   savedFileFlags,
@@ -26,6 +27,9 @@ export const rebuild = defineCommand({
     ...savedFileFlags,
     '--new-keys': 'With --yes: allow a new CA even if there are signs that the old keys were saved',
     '--endpoint <host:port>': 'New address of the API servers; default: the old one',
+    '--rehearse':
+      'Build a separate copy while the cluster still runs, without its stores, schedules, address or workers',
+    ...encryptToFlag('Encrypt future backups to these age recipients, instead of those in the backup'),
     '--port <number>': 'Port on which the agents listen; default: 2378',
     ...ageIdentityFlag,
     ...allowUnsignedFlag,
@@ -38,6 +42,8 @@ export const rebuild = defineCommand({
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt --dry-run',
     'Rebuild the cluster':
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt',
+    'Rehearse on an isolated machine':
+      'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@test1 --identity key.txt --rehearse',
     'From an etcdctl snapshot and a copy of the PKI':
       'kubectl etcd rebuild --snapshot nightly.db --pki pki.tar.gz --ssh ubuntu@new1',
     'The keys are lost too': 'kubectl etcd rebuild --snapshot nightly.db --ssh ubuntu@new1,ubuntu@worker1',
@@ -45,7 +51,7 @@ export const rebuild = defineCommand({
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@new1,root@new2,root@new3 --endpoint new.example.com:6443',
   },
   exits: {
-    done: 'the cluster is up and has a new backup',
+    done: 'the cluster is up and has a new backup, or the rehearsal is up',
     degraded: 'the cluster is up, but has no new backup yet, or a worker is cut off',
     ...operationExitCodes,
   },

@@ -1,19 +1,24 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
 import { missingItemBlocksRebuild } from '../../../core/bundle/lacks.ts';
 import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode, Failure } from '../../../core/failure.ts';
+import { checkRecipients } from '../../../core/seal/age-header.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { CommandContext, ClusterAccessFlags } from '../../connect/context.ts';
 import { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
 import { ProgramCache } from '../../deliver/program/program-cache.ts';
 import { resumeOpenOperation } from '../../operation/resume/resume-open.ts';
+import { withOnlyRecipients } from '../../repairs/rebuild/agent-settings.ts';
 import { provisionMachines } from '../../repairs/rebuild/bring-up.ts';
 import { finishRebuild, finishWorkers } from '../../repairs/rebuild/finish.ts';
 import { describeNeededFile, machineWarnings, machineBlockers } from '../../repairs/rebuild/machine-lacks.ts';
 import { readBackedUpNode } from '../../repairs/rebuild/old-node.ts';
 import { readBackup, type RebuildBackup } from '../../repairs/rebuild/read-backup.ts';
+import { readCurrentAgentSettings } from '../../repairs/rebuild/read-later-sources.ts';
 import type { RebuildInputs } from '../../repairs/rebuild/rebuild.ts';
+import { asRehearsal, rehearsalBlockers } from '../../repairs/rebuild/rehearsal.ts';
 import { restoreData } from '../../repairs/rebuild/restore-data.ts';
 import { newCaWarning, renderRebuildPlan } from '../../repairs/rebuild/show-plan.ts';
+import { describeAgentSettings } from '../../repairs/rebuild/show-settings.ts';
 import { surveyMachines } from '../../repairs/rebuild/survey.ts';
 import type { SavedFileFlags } from '../../repairs/rebuild/without-bundle.ts';
 import { validateConfirmationFlags, confirmDestructiveAction, type ConfirmationFlags } from '../../report/ask.ts';
@@ -29,6 +34,8 @@ export interface RebuildFlags extends SnapshotSourceFlags, SavedFileFlags, Confi
   readonly endpoint?: string;
   readonly port?: string;
   readonly newKeys?: boolean;
+  readonly rehearse?: boolean;
+  readonly encryptTo?: readonly string[];
   readonly dryRun?: boolean;
   readonly output?: string;
 }
@@ -43,8 +50,9 @@ export async function runRebuild({
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   validateConfirmationFlags(flags);
-  const { from, ssh: destinations = [] } = flags;
+  const { from, ssh: destinations = [], encryptTo } = flags;
   if (from === undefined || destinations.length === 0) throw nothingNamed();
+  if (encryptTo !== undefined) await checkRecipients(encryptTo);
   const { given, store } = parseFromFlag(from);
   const newEndpoint = flags.endpoint === undefined ? undefined : parseEndpointFlag(flags.endpoint);
   using progress = new Progress(terminal, 'connecting to the store');
@@ -53,33 +61,38 @@ export async function runRebuild({
   const { snapshot, files, cluster } = backup;
   refuseIncomplete(backup);
   const old = readBackedUpNode(files, cluster);
-  const endpoint = newEndpoint ?? old.endpoint;
+  progress.wait("looking for the agents' newest settings");
+  const known =
+    flags.rehearse === true ? undefined : await readCurrentAgentSettings(backup, { flags, context, open: noCluster });
+  const settings = known && encryptTo ? { ...known, register: withOnlyRecipients(known.register, encryptTo) } : known;
 
   await using stock = await ProgramCache.open();
   // Packing takes seconds, so do it while we log in and the user reads the plan.
   if (flags.dryRun !== true) stock.packAhead();
   progress.wait(`logging in to ${destinations.join(', ')}`);
   using logins = new SshLoginPool(context);
-  const surveyed = await surveyMachines(destinations, { logins, backup, old, endpoint });
-  const { machines, workers, keys } = surveyed;
+  const surveyed = await surveyMachines(destinations, { logins, backup, old, endpoint: newEndpoint ?? old.endpoint });
+  const name = snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes';
+  const real: RebuildInputs = { name, backup, old, ...surveyed, endpoint: newEndpoint ?? old.endpoint, settings };
+  const rebuild = flags.rehearse === true ? asRehearsal(real, newEndpoint !== undefined) : real;
+  const { machines, workers, keys, endpoint } = rebuild;
   const { missing = [], skipped = [] } = backup.derived ?? {};
   const wanted = { cluster, old, files, endpoint, workers, missing, sizeBytes: snapshot.sizeBytes };
   // When resuming, the machines are already partly set up.
   const isUnderWay = machines.some(({ operation }) => operation !== undefined);
-  const lacks = isUnderWay ? [] : machineBlockers(machines, wanted);
+  const unsafe = rehearsalBlockers(rebuild);
+  const lacks = isUnderWay || unsafe.length > 0 ? unsafe : machineBlockers(machines, wanted);
   if (lacks.length > 0) throw combineRefusals('the machines are not ready', lacks);
   progress.end();
 
-  const rebuild: RebuildInputs = {
-    name: snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes',
-    backup,
-    old,
-    ...surveyed,
-    endpoint,
-  };
   const hasNewCa = keys?.generated.includes('ca') === true;
   if (hasNewCa && skipped.length > 0 && flags.yes === true && flags.newKeys !== true) throw keysMayExist(skipped);
-  const doubts = [...machineWarnings(machines, wanted), ...(hasNewCa ? [...skipped, newCaWarning] : [])];
+  const doubts = [
+    ...(settings?.doubts ?? []),
+    ...(encryptTo !== undefined && settings === undefined ? [nothingToEncrypt] : []),
+    ...machineWarnings(machines, wanted),
+    ...(hasNewCa ? [...skipped, newCaWarning] : []),
+  ];
   const lines = renderRebuildPlan({ ...rebuild, doubts });
   if (flags.dryRun === true) {
     const document = documentOf(rebuild, doubts);
@@ -107,6 +120,8 @@ export async function runRebuild({
   }
   return await finishRebuild(rebuild, { reach, logins, context });
 }
+
+const nothingToEncrypt = '--encrypt-to has no effect, because the agents start without stores and schedules';
 
 function keysMayExist(signs: readonly string[]): Failure {
   return refusalFailure({
@@ -136,7 +151,10 @@ function noCluster(): Promise<never> {
   );
 }
 
-function documentOf({ name, backup, endpoint, machines, workers, keys }: RebuildInputs, doubts: readonly string[]) {
+function documentOf(
+  { name, backup, endpoint, machines, workers, keys, settings, rehearsal }: RebuildInputs,
+  doubts: readonly string[],
+) {
   const shown = machines.map(({ destination, name: node, address, kubelet, kubeadm }) => ({
     destination,
     name: node,
@@ -152,6 +170,8 @@ function documentOf({ name, backup, endpoint, machines, workers, keys }: Rebuild
     workers: workers.map(({ destination }) => destination),
     keysFrom: keys === undefined ? 'recovery bundle' : (keys.source ?? null),
     newKeys: keys?.generated ?? [],
+    rehearsal: rehearsal !== undefined,
+    agentSettings: settings === undefined ? null : describeAgentSettings(settings, Date.now()),
     doubts,
   };
 }

@@ -1,3 +1,7 @@
+import { accessApiPaths } from '../../../core/access/paths.ts';
+import { agentRegistry } from '../../../core/access/register.ts';
+import { Failure } from '../../../core/failure.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import type { SshLoginPool } from '../../connect/ssh/agent-behind.ts';
@@ -5,11 +9,13 @@ import { deployAgents, checkDeployedAgents } from '../../deliver/bring-agents.ts
 import { parseLifetime } from '../../deliver/enroll/life-flag.ts';
 import type { ProgramCache } from '../../deliver/program/program-cache.ts';
 import { Progress } from '../../report/progress.ts';
+import { settingsIn, type AgentSettings } from './agent-settings.ts';
 import { withClusterKeys } from './derive-files.ts';
 import { filesForMachine } from './files-for.ts';
 import { hasKubeadm, issuePkiFiles, issueKubeletClientCert } from './issue-files.ts';
 import { connectToNewMachines } from './reach-machines.ts';
 import type { RebuildInputs } from './rebuild.ts';
+import { rehearsalAccessDirectory, rehearsalMarker } from './rehearsal.ts';
 import { reissuePkiFiles } from './reissue-files.ts';
 import { setUpMachine } from './set-up.ts';
 
@@ -19,7 +25,7 @@ import { setUpMachine } from './set-up.ts';
  * @param isUnderWay an earlier run has already set up the machines.
  */
 export async function provisionMachines(
-  { name, backup, machines, keys, ...rest }: RebuildInputs,
+  { name, backup, machines, keys, settings, rehearsal, ...rest }: RebuildInputs,
   {
     logins,
     stock,
@@ -40,13 +46,14 @@ export async function provisionMachines(
   const setUpOne = async (destination: string) => {
     const machine = machines.find((each) => each.destination === destination);
     if (machine === undefined) return;
-    const target = { files, cluster, machines, ...rest };
+    const target = { files, cluster, machines, register: settings?.register, ...rest };
     const { old } = target;
     const made = filesForMachine(machine, target);
     const withKubeadm = old.units.length === 0 && hasKubeadm(machine, cluster);
     const issue = () => (withKubeadm ? issueKubeletClientCert(target) : issuePkiFiles(machine, target));
     const issued = old.units.length === 0 ? issue() : reissuePkiFiles(made.files, machine, target);
-    await setUpMachine(await logins.to(destination), { ...made, issued, withKubeadm, old });
+    const marked = rehearsal === undefined ? made.files : [rehearsalMarker, ...made.files];
+    await setUpMachine(await logins.to(destination), { ...made, files: marked, issued, withKubeadm, old });
     progress.state(
       `${machine.name}: certificates, kubeconfigs and ${old.units.length === 0 ? 'manifests' : 'units'} are in place`,
     );
@@ -64,11 +71,21 @@ export async function provisionMachines(
     context,
     clusterUid: snapshot.clusterUid,
     serverUrl: `https://${rest.endpoint}`,
+    separateIn: rehearsal && rehearsalAccessDirectory(),
     ...(isUnderWay ? {} : { prepare: setUpOne }),
   });
   checkDeployedAgents(
     brought,
     machines.map((machine) => machine.name),
   );
+  // Machines that an earlier run has set up keep their files, but this run may know more, or have other recipients.
+  if (settings !== undefined && machines.some(({ begun, operation }) => (begun ?? operation) !== undefined))
+    await sendSettings(brought.reach, settings, context.signal);
   return await connectToNewMachines(brought, context.signal);
+}
+
+async function sendSettings(reach: ClusterConnection, { register }: AgentSettings, signal: AbortSignal): Promise<void> {
+  const send = { method: 'PUT', json: settingsIn(register) } as const;
+  const answers = await askEachAgent(reach, { target: accessApiPaths.register, schema: agentRegistry, send }, signal);
+  for (const answer of answers.values()) if (answer instanceof Failure) throw answer;
 }

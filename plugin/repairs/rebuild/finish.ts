@@ -26,6 +26,7 @@ interface Parts {
  */
 export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promise<ExitCode> {
   const { terminal } = parts.context;
+  if (rebuild.rehearsal !== undefined) return finishRehearsal(rebuild, parts.context);
   const areConnected = await finishWorkers(rebuild, parts);
   const bare = rebuild.workers.filter(({ joined }) => joined === undefined).map(({ name }) => name);
   if (bare.length > 0)
@@ -37,9 +38,22 @@ export async function finishRebuild(rebuild: RebuildInputs, parts: Parts): Promi
   return isSaved && areConnected && bare.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
+function finishRehearsal({ name, machines }: RebuildInputs, { terminal }: CommandContext): ExitCode {
+  terminal.note(
+    [
+      `The rehearsal has succeeded: ${name} is up, without workers or backups.`,
+      `To look at it, log in to ${machines[0]?.destination ?? ''}, and run as root: kubectl-etcd status`,
+      "When you are done, erase its machines. They hold the original's keys and Secrets.",
+    ].join('\n'),
+  );
+  return exitCode.done;
+}
+
 /** @returns false if a worker still lacks its new credentials, or one in --ssh its new address. */
 export async function finishWorkers(rebuild: RebuildInputs, { reach, logins, context }: Parts): Promise<boolean> {
   const { backup, machines, keys, old, endpoint } = rebuild;
+  // The workers belong to the original.
+  if (rebuild.rehearsal !== undefined) return true;
   const named = rebuild.workers.filter(({ joined }) => joined !== undefined);
   const workers = await Promise.all(
     named.map(async ({ destination }) => ({ ...(await logins.to(destination)), machine: destination })),

@@ -34,6 +34,8 @@ for left in /etc/kubernetes/manifests/* "$2/member"; do
 done
 parked=/etc/kubernetes/kubectl-etcd/rebuild
 ! ls $parked/kube-apiserver.* > /dev/null 2>&1 || say begun "$(cat $parked/ready 2> /dev/null || echo half)"
+[ ! -e $parked/rehearsal ] || say rehearsal yes
+[ ! -e /var/lib/kubectl-etcd/access/ca.crt ] || say agentkeys yes
 [ ! -x /usr/local/bin/kubectl-etcd ] ||
   say operations "$(timeout 20 kubectl-etcd operation list -o json 2> /dev/null < /dev/null | tr -d '\n')"
 case $1 in

@@ -36,6 +36,10 @@ export interface Machine {
   /** Files that the backup lacks, and this machine too. */
   readonly absentFiles?: readonly string[];
   readonly hasKubeletConf?: boolean;
+  /** Whether an agent has been enrolled on it. */
+  readonly hasAgentKeys?: boolean;
+  /** Whether `rebuild --rehearse` has set it up. */
+  readonly isRehearsal?: boolean;
   /** Set if its kubelet belonged to a cluster before the rebuild. */
   readonly joined?: {
     readonly node: string;
@@ -129,6 +133,8 @@ export function parseMachineInspection(
     absent: all('absent'),
     absentFiles: all('nofile'),
     hasKubeletConf: facts.has('joined'),
+    hasAgentKeys: facts.has('agentkeys'),
+    isRehearsal: facts.has('rehearsal'),
     left: all('left'),
     begun: all('begun')[0],
     operation: rebuilds.find(({ open }) => open)?.id,

@@ -15,10 +15,10 @@ export async function planDataRestore(
     signal,
     files,
     ...given
-  }: Pick<RebuildPlanInput, 'id' | 'by' | 'snapshot' | 'machines' | 'old' | 'recorded' | 'endpoint' | 'newKeys'> & {
-    readonly files: RebuildTarget['files'];
-    readonly signal: AbortSignal;
-  },
+  }: Pick<
+    RebuildPlanInput,
+    'id' | 'by' | 'snapshot' | 'machines' | 'old' | 'recorded' | 'endpoint' | 'newKeys' | 'isRehearsal'
+  > & { readonly files: RebuildTarget['files']; readonly signal: AbortSignal },
 ): Promise<ReturnType<typeof review>> {
   const { snapshot } = given;
   const { cluster } = reach;

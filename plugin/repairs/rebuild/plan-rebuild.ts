@@ -20,6 +20,7 @@ export interface RebuildPlanInput extends RestorePlanInput {
   readonly endpoint: string;
   /** The shared keys that had to be generated: see `ClusterKeys`. Absent if a recovery bundle has all keys. */
   readonly newKeys?: readonly string[] | undefined;
+  readonly isRehearsal?: boolean;
   /** The text of etcd's manifest, by node, for the nodes that don't have it yet. */
   readonly drafts: ReadonlyMap<string, string>;
 }
@@ -44,7 +45,10 @@ export function planRebuild(facts: RebuildPlanInput): Plan {
     isRebuild: true,
     aftermath: [
       ...(restored.aftermath ?? []),
-      ...(facts.newKeys?.includes('ca') === true ? [newCaFollowUp(machines[0]?.destination)] : []),
+      // After a rehearsal, the user's kubeconfig must keep leading to the original.
+      ...(facts.newKeys?.includes('ca') === true && facts.isRehearsal !== true
+        ? [newCaFollowUp(machines[0]?.destination)]
+        : []),
     ],
     phases: [
       ...restored.phases.filter(({ name }) => !skipped.includes(name)).map(adapted),

@@ -15,6 +15,7 @@ import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { AtRestEncryptionKeys } from '../../../core/keyspace/decrypt.ts';
 import { findMissingEncryptionKeys } from '../../../core/keyspace/decryptable.ts';
 import { parseEncryptionConfiguration } from '../../../core/keyspace/encryption-configuration.ts';
+import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
@@ -29,7 +30,7 @@ import {
   type LocalSnapshot,
 } from '../../snapshot-source/local-snapshot.ts';
 import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
-import { parseSnapshotLocation } from '../../stores/place.ts';
+import { parseSnapshotLocation, type SnapshotLocation } from '../../stores/place.ts';
 import type { StoreContext } from '../../stores/reach-store.ts';
 import { listBundledStaticPods } from './files-for.ts';
 import { readClusterFromSnapshot, type ClusterInSnapshot } from './recorded-cluster.ts';
@@ -49,6 +50,9 @@ export interface RebuildBackup extends AsyncDisposable {
   /** An old node's files. Without a bundle, they lack the shared keys. */
   readonly files: BundleFiles;
   readonly cluster: ClusterInSnapshot;
+  /** Where the bundle was read from, and the keys that opened it. */
+  readonly bundlePlace?: SnapshotLocation;
+  readonly identities: DecryptionKeys;
   /** Set if there is no bundle. */
   readonly derived?: DerivedBackup;
   /** What is missing for a rebuild, as sentences. */
@@ -107,7 +111,7 @@ export async function readBackup(
           `the supplied ${encryptionConfigPath(read.files)} does not decrypt the objects that were encrypted by ${wrong.join(', ')}`,
         ];
   const kept = undo.move();
-  return { local, snapshot, ...read, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  return { local, snapshot, identities, ...read, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 
   async function withBundle() {
     const pods = listBundledStaticPods(files);
@@ -115,7 +119,13 @@ export async function readBackup(
     for (const pod of pods) if (!wanted.includes(pod)) files.delete(pod.path);
     for (const [path, bytes] of givenFiles) files.set(path, bytes);
     const cluster = await readClusterFromSnapshot(local.file, signal, keysAtRest(files));
-    return { files, cluster, lacks: [...fileLacks(files, cluster), ...recordLacks(snapshot, files, cluster)] };
+    const bundlePlace = parseSnapshotLocation(bundleOf(chosen, flags.store, hasBundle), flags.store);
+    return {
+      files,
+      cluster,
+      bundlePlace,
+      lacks: [...fileLacks(files, cluster), ...recordLacks(snapshot, files, cluster)],
+    };
   }
 
   async function withoutBundle() {

@@ -1,3 +1,4 @@
+import type { AgentSettings } from './agent-settings.ts';
 import type { ClusterKeys } from './cluster-keys.ts';
 import type { Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
@@ -16,4 +17,8 @@ export interface RebuildInputs {
   readonly keys?: ClusterKeys;
   /** The API servers' address after the rebuild. */
   readonly endpoint: string;
+  /** Absent if the agents start without any. */
+  readonly settings?: AgentSettings | undefined;
+  /** Set by `--rehearse`. */
+  readonly rehearsal?: { readonly skippedPods: readonly string[] };
 }

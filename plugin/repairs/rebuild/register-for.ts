@@ -1,27 +1,24 @@
 /** The agents' register after a rebuild. */
-import * as v from 'valibot';
 import { defaultAgentPort } from '../../../core/access/names.ts';
 import {
   mergeRegistries,
   activeNodeRecords,
-  agentRegistry,
   upsertNodeRecord,
   type AgentRegistry,
 } from '../../../core/access/register.ts';
 import type { BundleFile } from '../../../core/bundle/bundle.ts';
-import { accessStateFolder } from '../../../core/bundle/lacks.ts';
+import { readBundledRegister, registerPath } from './agent-settings.ts';
 import type { RebuildTarget } from './target.ts';
 
 /**
  * The agents' register for the new machines. Stores, schedules and access files stay valid, and old machines are marked
  * as removed.
  */
-export function buildAgentRegistryFiles({ files, machines }: RebuildTarget): BundleFile[] {
-  const text = files.get(`${accessStateFolder}/register.json`)?.toString('utf8');
-  if (text === undefined || !['ca.key', 'ca.crt'].every((name) => files.has(`${accessStateFolder}/${name}`))) return [];
-  const known = v.parse(agentRegistry, JSON.parse(text));
+export function buildAgentRegistryFiles({ files, machines, register }: RebuildTarget): BundleFile[] {
+  const known = register ?? readBundledRegister(files);
+  if (known === undefined) return [];
   const bytes = Buffer.from(`${JSON.stringify(rebuildAgentRegistry(known, machines), null, 2)}\n`);
-  return [{ path: `${accessStateFolder}/register.json`, mode: 0o600, bytes }];
+  return [{ path: registerPath, mode: 0o600, bytes }];
 }
 
 export function rebuildAgentRegistry(known: AgentRegistry, machines: RebuildTarget['machines']): AgentRegistry {

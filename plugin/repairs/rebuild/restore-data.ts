@@ -13,7 +13,7 @@ import type { RebuildInputs } from './rebuild.ts';
 /** Restores the snapshot to all machines in one operation, which ends by starting the control plane. */
 export async function restoreData(
   reach: ClusterConnection,
-  { backup, machines, old, endpoint, keys }: RebuildInputs,
+  { backup, machines, old, endpoint, keys, rehearsal }: RebuildInputs,
   { context, format }: { readonly context: CommandContext; readonly format: OutputFormat },
 ): Promise<void> {
   const { terminal, signal } = context;
@@ -28,6 +28,7 @@ export async function restoreData(
     recorded,
     endpoint,
     newKeys: keys?.generated,
+    isRehearsal: rehearsal !== undefined,
   };
   const { plan, warnings } = await planDataRestore(reach, { ...facts, files, signal });
   waiting.end();

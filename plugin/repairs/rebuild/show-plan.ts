@@ -5,13 +5,14 @@ import { listBundledStaticPods } from './files-for.ts';
 import type { Machine } from './machine.ts';
 import type { RebuildBackup } from './read-backup.ts';
 import type { RebuildInputs } from './rebuild.ts';
+import { agentSettingsLines } from './show-settings.ts';
 
 export const newCaWarning =
   'the old keys were not found, so the cluster gets a new CA, and every old kubeconfig and token stops working. If you have a copy of /etc/kubernetes/pki, pass it with --pki';
 
 /** The plan as shown before confirmation. */
 export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: readonly string[] }): string {
-  const { name, backup, machines, workers, keys, old, endpoint, doubts } = shown;
+  const { name, backup, machines, workers, keys, old, endpoint, rehearsal, doubts } = shown;
   const { snapshot, cluster, lacks } = backup;
   const { manifest, revision, liveKeys } = snapshot;
   const time = manifest?.time ?? snapshot.takenAt;
@@ -40,7 +41,7 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
     '',
     `  1 set up    certificates from ${keys?.generated.includes('ca') === true ? 'a new' : 'the old'} CA, kubeconfigs, ${old.units.length === 0 ? 'manifests' : 'units'}; an agent`,
     '  2 restore   the data; then the API servers start',
-    `  3 tidy up   nodes, endpoints and kubeadm's records${keys === undefined ? '; a first backup' : ''}`,
+    `  3 tidy up   nodes, endpoints and kubeadm's records${keys === undefined && rehearsal === undefined ? '; a first backup' : ''}`,
     '',
     ...keyLines(shown),
     ...(keys === undefined
@@ -52,14 +53,19 @@ export function renderRebuildPlan(shown: RebuildInputs & { readonly doubts: read
         ]),
     ...[...(backup.derived?.origins ?? [])].map(([path, from]) => `  ${path} is taken from ${from}`),
     `  API servers: ${endpoint}, ${endpoint === old.endpoint ? 'as before' : `before ${old.endpoint}`}`,
-    ...workerLines(shown),
+    ...(rehearsal === undefined ? workerLines(shown) : []),
     ...(isBegun
       ? [
           `  Continues the rebuild that was interrupted${open === undefined ? '' : ` (${open}). If it got past the preparation, it keeps its keys and files`}.`,
         ]
       : []),
-    ...(gone.length === 0 ? [] : [`  These nodes are removed from the cluster: ${gone.join(', ')}`]),
-    '  The old machines must stay off: if one comes back, there are two clusters.',
+    ...(gone.length === 0
+      ? []
+      : [`  These nodes are removed from the ${rehearsal === undefined ? 'cluster' : 'copy'}: ${gone.join(', ')}`]),
+    ...(rehearsal === undefined
+      ? ['  The old machines must stay off: if one comes back, there are two clusters.']
+      : []),
+    ...agentSettingsLines(shown, Date.now()),
     ...[...lacks, ...doubts].map((each) => `  warning: ${each}`),
     '',
   ]

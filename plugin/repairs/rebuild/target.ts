@@ -1,3 +1,4 @@
+import type { AgentRegistry } from '../../../core/access/register.ts';
 import type { BundleFiles } from '../../../core/bundle/lacks.ts';
 import type { Machine } from './machine.ts';
 import type { BackedUpNode } from './old-node.ts';
@@ -13,4 +14,6 @@ export interface RebuildTarget {
   readonly machines: readonly MachineAddress[];
   /** The API servers' address after the rebuild. */
   readonly endpoint: string;
+  /** The agents' register, if it is newer than the one in `files`. */
+  readonly register?: AgentRegistry | undefined;
 }
