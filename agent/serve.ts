@@ -19,7 +19,7 @@ import { scratchClusterRoutes } from './backup/open/routes.ts';
 import { ScratchWorkspace } from './backup/open/scratch-workspace.ts';
 import { backupRoutes } from './backup/routes.ts';
 import { ScheduleRunner } from './backup/schedule/schedule-runner.ts';
-import { backupStateOf } from './backup/state.ts';
+import { clusterBackupStates } from './backup/state.ts';
 import type { AgentConfiguration } from './configuration.ts';
 import { doesEtcdKeepRestarting } from './control-plane/observe.ts';
 import { runKnownGoodConfigLoop } from './control-plane/remember.ts';
@@ -89,6 +89,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
     const events = new NodeEventReporter(operations);
     const handover = new DistributionRestoreService(configuration, () => etcd.find());
     backups.records.onRun((record) => void events.tell(record));
+    operations.outcomes.on('done', () => void backups.afterOperation());
     begin = () => {
       // The other tasks act on their own: they could keep etcd from starting, or take a port.
       if (isTemporary) return operations.keep(ended.signal);
@@ -106,7 +107,10 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       void runner.keep(ended.signal);
       void runDatabaseCheckLoop(backups, ended.signal);
       void new Notifier(backups).keep(ended.signal);
-      const planned = async () => ({ ...(await backupStateOf(backups, 0)), runs: backups.records.all });
+      const planned = async () => {
+        const states = await clusterBackupStates(backups, ended.signal);
+        return { schedules: states[0]?.schedules ?? [], runs: backups.records.all, states };
+      };
       metricsWarnings = startMetricsServer(
         configuration.metricsAddress,
         { etcd, operations, memory, backups: planned },

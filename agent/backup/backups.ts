@@ -4,9 +4,13 @@ import type { BackupEvent } from '../../core/backup/messages.ts';
 import type { RunRecord } from '../../core/backup/node-state.ts';
 import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
-import { refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { otherClusterAdvice } from '../../core/backup/verdict.ts';
+import { messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { once } from '../../core/once.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
+import { allSteps } from '../../core/operation/plan.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { SnapshotOwner } from '../../core/retention/own.ts';
 import { isQuorumConfirmed } from '../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { InstallationClient } from '../access/installation.ts';
@@ -19,12 +23,13 @@ import type { NodeOperationService } from '../operation/operations.ts';
 import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../serve/routes.ts';
 import { ActiveRuns } from './active-runs.ts';
 import { BackupChainChecker } from './chain/chain-checks.ts';
+import { BackupHistoryKeeper, type DataReplacement } from './history.ts';
 import { BackupDiskGuard } from './node-disks.ts';
 import { BackupStoreManager } from './node-stores.ts';
-import { fetchPeerBackupStates, filesInUseByAgents } from './peer-states.ts';
+import { fetchPeerBackupStates, filesInUseByAgents, type PeerBackupState } from './peer-states.ts';
+import { readMemberFacts, type MemberFacts } from './read-member.ts';
 import { BackupRunHistory } from './records.ts';
 import { SentNotifications } from './sent-notifications.ts';
-import { snapshotOwnerOf } from './snapshot-owner.ts';
 import { takeBackup, type TakeBackupOptions } from './take.ts';
 
 export interface BackupDependencies {
@@ -63,6 +68,7 @@ export class BackupService {
   readonly node: string;
   readonly stores: BackupStoreManager;
   readonly records: BackupRunHistory;
+  readonly history: BackupHistoryKeeper;
   readonly underWay = new ActiveRuns();
   readonly told: SentNotifications;
   readonly checks: BackupChainChecker;
@@ -79,9 +85,54 @@ export class BackupService {
     const disks = new BackupDiskGuard({ ...parts, root: parts.operations.root });
     this.stores = new BackupStoreManager({ ...parts, disks });
     this.records = new BackupRunHistory(parts.stateDirectory);
+    this.history = new BackupHistoryKeeper({ ...parts, lastDataReplacement: () => this.lastDataReplacement() });
     this.told = new SentNotifications(parts.stateDirectory);
     this.checks = new BackupChainChecker(this);
     this.unfinished = new PersistentCache(join(parts.stateDirectory, backupRecordsFolder, 'unfinished.json'));
+  }
+
+  /** Reads the records and the history from disk, once. Never fails. */
+  readonly load = once(async () => {
+    const cannotRead = (thrown: unknown) => this.parts.say(`cannot read the backup records: ${messageOf(thrown)}`);
+    await this.records.read().catch(cannotRead);
+    await this.history.load(this.records.all);
+  });
+
+  /** Call this when an operation is done. If it replaced etcd's data, each schedule takes a full backup. Never fails. */
+  async afterOperation(): Promise<void> {
+    await this.load();
+    await this.history.followOperations();
+    this.checks.wakeKeepers();
+  }
+
+  async lastDataReplacement(): Promise<DataReplacement | undefined> {
+    const { plan } = (await this.parts.operations.store.lastDataReplacement()) ?? {};
+    if (plan === undefined) return undefined;
+    const [revision] = allSteps(plan).flatMap(({ does }) => (does.kind === 'build' ? does.revision : []));
+    return { operation: plan.id, ...(revision === undefined ? {} : { revision }) };
+  }
+
+  /** What tells this cluster's backups from all others. Call `load` first. */
+  owner(cluster = this.cluster()): SnapshotOwner {
+    const { installation } = this.parts;
+    return {
+      cluster,
+      authority: installation.credentials()?.authority,
+      revoked: new Set(installation.register().revocations.map(({ serial }) => serial)),
+      history: this.history.current,
+    };
+  }
+
+  /** Fetches the states of the other agents that reply, and learns which backups they have written. */
+  async peers(signal: AbortSignal): Promise<readonly PeerBackupState[]> {
+    await this.load();
+    const others = await fetchPeerBackupStates(this.parts.installation, signal);
+    for (const { state } of others) if (state.history !== undefined) await this.history.merge(state.history);
+    return others;
+  }
+
+  member(etcd = this.parts.etcd): Promise<MemberFacts | undefined> {
+    return readMemberFacts(etcd);
   }
 
   /** The cluster's identity, as used in file names and manifests. */
@@ -106,8 +157,7 @@ export class BackupService {
   }
 
   /** The files that any agent is reading, or the reason why nothing may be deleted now. */
-  async filesInUse(signal: AbortSignal): Promise<ReadonlySet<string> | string> {
-    const others = await fetchPeerBackupStates(this.parts.installation, signal);
+  async filesInUse(others: readonly PeerBackupState[]): Promise<ReadonlySet<string> | string> {
     // A running restore reads from the store, and we can't tell which files it still needs.
     const open = others.find(({ state }) => state.openOperation !== undefined)?.state.openOperation;
     return (await this.held()) ?? open ?? filesInUseByAgents(this.stores, others);
@@ -153,6 +203,7 @@ export class BackupService {
    */
   async take(wish: BackupSpec, signal: AbortSignal, onEvent: (event: BackupEvent) => void): Promise<RunRecord> {
     const startedAt = new Date().toISOString();
+    let { cluster } = wish;
     const startedMs = performance.now();
     const tookMs = () => Math.round(performance.now() - startedMs);
     const { schedule, by } = wish;
@@ -172,31 +223,38 @@ export class BackupService {
       store: label,
       startedAt,
       endedAt: new Date().toISOString(),
-      ...(wish.cluster.uid === undefined ? {} : { clusterUid: wish.cluster.uid }),
+      ...(cluster.uid === undefined ? {} : { clusterUid: cluster.uid }),
       ...(by === undefined ? {} : { by }),
     });
     try {
+      await this.load();
       await using opened = await this.stores.open(wish.store, signal);
       label = opened.label;
       const seal = chooseEncoding(wish, opened.definition);
       // Check before reading anything from etcd.
       if (wish.withPki === true && seal.encryptTo.length === 0) throw unencryptedPkiFailure(this.node);
+      const uid = (await this.member())?.clusterUid ?? cluster.uid;
+      if (schedule !== undefined && uid !== (cluster.uid ?? uid)) throw otherClusterFailure(this.node, uid, cluster);
+      cluster = { ...cluster, uid };
+      const credentials = this.parts.installation.credentials();
       const taken = await takeBackup({
         node: this.node,
         store: opened.store,
-        cluster: wish.cluster,
+        cluster,
         schedule,
         outside: wish.outside,
         signal,
         etcd: await localOrRemoteMemberEndpoint(this.parts.etcd),
         seal,
         ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
-        own: snapshotOwnerOf(this.parts.installation, wish.cluster),
+        own: this.owner(cluster),
+        // Without a CA, the agents can't exchange their history.
+        history: credentials && this.history,
         known: {
           runs: this.records.all.filter((each) => each.store === label),
           schedules: this.schedules.filter((each) => each.store === label).map((each) => each.name),
         },
-        credentials: this.parts.installation.credentials(),
+        credentials,
         unfinished: schedule === undefined ? undefined : this.unfinished,
         open: wish.open ?? this.openSnapshot,
         onPlain: wish.onPlain,
@@ -213,6 +271,7 @@ export class BackupService {
         storedBytes,
         sizeBytes: manifest.sizeBytes,
         revision: manifest.revision,
+        ...(manifest.lineage === undefined ? {} : { number: manifest.lineage.number }),
         ...(manifest.verified === undefined ? {} : { verified: manifest.verified.how }),
         etcdClusterId: manifest.cluster.etcdClusterId,
         ...(isQuorumConfirmed(manifest) ? {} : { unconfirmed: true }),
@@ -230,6 +289,17 @@ export class BackupService {
       return record;
     }
   }
+}
+
+/** A schedule stops for another cluster's data. Its retention rules would otherwise replace the first cluster's backups. */
+function otherClusterFailure(node: string, uid: string | undefined, cluster: BackupSpec['cluster']): Failure {
+  return refusalFailure({
+    reason: 'backup-of-other-cluster',
+    what: `etcd holds another cluster than ${cluster.name}, so its schedules have stopped`,
+    node,
+    why: `its kube-system UID is ${uid}, but the agents were installed for ${cluster.uid}`,
+    next: otherClusterAdvice,
+  });
 }
 
 /** Whether a schedule's backups are encrypted, according to this node's definition of the store. */

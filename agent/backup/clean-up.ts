@@ -1,3 +1,6 @@
+import type { RunRecord } from '../../core/backup/node-state.ts';
+import { failedPruneIn } from '../../core/backup/assess.ts';
+import { scheduledTimeOf } from '../../core/backup/restorable.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { messageOf } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -6,23 +9,23 @@ import { listPeriod } from '../../core/snapshot/list-files.ts';
 import { parseBackupFileName, sanitizeClusterName, snapshotNamePrefix } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
 import type { BackupService } from './backups.ts';
+import { markBackupIfDamaged } from './damage.ts';
 import { applyRetention, deleteBackupLeftovers, snapshotNameOf } from './retain.ts';
-import { snapshotOwnerOf } from './snapshot-owner.ts';
 
 /** Holding each schedule's last catalog keeps its manifests cached. */
 const lastCatalogs = new WeakMap<ScheduleRecord, readonly CatalogEntry[]>();
 
 /**
  * Cleans up after a scheduled backup: deletes leftovers, then applies retention. Never throws: the outcome is
- * recorded.
- * @param how.isThin whether to apply retention; false after a failed backup.
- * @param how.tick the scheduled time of the backup.
+ * recorded. Retention follows a failed backup only if the store is full, since no backup could succeed otherwise.
+ * @param how.after the backup's record.
+ * @param how.keepsAll skips retention.
  * @param how.stopped aborted when the schedule changes or the agent stops, which isn't a failure.
  */
 export async function cleanUpAfterBackup(
   backups: BackupService,
   schedule: ScheduleRecord,
-  how: { readonly isThin: boolean; readonly stopped: AbortSignal; readonly tick: string },
+  how: { readonly after: RunRecord; readonly keepsAll?: boolean; readonly stopped: AbortSignal },
   signal: AbortSignal,
 ): Promise<void> {
   const startedAt = new Date().toISOString();
@@ -36,7 +39,7 @@ export async function cleanUpAfterBackup(
   try {
     await using opened = await backups.stores.open({ name: schedule.store }, signal);
     const { store } = opened;
-    const cluster = backups.cluster();
+    const cluster = backups.cluster({ uid: how.after.clusterUid });
     const limitMs = (schedule.limitSeconds ?? defaultTimeLimitSeconds) * 1000;
     const { unfinished } = backups;
     await deleteBackupLeftovers({
@@ -47,17 +50,21 @@ export async function cleanUpAfterBackup(
       limitMs,
       signal,
     });
-    if (!how.isThin) return;
-    const held = await backups.filesInUse(signal);
+    const isFull = how.after.failure?.reason === 'store-full';
+    if (how.keepsAll === true || (how.after.result !== 'done' && !isFull)) return;
+    const others = await backups.peers(signal);
+    const held = await backups.filesInUse(others);
     if (typeof held === 'string') {
       backups.parts.say(`nothing can be deleted from ${opened.label} now: ${held}`);
       return;
     }
-    const catalog = await readCandidates(store, { clusterName: cluster.name, schedule, tick: how.tick }, signal);
+    if (isFull && !(await isNewestIntact(backups, { schedule, store }, signal))) return;
+    const tick = scheduledTimeOf(how.after);
+    const catalog = await readCandidates(store, { clusterName: cluster.name, schedule, tick }, signal);
     lastCatalogs.set(schedule, catalog);
     const { remove, refused, warning } = await applyRetention({
       store,
-      own: snapshotOwnerOf(backups.parts.installation, cluster),
+      own: backups.owner(cluster),
       schedule: schedule.name,
       rules: schedule.keep,
       catalog,
@@ -66,7 +73,9 @@ export async function cleanUpAfterBackup(
       held,
     });
     if (warning !== undefined) backups.parts.say(`schedule ${schedule.name}: ${warning}`);
-    if (remove.length === 0 && refused === undefined) return;
+    // A success is worth a record if it ends a failure, even if there was nothing to delete.
+    const runs = [...backups.records.all, ...others.flatMap(({ state }) => state.runs)];
+    if (remove.length === 0 && refused === undefined && failedPruneIn(runs, schedule.name) === undefined) return;
     const removed = remove.map(({ snapshot }) => snapshot.name);
     const outcome =
       refused === undefined
@@ -79,6 +88,16 @@ export async function cleanUpAfterBackup(
     backups.parts.say(`cannot clean up ${schedule.store}: ${messageOf(thrown)}`);
     await backups.records.append({ ...facts, endedAt: new Date().toISOString(), result: 'failed', failure });
   }
+}
+
+/** Reads the newest full backup again. No new backup has shown that the store is sound, and this one may be the last. */
+async function isNewestIntact(
+  backups: BackupService,
+  { schedule, store }: { readonly schedule: ScheduleRecord; readonly store: Store },
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { newestFull, broken } = await backups.checks.check(schedule, signal);
+  return newestFull !== undefined && broken === undefined && !(await markBackupIfDamaged(store, newestFull, signal));
 }
 
 /** Reads the backups that retention may delete, and all that its decision depends on. Always lists the store anew. */

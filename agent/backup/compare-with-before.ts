@@ -2,6 +2,7 @@ import type { RunRecord } from '../../core/backup/node-state.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../core/retention/own.ts';
 import { readCatalogEntry } from '../../core/snapshot/catalog.ts';
 import { describeSizeDrop, type SnapshotContentStats } from '../../core/snapshot/holds-less.ts';
+import { isOfEarlierTimeline } from '../../core/snapshot/lineage.ts';
 import { listPeriod, listSnapshotFiles, type ListedFiles } from '../../core/snapshot/list-files.ts';
 import { manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import {
@@ -30,13 +31,14 @@ export interface KnownBackups {
  * Finds the snapshots to compare a new snapshot with. Returns this cluster's newest snapshot that was complete at
  * `begun`. If that snapshot was itself flagged for holding far less data, the larger snapshot it was compared with is
  * returned too, as the first item. The warning therefore persists until a snapshot is as large again, or someone
- * deletes the larger snapshot.
+ * deletes the larger snapshot. Returns nothing after a restore: the user has chosen that data.
  */
 export async function findEarlierSnapshots(options: {
   readonly store: Store;
   readonly own: SnapshotOwner;
   readonly begun: Date;
   readonly known: KnownBackups;
+  readonly onRead?: (manifest: SnapshotManifest) => void;
   readonly signal: AbortSignal;
 }): Promise<readonly StoredSnapshot[]> {
   const { store, own, begun, signal } = options;
@@ -48,15 +50,21 @@ export async function findEarlierSnapshots(options: {
   };
   const read = async (name: string, files: ListedFiles): Promise<StoredSnapshot[]> => {
     const entry = await readCatalogEntry({ store, name, files, signal });
+    if (entry?.kind === 'snapshot') options.onRead?.(entry.manifest);
     return entry?.kind === 'snapshot' && whyForeignSnapshot(entry, own) === undefined ? [entry] : [];
   };
   const findIn = async (files: ListedFiles): Promise<readonly StoredSnapshot[] | undefined> => {
     const names = [...files.keys()].filter((name) => files.has(manifestPath(name)) && isFull(name));
-    names.sort((one, other) => parseTimeFromName(other) - parseTimeFromName(one));
+    // The agents know their last backups, whatever times are in the names.
+    const numberOf = (name: string) => own.history.heads.find((head) => head.name === name)?.number ?? 0;
+    names.sort((one, other) => numberOf(other) - numberOf(one) || parseTimeFromName(other) - parseTimeFromName(one));
     for (const name of names.slice(0, mostRead)) {
       const [newest] = await read(name, files);
-      const { verified, holdsLess } = newest?.manifest ?? {};
-      if (newest === undefined || verified === undefined || Date.parse(verified.at) > begun.getTime()) continue;
+      const { verified, holdsLess, lineage } = newest?.manifest ?? {};
+      if (newest === undefined || verified === undefined) continue;
+      // A numbered backup is in `own.history` only if it was complete when the new one began.
+      if (lineage === undefined && Date.parse(verified.at) > begun.getTime()) continue;
+      if (isOfEarlierTimeline(newest.manifest, own.history)) return [];
       if (holdsLess === undefined) return [newest];
       return [...(await read(holdsLess.than, await listSnapshotFiles(store, holdsLess.than, signal))), newest];
     }

@@ -8,7 +8,7 @@ export interface PeerBackupState {
   readonly state: BackupState;
 }
 
-/** Fetches the backup state of every other agent that replies. */
+/** Fetches the backup state of every other agent that replies. `BackupService.peers` also learns their history. */
 export async function fetchPeerBackupStates(
   installation: InstallationClient,
   signal: AbortSignal,

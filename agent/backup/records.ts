@@ -5,6 +5,7 @@ import { runRecord, type RunRecord } from '../../core/backup/node-state.ts';
 import { systemErrorCode } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { parseBackupFileName } from '../../core/snapshot/store-names.ts';
+import { isInFuture } from '../../core/snapshot/taken-at.ts';
 import { backupRecordsFolder } from '../install/places.ts';
 
 /** Enough records for half a year of an hourly schedule. At about 600 bytes each, they take a few megabytes. */
@@ -34,14 +35,27 @@ export class BackupRunHistory {
       if (systemErrorCode(thrown) === 'ENOENT') return '';
       throw thrown;
     });
-    this.#runs = text.split('\n').flatMap((line) => decoded(line));
-    this.#recordsInFile = this.#runs.length;
+    const written = text.split('\n').flatMap((line) => decoded(line));
+    this.#runs = [];
+    for (const record of written) this.#add(record);
+    this.#recordsInFile = written.length;
     this.#runs = trimmed(this.#runs);
   }
 
-  /** Oldest first. */
+  /** Oldest first. Leaves out records from the future, which would hide every later failure. */
   get all(): readonly RunRecord[] {
-    return this.#runs;
+    const count = this.#countUntil(Date.now());
+    return count === this.#runs.length ? this.#runs : this.#runs.slice(0, count);
+  }
+
+  /** If the clock was set back, the records from its future are dropped. */
+  #add(record: RunRecord): void {
+    this.#runs.length = this.#countUntil(Date.parse(record.endedAt));
+    this.#runs.push(record);
+  }
+
+  #countUntil(timeMs: number): number {
+    return this.#runs.findLastIndex(({ endedAt }) => !isInFuture(endedAt, timeMs)) + 1;
   }
 
   /** Calls `listener` with each appended record. */
@@ -51,7 +65,7 @@ export class BackupRunHistory {
 
   /** The record appears in `all` immediately, and is on disk when the promise resolves. */
   async append(record: RunRecord): Promise<void> {
-    this.#runs.push(record);
+    this.#add(record);
     for (const listener of this.#listeners) listener(record);
     await this.#writes.run(() => this.#write(record));
   }

@@ -9,8 +9,9 @@ import type { RetentionDecision } from '../../core/retention/keep.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../core/retention/own.ts';
 import { readCatalogEntry, listSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../core/snapshot/confirmed.ts';
+import type { BackupHead } from '../../core/snapshot/lineage.ts';
 import { listPeriod, listSnapshotFiles } from '../../core/snapshot/list-files.ts';
-import { manifestPath } from '../../core/snapshot/manifest.ts';
+import { manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import {
   bundleSuffix,
   damageMarkerSuffix,
@@ -19,6 +20,7 @@ import {
   parseBackupFileName,
   snapshotNamePrefix,
 } from '../../core/snapshot/store-names.ts';
+import { isInFuture } from '../../core/snapshot/taken-at.ts';
 import type { Store } from '../../core/store/store.ts';
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
 import { fileInUseKey } from './node-stores.ts';
@@ -186,9 +188,16 @@ export async function findScheduledSnapshot(options: {
   /** By default, looks for a full snapshot. */
   readonly isIncrement?: boolean;
   readonly tickMs: number;
+  /** The schedule's last backup of that kind. */
+  readonly head?: BackupHead | undefined;
   readonly signal: AbortSignal;
 }): Promise<StoredSnapshot | undefined> {
-  const { store, own, schedule, isIncrement = false, tickMs, signal } = options;
+  const { store, own, schedule, isIncrement = false, tickMs, head, signal } = options;
+  // After a clock has jumped, a tick comes twice. The backup from its first time is followed by others.
+  const headMs = Date.parse(head?.tick ?? '');
+  const isHeadElsewhere = headMs < tickMs || isInFuture(headMs, Date.now());
+  const isStale = ({ lineage }: SnapshotManifest) =>
+    isHeadElsewhere && (lineage?.number ?? Infinity) < (head?.number ?? 0);
   const prefixes = [snapshotNamePrefix(own.cluster.name, schedule)];
   // If the name for the tick's exact time was already in use, the backup was named after one of the following seconds.
   const files = await listPeriod(store, { prefixes, fromMs: tickMs, beforeMs: tickMs + 60_000 }, signal);
@@ -199,6 +208,7 @@ export async function findScheduledSnapshot(options: {
     if (entry?.kind !== 'snapshot' || whyForeignSnapshot(entry, own) !== undefined) continue;
     const { schedule: of, increment } = entry.manifest;
     if ((increment !== undefined) !== isIncrement || of?.name !== schedule || Date.parse(of.tick) !== tickMs) continue;
+    if (isStale(entry.manifest)) continue;
     if (isQuorumConfirmed(entry.manifest)) return entry;
     unconfirmed ??= entry;
   }

@@ -1,6 +1,12 @@
-import { runScheduleRequest, takeBackupRequest, type BackupEvent } from '../../core/backup/messages.ts';
+import {
+  runScheduleRequest,
+  takeBackupRequest,
+  type BackupEvent,
+  type HistoryReply,
+} from '../../core/backup/messages.ts';
 import { backupPath, chainCheckQueryParam, runCountQueryParam } from '../../core/backup/paths.ts';
 import { defaultTimeLimitSeconds } from '../../core/backup/schedule.ts';
+import { backupHistory } from '../../core/snapshot/lineage.ts';
 import type { Routes } from '../serve/server.ts';
 import { getScheduleByName, type BackupService } from './backups.ts';
 import { cleanUpAfterBackup } from './clean-up.ts';
@@ -25,6 +31,19 @@ export function backupRoutes(backups: BackupService): Routes {
       const checkWithinMs = numberIn(query, chainCheckQueryParam);
       if (checkWithinMs !== undefined) await backups.checks.refresh(backups.schedules, checkWithinMs);
       return { json: await backupStateOf(backups, numberIn(query, runCountQueryParam)) };
+    },
+
+    [backupPath.history]: async () => {
+      await backups.load();
+      const json: HistoryReply = { history: backups.parts.installation.credentials() && backups.history.current };
+      return { json };
+    },
+
+    [`PUT ${backupPath.history}`]: async (asked) => {
+      const history = await asked.json(backupHistory);
+      await backups.load();
+      await backups.history.merge(history);
+      return { json: backups.history.current };
     },
 
     [`POST ${backupPath.take}`]: async (asked) => {
@@ -61,12 +80,7 @@ export function backupRoutes(backups: BackupService): Routes {
         // Use a separate time limit, as scheduled backups do: the client may disconnect once it has its backup.
         const { limitSeconds = defaultTimeLimitSeconds } = schedule;
         const tidying = backupTimeoutSignal(name, 'backup', limitSeconds * 1000);
-        await cleanUpAfterBackup(
-          backups,
-          schedule,
-          { isThin: record.result === 'done' && !extra, stopped: never, tick },
-          tidying,
-        );
+        await cleanUpAfterBackup(backups, schedule, { after: record, keepsAll: extra, stopped: never }, tidying);
       });
     },
   };

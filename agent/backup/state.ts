@@ -16,14 +16,18 @@ const shownIncrements = 10;
  */
 export async function backupStateOf(backups: BackupService, runs = shownRuns): Promise<BackupState> {
   const { node, records, stores, underWay, parts } = backups;
+  await backups.load();
   const nowMs = Date.now();
   const { schedules, unreadable } = readSchedules(parts.installation.register());
-  const [held, openOperation, role] = await Promise.all([
+  // Shares the connection to etcd with the other requests of a `status`.
+  const etcd = parts.etcd.cached?.();
+  const [held, openOperation, role, member] = await Promise.all([
     backups.held(),
     backups.openOperation(),
-    // Shares the connection to etcd with the other requests of a `status`.
-    backups.role(parts.etcd.cached?.()),
+    backups.role(etcd),
+    schedules.length === 0 ? undefined : backups.member(etcd),
   ]);
+  const { uid = member?.clusterUid } = backups.cluster();
   const planned = await Promise.all(
     schedules.map(async (schedule) => ({
       schedule: redactedSchedule(schedule),
@@ -33,6 +37,7 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
         held: schedule.paused === true ? 'it is paused' : held,
         told: await backups.told.get(schedule.name),
         check: await backups.checks.last(schedule.name),
+        checkFailure: backups.checks.failure(schedule.name),
       }),
     })),
   );
@@ -50,6 +55,10 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
     runs: runs === 0 ? [] : recentRuns(others, Math.min(runs, shownRuns)).toReversed(),
     increments: recentRuns(increments, Math.min(runs, shownIncrements)).toReversed(),
     ...(newest === undefined ? {} : { newestVerified: newest }),
+    ...omitUndefined({
+      history: parts.installation.credentials() && backups.history.current,
+      otherClusterUid: member?.clusterUid === uid ? undefined : member?.clusterUid,
+    }),
     ...(openOperation === undefined ? {} : { openOperation }),
     ...(role === undefined ? {} : { role }),
     ...(role === undefined && (await backups.isRemote()) ? { isRemote: true } : {}),
@@ -57,6 +66,12 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
     reading: [...stores.held()],
     unreadable: [...unreadable],
   };
+}
+
+/** The states of this node and of the others that reply: the input of the verdict. */
+export async function clusterBackupStates(backups: BackupService, signal: AbortSignal): Promise<BackupState[]> {
+  const others = await backups.peers(signal);
+  return [await backupStateOf(backups), ...others.map(({ state }) => state)];
 }
 
 function nextOf<Key extends 'nextTick' | 'nextDrill'>(

@@ -26,7 +26,6 @@ import { hashStoredFile, markBackupIfDamaged } from './damage.ts';
 import { eventStreamReply } from './event-stream.ts';
 import { fetchPeerBackupStates, filesInUseByAgents } from './peer-states.ts';
 import { assertSnapshotInStore, deleteSnapshot, applyRetention } from './retain.ts';
-import { snapshotOwnerOf } from './snapshot-owner.ts';
 import { createThrottledProgress } from './take.ts';
 import { writeUploadToStore } from './write-stored.ts';
 
@@ -150,7 +149,7 @@ export function storeRoutes(backups: BackupService): Routes {
 
     [`POST ${storePath.prune}`]: async (asked) => {
       const { store, rules, dryRun } = await asked.json(pruneRequest);
-      const others = await fetchPeerBackupStates(parts.installation, asked.signal);
+      const others = await backups.peers(asked.signal);
       const open =
         (await backups.openOperation()) ?? others.find(({ state }) => state.openOperation)?.state.openOperation;
       if (open !== undefined && !dryRun) throw operationOpen(open, node);
@@ -159,7 +158,7 @@ export function storeRoutes(backups: BackupService): Routes {
         store: opened.store,
         rules,
         dryRun,
-        own: snapshotOwnerOf(parts.installation, backups.cluster()),
+        own: backups.owner(),
         signal: asked.signal,
         held: filesInUseByAgents(stores, others),
       });

@@ -24,6 +24,7 @@ import { openSnapshot, type SnapshotStream, type SnapshotOptions } from '../etcd
 import type { PersistentCache } from '../host/fs/persistent-cache.ts';
 import type { HostFilesystem } from '../host/fs/root.ts';
 import { findEarlierSnapshots, detectSnapshotShrinkage, type KnownBackups } from './compare-with-before.ts';
+import { seriesOf, type BackupHistoryKeeper } from './history.ts';
 import { writeRecoveryBundle } from './keep-bundle.ts';
 import { fileInUseKey } from './node-stores.ts';
 
@@ -42,6 +43,8 @@ export interface TakeBackupOptions {
   /** Identifies this cluster's earlier snapshots, which the new one is compared with. */
   readonly own: SnapshotOwner;
   readonly known: KnownBackups;
+  /** Gives the backup its place in the cluster's history. */
+  readonly history?: BackupHistoryKeeper | undefined;
   /** Signs the manifest. If undefined, the manifest is unsigned. */
   readonly credentials: CertificateAndKey | undefined;
   /** Aborts the backup, which then doesn't appear in listings. */
@@ -80,7 +83,7 @@ const countWithinMs = 5_000;
  * store. The backup then doesn't appear in listings.
  */
 export async function takeBackup(options: TakeBackupOptions): Promise<BackupResult> {
-  const { node, etcd, store, own, known, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
+  const { node, etcd, store, own, known, history, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
   const begun = new Date();
   const hash = new SnapshotHasher();
   const index = seal.compress === 'zstd' ? new BackupIndex() : undefined;
@@ -88,8 +91,10 @@ export async function takeBackup(options: TakeBackupOptions): Promise<BackupResu
   const { source, increment } = snapshot;
   onEvent({ event: 'source', source });
   const expectedBytes = increment?.sizeBytes ?? source.dbSizeBytes;
+  const inHistory = history?.begin(seriesOf(store, node, schedule?.name, increment !== undefined), signal);
   // Runs during the upload. If the store cannot be listed, there is nothing to compare with.
-  const earlier = increment ? [] : findEarlierSnapshots({ store, own, known, begun, signal }).catch(() => []);
+  const comparing = { store, own, known, begun, onRead: (read: SnapshotManifest) => history?.notice(read), signal };
+  const earlier = increment ? [] : findEarlierSnapshots(comparing).catch(() => []);
   const name = await freeName(options, begun, increment ? 'inc' : 'db');
   const key = fileInUseKey(store.url, name);
   let lacks: BackupResult['lacks'];
@@ -101,7 +106,8 @@ export async function takeBackup(options: TakeBackupOptions): Promise<BackupResu
     const kept =
       root && (await writeRecoveryBundle({ store, name, encryptTo: seal.encryptTo, at: begun, root, node, signal }));
     lacks = kept?.lacks;
-    return { ...counted, ...omitUndefined({ schedule, bundle: kept?.bundle, holdsLess: less }) };
+    const lineage = await inHistory?.number();
+    return { ...counted, ...omitUndefined({ schedule, bundle: kept?.bundle, holdsLess: less, lineage }) };
   }
 
   const published = await publishSnapshot({
@@ -122,6 +128,7 @@ export async function takeBackup(options: TakeBackupOptions): Promise<BackupResu
     alteredReason: 'backup-altered',
     signal,
   });
+  await inHistory?.published(name, published.manifest);
   await unfinished?.forget(key);
   await ensureReadme(store, signal);
   return { ...published, lacks };

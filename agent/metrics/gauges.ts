@@ -28,6 +28,7 @@ export function buildMetricsRegistry(node: string, signals: NodeMetrics): Regist
     });
   set('member_damaged', "Whether the member's database failed the page check of a backup.", signals.damaged);
   set('operation_open', 'Whether this node has an unfinished operation.', signals.operationOpen);
+  setVerdict(set, signals.verdict);
   for (const backup of signals.backups) setBackup(set, backup);
   for (const { role, notAfterMs } of signals.certificates)
     set(
@@ -80,6 +81,20 @@ function setCluster(set: GaugeSetter, cluster: NodeMetrics['cluster']): void {
   );
   for (const { memberId, alarm } of cluster.alarms)
     set('alarm', 'An active etcd alarm; always 1.', 1, { member: memberId, alarm });
+}
+
+function setVerdict(set: GaugeSetter, judged: NodeMetrics['verdict']): void {
+  if (judged === undefined) return;
+  set(
+    'backups_restorable',
+    'Whether a recent backup of this cluster can be restored, and nothing is known to be wrong with the backups.',
+    judged.verdict === 'restorable',
+  );
+  for (const { kind, schedule } of judged.problems)
+    set('backup_problem', 'A problem that `schedule status` reports; always 1.', 1, {
+      schedule: schedule ?? '-',
+      problem: kind,
+    });
 }
 
 function setBackup(set: GaugeSetter, { schedule, failures, ...known }: ScheduleMetrics): void {

@@ -1,3 +1,5 @@
+import type { BackupState } from '../../core/backup/node-state.ts';
+import { judgeBackups, type BackupVerdict } from '../../core/backup/verdict.ts';
 import type { CertificateRole } from '../../core/protocol/inspection.ts';
 import type { MembersReply, MemberStatus, MemberDataRegression } from '../../core/protocol/messages.ts';
 import { quorumSize } from '../../core/quorum.ts';
@@ -34,6 +36,7 @@ export interface NodeMetrics {
   readonly damaged: boolean;
   readonly operationOpen: boolean;
   readonly backups: readonly ScheduleMetrics[];
+  readonly verdict?: Pick<BackupVerdict, 'verdict' | 'problems'> | undefined;
   readonly certificates: readonly { readonly role: CertificateRole; readonly notAfterMs: number }[];
 }
 
@@ -41,8 +44,8 @@ export interface MetricSources {
   readonly etcd: LocalEtcdAccessor;
   readonly operations: NodeOperationService;
   readonly memory: Pick<RaftLogPositionTracker, 'setBack'>;
-  /** This node's schedules and past runs. */
-  readonly backups: () => Promise<BackupMetricsInput>;
+  /** This node's schedules and past runs, and the states of all nodes that answer. */
+  readonly backups: () => Promise<BackupMetricsInput & { readonly states: readonly BackupState[] }>;
 }
 
 /**
@@ -74,8 +77,18 @@ export async function readNodeMetrics({ etcd, operations, memory, backups }: Met
     damaged: (await etcd.damage?.current()) !== undefined,
     operationOpen: open !== undefined,
     backups: backup === undefined ? [] : computeScheduleMetrics(backup, Date.now()),
+    verdict: backup && verdictIfKnown(backup.states),
     certificates,
   };
+}
+
+function verdictIfKnown(states: readonly BackupState[]): BackupVerdict | undefined {
+  try {
+    return judgeBackups(states, Date.now());
+  } catch {
+    // This node doesn't know a schedule's time zone. The runner has logged that, and other nodes report the verdict.
+    return undefined;
+  }
 }
 
 /** A voter is healthy only if it confirms a read: one that merely answers may be cut off. */

@@ -30,6 +30,7 @@ const readOnly: ReadonlySet<string> = new Set(
     maintenancePath.history,
     maintenancePath.load,
     backupPath.state,
+    backupPath.history,
     backupPath.schedules,
     storePath.stores,
   ].map((each) => `GET ${each}`),

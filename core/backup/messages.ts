@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { requesterName, broadcastReply } from '../access/messages.ts';
 import { failureRecord, snapshotSource } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
+import { backupHistory } from '../snapshot/lineage.ts';
 import { snapshotManifest } from '../snapshot/manifest.ts';
 import { storeOrScheduleName, scheduleRecord, scheduleSpec, backupEncodingSettings } from './schedule.ts';
 import { nonNegativeInt, shortText } from '../protocol/values.ts';
@@ -32,6 +33,10 @@ export type NotifyDelivery = v.InferOutput<typeof notifyDelivery>;
 export const testNotifyReply = v.object({ deliveries: v.array(notifyDelivery) });
 export type TestNotifyReply = v.InferOutput<typeof testNotifyReply>;
 export type SchedulesReply = v.InferOutput<typeof schedulesReply>;
+
+/** GET /v1/backup/history. An agent that isn't enrolled has no history. */
+export const historyReply = v.object({ history: v.optional(backupHistory) });
+export type HistoryReply = v.InferOutput<typeof historyReply>;
 
 /** POST /v1/backup/take */
 export const takeBackupRequest = v.object({

@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { failureRecord, memberDamage, snapshotSource } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import { nonNegativeInt, isoTimeString } from '../protocol/values.ts';
+import { backupHistory } from '../snapshot/lineage.ts';
 import { drillReport } from './drill-messages.ts';
 import { scheduleRecord } from './schedule.ts';
 
@@ -25,6 +26,8 @@ export const runRecord = v.object({
   sizeBytes: v.optional(nonNegativeInt),
   storedBytes: v.optional(nonNegativeInt),
   revision: v.optional(nonNegativeInt),
+  /** The backup's number in the cluster's history. */
+  number: v.optional(nonNegativeInt),
   /** How the stored file was verified. */
   verified: v.optional(v.string()),
   /** The member couldn't confirm that it had every write; it may have been partitioned. */
@@ -79,12 +82,24 @@ export const backupChainStatus = v.object({
   storedBytes: v.optional(nonNegativeInt),
   /** The earlier, larger snapshots that this node's runs name in `holdsLess`, if they are now missing or unusable. */
   gone: v.optional(v.array(v.string())),
+  /** Why the store lacks a backup of the cluster as it is now, and since when this node has seen that. */
+  outdated: v.optional(v.object({ why: v.string(), since: isoTimeString })),
+  /** A recent backup that another copy of this cluster has written under the schedule's name. */
+  otherWriter: v.optional(v.object({ name: v.string(), node: v.string() })),
 });
 export type BackupChainStatus = v.InferOutput<typeof backupChainStatus>;
+
+/** Why a node can't check a schedule's store, and since when. */
+const checkFailure = v.object({ since: isoTimeString, failure: failureRecord });
+export type CheckFailure = v.InferOutput<typeof checkFailure>;
 
 /** The last notification sent for a schedule, and this node's last failure to send one. */
 export const lastNotification = v.object({
   event: v.optional(v.string()),
+  /** Counts the notifications, because their times may come from a wrong clock. */
+  count: v.optional(nonNegativeInt),
+  /** The kinds of problem that were reported. */
+  problems: v.optional(v.array(v.string())),
   at: v.optional(isoTimeString),
   failedAt: v.optional(isoTimeString),
   why: v.optional(v.string()),
@@ -115,6 +130,8 @@ export const backupState = v.object({
       held: v.optional(v.string()),
       told: v.optional(lastNotification),
       check: v.optional(backupChainStatus),
+      /** Set if this node's last attempt to check the store has failed. */
+      checkFailure: v.optional(checkFailure),
     }),
   ),
   underWay: v.array(activeRun),
@@ -127,6 +144,10 @@ export const backupState = v.object({
   increments: v.optional(v.array(runRecord)),
   /** The newest moment that can be restored, as far as this node knows. */
   newestVerified: v.optional(restorePoint),
+  /** Absent if the agent isn't enrolled, or is of an earlier version. */
+  history: v.optional(backupHistory),
+  /** The kube-system UID in this node's member, if the agents were installed for another. */
+  otherClusterUid: v.optional(v.string()),
   /** The open operation that blocks other work on this node. */
   openOperation: v.optional(v.string()),
   /** The role of this node's member; absent if the member doesn't respond. */

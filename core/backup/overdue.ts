@@ -37,7 +37,7 @@ export function dueTimesOf(
 function lastDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined {
   const { jitterSeconds = defaultJitterSeconds, limitSeconds = defaultTimeLimitSeconds } = schedule;
   const dueMs = new CronSchedule(schedule).around(nowMs - (jitterSeconds + limitSeconds) * 1000).last;
-  return dueMs === undefined || dueMs < scheduleStartMs(schedule) ? undefined : dueMs;
+  return dueMs === undefined || dueMs < scheduleStartMs(schedule, nowMs) ? undefined : dueMs;
 }
 
 /** How late increments may be. Long enough for a short outage of the store, and for the full backup that follows it. */
@@ -47,5 +47,5 @@ function lastIncrementDueMs(schedule: ScheduleRecord, nowMs: number): number | u
   if (schedule.incrementMinutes === undefined) return undefined;
   const everyMs = schedule.incrementMinutes * 60_000;
   const dueMs = Math.floor((nowMs - incrementsMayMissMs) / everyMs) * everyMs;
-  return dueMs < Date.parse(schedule.at) ? undefined : dueMs;
+  return dueMs < scheduleStartMs({ at: schedule.at }, nowMs) ? undefined : dueMs;
 }

@@ -29,6 +29,8 @@ export const storePath = {
 export const backupPath = {
   /** GET: this node's past, running and upcoming runs. `/v1/all/` collects it from all nodes. */
   state: '/v1/backup',
+  /** GET: the history of the backups. PUT: merges another agent's history into it, and returns the result. */
+  history: '/v1/backup/history',
   /** GET: the schedules. PUT: creates or updates a schedule. */
   schedules: '/v1/schedules',
   /** POST */

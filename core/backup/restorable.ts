@@ -1,4 +1,4 @@
-/** The newest moment that a schedule's backups can restore. Status, doctor, metrics and notifications all take it from here. Pure. */
+/** The newest moment that a schedule's backups can restore. Pure. */
 import { omitUndefined } from '../defined.ts';
 import type { BackupState, BackupChainStatus, RestorePoint, RunRecord } from './node-state.ts';
 import type { ScheduleRecord } from './schedule.ts';
@@ -80,7 +80,7 @@ export function scheduledTimeOf({ tick, startedAt }: RunRecord): string {
 }
 
 /** All nodes see the same shared store, so only the latest check of it counts. */
-function currentChecks(checks: readonly BackupChainStatus[]): readonly BackupChainStatus[] {
+export function currentChecks(checks: readonly BackupChainStatus[]): readonly BackupChainStatus[] {
   const [last] = checks.toSorted((one, other) => Date.parse(other.at) - Date.parse(one.at));
   return last?.isShared === true ? [last] : checks.filter(({ isShared }) => !isShared);
 }

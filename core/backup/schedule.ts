@@ -4,6 +4,7 @@ import { activeStoresOrSchedules, type AgentRegistry } from '../access/register.
 import { describeIssue } from '../protocol/decode.ts';
 import { shortText, isoTimeString } from '../protocol/values.ts';
 import { retentionRules } from '../retention/rules.ts';
+import { isInFuture } from '../snapshot/taken-at.ts';
 import { isNotifyUrl } from './notify-url.ts';
 
 /** The name of a store or schedule. Restricted because it appears in commands. */
@@ -100,9 +101,12 @@ export function incrementalIntervalSeconds(schedule: ScheduleSpec): number | und
     : (schedule.incrementSeconds ?? schedule.incrementMinutes * 60);
 }
 
-/** Runs scheduled before this time are never due. */
-export function scheduleStartMs({ at, since = at }: Pick<ScheduleRecord, 'at' | 'since'>): number {
-  return Date.parse(since);
+/**
+ * Runs scheduled before this time are never due. A start in the future is ignored: it comes from a wrong clock, and
+ * would stop the backups until then.
+ */
+export function scheduleStartMs({ at, since = at }: Pick<ScheduleRecord, 'at' | 'since'>, nowMs: number): number {
+  return isInFuture(since, nowMs) ? 0 : Date.parse(since);
 }
 
 /** Parses a register's schedules. `unreadable` lists those from a newer version that this version can't parse. */

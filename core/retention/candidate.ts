@@ -4,6 +4,8 @@ import type { SnapshotContentStats } from '../snapshot/holds-less.ts';
 export interface RetentionCandidate {
   readonly name: string;
   readonly timeMs: number;
+  /** Its place in the cluster's history, if that is known: see `sortByHistory`. */
+  readonly orderMs?: number | undefined;
   readonly storedBytes: number;
   /** The increments that build on it: their size in the store, and when the last one was taken. */
   readonly increments?: { readonly storedBytes: number; readonly endMs: number } | undefined;

@@ -6,19 +6,21 @@ import { setImmediate } from 'node:timers/promises';
 import { isQuorumConfirmed } from '../snapshot/confirmed.ts';
 import { BackupChains } from '../snapshot/increment/chain.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
-import { snapshotTimestampMs } from '../snapshot/taken-at.ts';
+import { sortByHistory, withAncestorsOf, type DatedBackup } from '../snapshot/lineage.ts';
 import type { RetentionCandidate } from './candidate.ts';
 import {
   selectRetained,
   findDuplicateScheduledBackups,
+  newerFirst as byHistory,
   type RetentionDecision,
   type RetentionResult,
   type RetentionContext,
 } from './keep.ts';
 import { selectIncrementalsToKeep } from './keep-increments.ts';
 import { describeSizeExcess } from './over-size.ts';
-import { whyForeignSnapshot, type SnapshotOwner } from './own.ts';
+import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from './own.ts';
 import type { RetentionRules } from './rules.ts';
+import { findSharedBackups } from './shared.ts';
 
 /** A complete snapshot, as a catalog lists it. */
 export interface CatalogSnapshot {
@@ -52,24 +54,25 @@ export interface RetentionOptions {
 }
 
 /**
- * Decides what to keep and remove, newest first. Snapshots from other installations are never counted or deleted,
- * whatever their manifests claim.
+ * Decides what to keep and remove, newest first. Snapshots from other installations and other histories are never
+ * counted or deleted, whatever their manifests claim.
  */
 export async function planRetention<Entry extends CatalogSnapshot>(
   entries: readonly Entry[],
   { rules, own, schedule, inUse: isInUse, nowMs, signal }: RetentionOptions,
 ): Promise<RetentionPlan<Entry>> {
   const { cluster } = own;
-  const counted: CatalogCandidate<Entry>[] = [];
-  const others: RetentionDecision<CatalogCandidate<Entry>>[] = [];
-  for (const entry of entries) {
-    if (schedule !== undefined && entry.manifest.schedule?.name !== schedule) continue;
-    const why = whyForeignSnapshot(entry, own);
-    if (why === undefined) counted.push(candidateOf(entry));
-    else others.push({ snapshot: candidateOf(entry), because: [`${why}: neither counted nor deleted`] });
-    // Checking thousands of signatures takes seconds, so yield: the agent serves etcd streams on the same thread.
-    await setImmediate(undefined, { signal });
-  }
+  const ofSchedule = entries.filter(({ manifest }) => schedule === undefined || manifest.schedule?.name === schedule);
+  const foreign = await findForeign(ofSchedule, own, signal);
+  const dated = sortByHistory(ofSchedule.filter((entry) => !foreign.has(entry)));
+  const counted = dated.map(candidateOf);
+  const copies = [...foreign].flatMap(([entry, why]) => (why === writtenByCopy ? [entry] : []));
+  const others = [...foreign].flatMap(([entry, why]) =>
+    sortByHistory([entry]).map((each) => ({
+      snapshot: candidateOf(each),
+      because: [`${why}: neither counted nor deleted`],
+    })),
+  );
   const inUse = new Set(counted.map(({ name }) => name).filter(isInUse));
   const [increments, whole] = [true, false].map((isIncrement) =>
     counted.filter(({ entry }) => (entry.manifest.increment !== undefined) === isIncrement),
@@ -87,13 +90,39 @@ export async function planRetention<Entry extends CatalogSnapshot>(
   );
   const ofIncrements = decideIncrements(increments, decided.keep, { rules, inUse, nowMs, gone });
   const twice = [...surplus].map((snapshot) => ({ snapshot, because: ['another backup has the same scheduled time'] }));
-  const kept = [...decided.keep, ...ofIncrements.keep];
+  const expired = [...decided.remove, ...ofIncrements.remove, ...twice];
+  const whyShared = findSharedBackups({ own: dated, copies, history: own.history });
+  const shared = expired.flatMap(({ snapshot }) => {
+    const why = whyShared(snapshot.entry.manifest);
+    return why === undefined ? [] : [{ snapshot, because: [why] }];
+  });
+  const kept = [...decided.keep, ...ofIncrements.keep, ...shared];
   const keptBytes = kept.reduce((sum, { snapshot }) => sum + snapshot.storedBytes, 0);
   return {
     warning: describeSizeExcess(keptBytes, rules),
     keep: [...kept, ...others].sort(newerFirst),
-    remove: [...decided.remove, ...ofIncrements.remove, ...twice].sort(newerFirst),
+    remove: expired.filter(({ snapshot }) => whyShared(snapshot.entry.manifest) === undefined).sort(newerFirst),
   };
+}
+
+/** The backups that aren't this cluster's own, each with the reason. */
+async function findForeign<Entry extends CatalogSnapshot>(
+  entries: readonly Entry[],
+  own: SnapshotOwner,
+  signal: AbortSignal,
+): Promise<ReadonlyMap<Entry, string>> {
+  const foreign = new Map<Entry, string>();
+  const numberOf = ({ manifest }: Entry) => manifest.lineage?.number ?? 0;
+  let { history } = own;
+  for (const entry of entries.toSorted((one, other) => numberOf(other) - numberOf(one))) {
+    const why = whyForeignSnapshot(entry, { ...own, history });
+    // A rebuilt cluster knows only the recent writers. Each of its backups vouches for earlier ones.
+    if (why === undefined) history = withAncestorsOf(entry.manifest, history);
+    else foreign.set(entry, why);
+    // Checking thousands of signatures takes seconds, so yield: the agent serves etcd streams on the same thread.
+    await setImmediate(undefined, { signal });
+  }
+  return foreign;
 }
 
 /** The increments that are young enough to stay, by the name of the full snapshot that they build on. */
@@ -183,12 +212,17 @@ function linkOf({ name, timeMs, entry: { manifest } }: CatalogCandidate<CatalogS
   return { name, timeMs, manifest };
 }
 
-function candidateOf<Entry extends CatalogSnapshot>(entry: Entry): CatalogCandidate<Entry> {
-  const { name, sizeBytes, modifiedAt, manifest } = entry;
+function candidateOf<Entry extends CatalogSnapshot>({
+  entry,
+  timeMs,
+  orderMs,
+}: DatedBackup<Entry>): CatalogCandidate<Entry> {
+  const { name, sizeBytes, manifest } = entry;
   return {
     name,
     entry,
-    timeMs: snapshotTimestampMs(manifest, modifiedAt),
+    timeMs,
+    orderMs: manifest.lineage && orderMs,
     storedBytes: sizeBytes,
     cluster: manifest.cluster,
     verified: manifest.verified !== undefined,
@@ -199,5 +233,5 @@ function candidateOf<Entry extends CatalogSnapshot>(entry: Entry): CatalogCandid
 }
 
 function newerFirst(one: RetentionDecision<RetentionCandidate>, other: RetentionDecision<RetentionCandidate>): number {
-  return other.snapshot.timeMs - one.snapshot.timeMs;
+  return byHistory(one.snapshot, other.snapshot);
 }

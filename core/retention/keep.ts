@@ -86,13 +86,14 @@ function unequalled(newestFirst: readonly RetentionCandidate[]): readonly (reado
   });
 }
 
-function newerFirst(one: RetentionCandidate, other: RetentionCandidate): number {
-  return other.timeMs - one.timeMs || (one.name < other.name ? -1 : 1);
+export function newerFirst(one: RetentionCandidate, other: RetentionCandidate): number {
+  return (other.orderMs ?? other.timeMs) - (one.orderMs ?? one.timeMs) || (one.name < other.name ? -1 : 1);
 }
 
 /**
  * Finds duplicate snapshots for the same scheduled time, taken by agents that couldn't see each other. Keeps a
- * verified, confirmed and complete one, or else the first by name. Ignores snapshots that are being read.
+ * verified, confirmed and complete one, or else the last in the history, or else the first by name. Ignores snapshots
+ * that are being read.
  */
 export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidate>(
   snapshots: readonly Snapshot[],
@@ -102,18 +103,20 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
     snapshots.filter(({ schedule, cluster }) => schedule !== undefined && isSameCluster(cluster, context.cluster)),
     ({ schedule }) => `${schedule?.name} ${schedule?.tick}`,
   );
-  return [...byTick.values()].flatMap((ofTick) =>
-    ofTick
-      .toSorted(
-        (one, other) =>
-          Number(other.verified) - Number(one.verified) ||
-          Number(other.confirmed) - Number(one.confirmed) ||
-          Number(isFarLess(one, other)) - Number(isFarLess(other, one)) ||
-          (one.name < other.name ? -1 : 1),
-      )
-      .slice(1)
-      .filter(({ name }) => !context.inUse.has(name)),
-  );
+  return [...byTick.values()].flatMap((ofTick) => {
+    const [best, ...rest] = ofTick.toSorted(
+      (one, other) =>
+        Number(other.verified) - Number(one.verified) ||
+        Number(other.confirmed) - Number(one.confirmed) ||
+        Number(isFarLess(one, other)) - Number(isFarLess(other, one)) ||
+        (other.orderMs ?? 0) - (one.orderMs ?? 0) ||
+        (one.name < other.name ? -1 : 1),
+    );
+    // After a clock has jumped, the same scheduled time comes twice. Those backups have different data.
+    const isFromOtherTime = ({ orderMs }: Snapshot) =>
+      orderMs !== undefined && Math.abs(orderMs - (best?.orderMs ?? orderMs)) > mostAheadMs;
+    return rest.filter((each) => !context.inUse.has(each.name) && !isFromOtherTime(each));
+  });
 }
 
 function isFarLess(one: RetentionCandidate, other: RetentionCandidate): boolean {

@@ -1,5 +1,6 @@
 import { Failure } from '../failure.ts';
 import { checkSignature } from '../seal/sign.ts';
+import { isInHistory, type BackupHistory } from '../snapshot/lineage.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { isSameCluster, type RetentionCandidate } from './candidate.ts';
 
@@ -10,16 +11,20 @@ export interface SnapshotOwner {
   readonly authority: string | undefined;
   /** The serial numbers of revoked certificates. */
   readonly revoked: ReadonlySet<string>;
+  readonly history: BackupHistory;
 }
 
-/** Why retention must ignore this snapshot. Undefined if this installation took it from this cluster. */
+/** Why a backup with this cluster's identity and signature is not in its history. */
+export const writtenByCopy = "this cluster's agents did not write it; it may be from a clone or a rehearsal";
+
+/** Why retention must ignore this snapshot. Undefined if this cluster's agents took it, or the cluster descends from it. */
 export function whyForeignSnapshot(
   { name, manifest }: { readonly name: string; readonly manifest: SnapshotManifest },
   own: SnapshotOwner,
 ): string | undefined {
   if (!isSameCluster(manifest.cluster, own.cluster)) return `from another cluster, ${manifest.cluster.name}`;
   if (manifest.outside !== undefined) return `from a member that may not belong to the cluster: ${manifest.outside}`;
-  return whyNotSigned(name, manifest, own);
+  return whyNotSigned(name, manifest, own) ?? (isInHistory(manifest, own.history) ? undefined : writtenByCopy);
 }
 
 function whyNotSigned(

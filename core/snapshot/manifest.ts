@@ -22,6 +22,25 @@ const salvagedLog = v.object({
 });
 export type SalvagedWalSummary = v.InferOutput<typeof salvagedLog>;
 
+/** For each writer, the number of its last backup that belongs to the history. A writer is one run of one agent. */
+export const lastNumbers = v.record(v.pipe(v.string(), v.regex(/^[0-9a-f]{12}$/)), nonNegativeInt);
+
+/** A backup's place in its cluster's history: see lineage.ts. */
+const backupLineage = v.object({
+  /** Counts the restores, recoveries and rebuilds before this backup, beginning with 1. */
+  timeline: nonNegativeInt,
+  writer: v.string(),
+  /** Given when the backup was complete, and higher than all numbers that its cluster had given before. */
+  number: nonNegativeInt,
+  /** The next number at the time that the backup began. Orders backups by the age of their data. */
+  position: nonNegativeInt,
+  /** The previous backup of the same kind, schedule and store. */
+  after: v.optional(v.string()),
+  /** The history up to and including this backup. Has only the most recent writers. */
+  ancestors: lastNumbers,
+});
+export type BackupLineage = v.InferOutput<typeof backupLineage>;
+
 const knownFields = v.object({
   format: v.picklist([manifestFormat, incrementalManifestFormat]),
   /** Covers the whole file, including etcd's trailing checksum, so it matches `sha256sum`. */
@@ -117,6 +136,8 @@ const knownFields = v.object({
       extra: v.optional(v.boolean()),
     }),
   ),
+  /** Absent if the plugin or an earlier version wrote the backup. */
+  lineage: v.optional(backupLineage),
   /** When it was last verified in the store, and how: `read-back`, `store-checksum` or `drill`. */
   verified: v.optional(v.object({ at: utcTime, how: v.string() })),
   /**

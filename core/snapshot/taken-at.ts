@@ -1,3 +1,11 @@
+/** Clocks that differ by more than this are treated as wrong. */
+export const clocksMayDifferMs = 5 * 60_000;
+
+/** Whether a time is later than now by more than clocks may differ. */
+export function isInFuture(time: string | number, nowMs: number): boolean {
+  return new Date(time).getTime() > nowMs + clocksMayDifferMs;
+}
+
 /** S3 reports times in whole seconds. */
 const storesToleranceMs = 1_000;
 

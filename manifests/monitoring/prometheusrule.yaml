@@ -145,6 +145,17 @@ spec:
           annotations:
             summary: the newest backups of {{ $labels.schedule }} cannot be restored
             description: kubectl etcd schedule status names the file, and the newest moment that can be restored.
+        - alert: EtcdBackupsAtRisk
+          # The problems that are left out have alerts of their own.
+          expr: >-
+            max by (job, schedule, problem)
+            (kubectl_etcd_backup_problem{problem!~"backup-overdue|backup-chain-broken|drill-failed"}) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: the backups of etcd are at risk ({{ $labels.problem }})
+            description: kubectl etcd schedule status says what is wrong, and what to do.
         - alert: EtcdBackupFails
           expr: sum by (job, schedule, reason) (delta(kubectl_etcd_backup_failures[6h])) >= 2
           labels:

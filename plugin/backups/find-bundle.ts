@@ -9,7 +9,7 @@ import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifes
 import { bundleSuffix } from '../../core/snapshot/store-names.ts';
 import type { StoredSnapshot } from '../stores/catalog/catalog.ts';
 import { latestSnapshotOf } from '../stores/catalog/latest.ts';
-import { tryGetClusterIdentity, readCatalog } from '../stores/catalog/stored-snapshot.ts';
+import { tryGetClusterHistory, readCatalog } from '../stores/catalog/stored-snapshot.ts';
 import { enforceSignatureVerdict, createSignatureChecker } from '../stores/catalog/trust.ts';
 import { parseSnapshotLocation, type SnapshotLocation } from '../stores/place.ts';
 import { findStore, connectToStore, type StoreConnections, type StoreContext } from '../stores/reach-store.ts';
@@ -63,7 +63,7 @@ async function snapshotWithBundle(
     return latestSnapshotOf(
       { entries: having, unreached },
       {
-        cluster: await tryGetClusterIdentity(parts),
+        cluster: await tryGetClusterHistory(parts),
         trust: await createSignatureChecker(parts),
         terminal: parts.context.terminal,
       },

@@ -1,4 +1,5 @@
 /** Lists the ways to form a new cluster when a quorum can't be restored, and the data that each would lose. Pure. */
+import { newestVerifiedRestorePoint } from '../../core/backup/assess.ts';
 import type { RestorePoint } from '../../core/backup/node-state.ts';
 import { nodeOfMember } from '../../core/cluster-view/node-of-member.ts';
 import { memberGroupOfNode } from '../../core/cluster-view/view.ts';
@@ -6,7 +7,6 @@ import { omitUndefined } from '../../core/defined.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import type { MemberDataCopy } from '../../core/protocol/node-data.ts';
 import { quorumSize } from '../../core/quorum.ts';
-import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
 import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { chooseSurvivor, type SurvivorCandidate } from '../cluster/survivors/choose-survivor.ts';

@@ -1,10 +1,10 @@
 /** Finds signs that the running cluster was founded on empty disks, in place of an older one. Pure. */
+import { newestVerifiedRestorePoint } from '../../core/backup/assess.ts';
 import { logStartsFromEmptyCluster, isEmptyCopy, isFromNewerCluster } from '../../core/cluster-view/compare-data.ts';
 import { listMemberDataCopies, dataOfServingMembers } from '../../core/cluster-view/hazards.ts';
 import type { NodeDataCopy } from '../../core/cluster-view/member-groups.ts';
 import { formatNodeFileUrl } from '../../core/protocol/found-backups.ts';
 import { choosePerCluster } from '../../core/survey/choose.ts';
-import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
 import { deriveClusterFacts, reachableNodes } from '../cluster/facts.ts';
 import type { Inspection } from '../cluster/inspection.ts';
 import { backupsOnNodes } from './found-backups.ts';

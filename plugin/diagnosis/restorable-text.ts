@@ -1,11 +1,32 @@
+/** Renders parts of the backups' verdict. */
+import { adviceText } from '../../core/advice.ts';
+import type { ScheduleAssessment } from '../../core/backup/assess.ts';
+import type { BackupProblem, BackupVerdict } from '../../core/backup/verdict.ts';
 import { formatAge } from '../report/units.ts';
-import type { ScheduleAssessment } from './judge-backups.ts';
 
-export function describeNewestRestorable(
-  { restorable }: Pick<ScheduleAssessment, 'restorable'>,
+/** A problem's evidence. If backups are missing or broken, it ends with the newest one that can still be restored. */
+export function evidenceOf(
+  { kind, schedule, evidence }: BackupProblem,
+  { schedules }: BackupVerdict,
   nowMs: number,
-): string {
+): readonly string[] {
+  const behind = ['backup-overdue', 'backup-chain-broken'].includes(kind)
+    ? schedules.find(({ name }) => name === schedule)
+    : undefined;
+  return behind === undefined ? evidence : [...evidence, describeNewestRestorable(behind, nowMs)];
+}
+
+function describeNewestRestorable({ restorable }: Pick<ScheduleAssessment, 'restorable'>, nowMs: number): string {
   if (restorable === null) return 'none of its backups is known to be restorable';
   const age = formatAge(nowMs - Date.parse(restorable.time));
   return `the newest that can be restored is ${age} old: ${restorable.name}`;
+}
+
+/** A problem as `-o json` prints it. Scripts rely on this format, so fields are only ever added. */
+export interface ReportedBackupProblem extends Omit<BackupProblem, 'next' | 'isSettling'> {
+  readonly next: readonly string[];
+}
+
+export function reportedProblem({ kind, schedule, nodes, what, evidence, next }: BackupProblem): ReportedBackupProblem {
+  return { kind, schedule, nodes, what, evidence, next: next.map(adviceText) };
 }

@@ -14,7 +14,7 @@ import { PrivateTempDirectory } from '../snapshot-files/private-folder.ts';
 import { unpackSnapshotStream } from '../snapshot-files/unpack.ts';
 import type { StoredBackupChainFile, StoredSnapshot } from '../stores/catalog/catalog.ts';
 import { withFallbackBackupHint } from '../stores/catalog/fall-back.ts';
-import { tryGetClusterIdentity, findStoredSnapshot } from '../stores/catalog/stored-snapshot.ts';
+import { tryGetClusterHistory, findStoredSnapshot } from '../stores/catalog/stored-snapshot.ts';
 import {
   enforceSnapshotSignature,
   enforceSignatureVerdict,
@@ -40,6 +40,8 @@ export interface SnapshotOptions {
   readonly identities?: DecryptionKeys;
   /** Leave a member's database as it is, without replaying its log. */
   readonly asStored?: boolean;
+  /** The snapshot is to replace a cluster's data. A doubtful `latest` is then refused instead of warned about. */
+  readonly isForRestore?: boolean;
 }
 
 /**
@@ -107,8 +109,11 @@ export async function findTrustedBackup(
     const kept = undo.move();
     return { download, identities, [Symbol.asyncDispose]: () => kept.disposeAsync() };
   };
-  const cluster = () => tryGetClusterIdentity(parts);
-  const stored = await catchFailure(findStoredSnapshot(stores, place.name, { cluster, trust, terminal, signal }));
+  const cluster = () => tryGetClusterHistory(parts);
+  const how = { differentCluster: flags.differentCluster, isForRestore: options.isForRestore };
+  const stored = await catchFailure(
+    findStoredSnapshot(stores, place.name, { cluster, trust, terminal, signal, ...how }),
+  );
   if (stored instanceof Failure) {
     const latest = stored.reason === 'no-verified-snapshot' ? parseLatestSelector(place.name) : undefined;
     const download = latest && (await findLatestForeign(stores, latest.beforeMs, { flags, signal }));

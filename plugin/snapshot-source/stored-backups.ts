@@ -1,10 +1,11 @@
 /** Finds the newest backup in each store, so that `recover` can rank it along with the members. */
 import { Failure } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
+import { historyOf } from '../../core/snapshot/lineage.ts';
 import type { StoreDefinition } from '../../core/store/definition.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
 import type { KnownSnapshot } from '../cluster/survivors/newer-snapshot.ts';
-import type { Catalog } from '../stores/catalog/catalog.ts';
+import type { Catalog, ClusterSelector } from '../stores/catalog/catalog.ts';
 import { createLatestFoundPredicate, latestSnapshotOf } from '../stores/catalog/latest.ts';
 import { readCatalog } from '../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../stores/catalog/trust.ts';
@@ -37,7 +38,7 @@ export async function fetchNewestBackupPerStore(parts: StoreContext): Promise<Kn
   const listed = new Map<string, KnownSnapshot[]>();
   await Promise.all(
     (known?.stores ?? []).map(async (store) => {
-      await newestIn(store, trust, parts).then(
+      await newestIn(store, { cluster: { ...reach.cluster, history: historyOf(states) }, trust }, parts).then(
         (newest) => listed.set(store.name, newest),
         (thrown: unknown) => warn(`store ${store.name}`, thrown),
       );
@@ -57,12 +58,11 @@ export async function fetchNewestBackupPerStore(parts: StoreContext): Promise<Kn
 /** The backup that `restore latest` would pick; empty if the store has none that can be restored. */
 async function newestIn(
   store: StoreDefinition,
-  trust: SignatureChecker,
+  wanted: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker },
   parts: StoreContext,
 ): Promise<KnownSnapshot[]> {
   const late = AbortSignal.timeout(listsWithinMs);
   const signal = AbortSignal.any([parts.context.signal, late]);
-  const wanted = { cluster: (await parts.open()).cluster, trust };
   try {
     await using stores = await connectToStore(toResolvedStore(store), {
       ...parts,

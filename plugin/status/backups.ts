@@ -1,15 +1,17 @@
 import type { BackupState } from '../../core/backup/node-state.ts';
-import { newestVerifiedRestorePoint } from '../cluster/backup-states.ts';
+import { judgeBackups } from '../../core/backup/verdict.ts';
+import { quotedCommand } from '../../core/shell.ts';
 import type { Problem } from '../diagnosis/access.ts';
-import { assessSchedules } from '../diagnosis/judge-backups.ts';
+import { reportedProblem } from '../diagnosis/restorable-text.ts';
 import type { BackupsSummary } from './document.ts';
 
 /** Returns null if no agent reported a backup state, as with agents that predate backups. */
 export function summarizeBackups(states: readonly BackupState[] | undefined, nowMs: number): BackupsSummary | null {
   if (states === undefined || states.length === 0) return null;
-  const newest = newestVerifiedRestorePoint(states);
-  const schedules = assessSchedules(states, nowMs);
+  const { verdict, problems, schedules, newest } = judgeBackups(states, nowMs);
   return {
+    verdict,
+    problems: problems.map(reportedProblem),
     newestVerified:
       newest === undefined
         ? null
@@ -29,23 +31,13 @@ export function summarizeBackups(states: readonly BackupState[] | undefined, now
   };
 }
 
+/** The headline says if there is no schedule. That is no problem of the cluster, since other tools may back it up. */
 export function backupProblems(backups: BackupsSummary | null): Problem[] {
-  const { overdue = [], broken = [], failing = [] } = backups ?? {};
-  return [
-    ...overdue.map((name) => ({
+  return (backups?.problems ?? [])
+    .filter(({ kind }) => kind !== 'no-backup-schedule')
+    .map(({ kind, schedule, what, evidence: [why] }) => ({
       node: null,
-      what: `the backup for schedule ${name} is overdue`,
-      next: `kubectl etcd schedule status ${name}`,
-    })),
-    ...broken.map(({ schedule, node, why }) => ({
-      node,
-      what: `the newest backups of schedule ${schedule} cannot be restored: ${why}`,
-      next: `kubectl etcd schedule status ${schedule}`,
-    })),
-    ...failing.map(({ schedule, node, what }) => ({
-      node,
-      what: `a backup for schedule ${schedule} failed: ${what}`,
-      next: `kubectl etcd schedule status ${schedule}`,
-    })),
-  ];
+      what: why === undefined || kind === 'backup-overdue' ? what : `${what}: ${why}`,
+      next: quotedCommand`kubectl etcd schedule status ${schedule === null ? [] : [schedule]}`.trim(),
+    }));
 }

@@ -1,4 +1,6 @@
 /** The output of `kubectl etcd status -o json`, a contract with scripts: fields are only added. Unknown values are null, not absent. */
+import type { BackupVerdict } from '../../core/backup/verdict.ts';
+import type { ReportedBackupProblem } from '../diagnosis/restorable-text.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
 import type { ApiServerView } from '../connect/agent/reach.ts';
 import type { DirectAccessSummary, Problem } from '../diagnosis/access.ts';
@@ -41,6 +43,8 @@ export interface StatusDocument {
 }
 
 export interface BackupsSummary {
+  readonly verdict: BackupVerdict['verdict'];
+  readonly problems: readonly ReportedBackupProblem[];
   /** The newest moment that can be restored from a complete, undamaged chain of the agents' backups. */
   readonly newestVerified: {
     readonly name: string;

@@ -63,13 +63,14 @@ function headline(
   return `${name}   MEMBERS ${quorum.healthy} of ${quorum.members} healthy${also}   ${quorumText}${backup}`;
 }
 
-/** Empty if there are no schedules and no backups; `doctor` reports that case. */
 function backupText(backups: StatusDocument['backups'], paint: Colorizer): string {
   if (backups === null) return '';
-  const { newestVerified, schedules, overdue } = backups;
-  if (newestVerified === null) return schedules === 0 ? '' : `   ${paint('yellow', 'NO VERIFIED BACKUP YET')}`;
+  const { newestVerified, verdict, problems } = backups;
+  const isUnscheduled = problems.some(({ kind }) => kind === 'no-backup-schedule');
+  const caution = isUnscheduled ? 'NO BACKUP SCHEDULE' : verdict === 'at-risk' ? 'BACKUPS AT RISK' : undefined;
+  if (newestVerified === null) return `   ${paint('yellow', caution ?? 'NO VERIFIED BACKUP YET')}`;
   const text = `LATEST VERIFIED BACKUP ${formatAge(newestVerified.ageSeconds * 1000)} ago`;
-  return `   ${overdue.length === 0 ? text : paint('yellow', text)}`;
+  return `   ${caution === undefined ? text : paint('yellow', `${text}, ${caution}`)}`;
 }
 
 function problemLine({ node, what, next }: Problem): string {

@@ -2,13 +2,20 @@ import { join } from 'node:path';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { chooseEncoding } from '../../../core/backup/encoding.ts';
-import { backupChainStatus, type BackupChainStatus, type RunRecord } from '../../../core/backup/node-state.ts';
+import {
+  backupChainStatus,
+  type BackupChainStatus,
+  type CheckFailure,
+  type RunRecord,
+} from '../../../core/backup/node-state.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { omitUndefined } from '../../../core/defined.ts';
-import { whyForeignSnapshot, type SnapshotOwner } from '../../../core/retention/own.ts';
+import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from '../../../core/retention/own.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
+import { isInHistory, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import {
   sanitizeClusterName,
@@ -16,18 +23,21 @@ import {
   parseTimeFromName,
   snapshotNamePrefix,
 } from '../../../core/snapshot/store-names.ts';
-import { snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { isInFuture, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
 import type { Store } from '../../../core/store/store.ts';
 import type { InstallationClient } from '../../access/installation.ts';
 import { PersistentCache } from '../../host/fs/persistent-cache.ts';
 import { backupRecordsFolder } from '../../install/places.ts';
 import { markBackupIfDamaged } from '../damage.ts';
+import type { BackupHistoryKeeper } from '../history.ts';
 import type { BackupStoreManager } from '../node-stores.ts';
+import type { PeerBackupState } from '../peer-states.ts';
+import type { MemberFacts } from '../read-member.ts';
 import { prefixesInRuns, type BackupRunHistory } from '../records.ts';
 import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
-import { snapshotOwnerOf } from '../snapshot-owner.ts';
 import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './judge-chain.ts';
+import { whyOutdated } from './outdated.ts';
 import { readRecentBackups, type RecentBackups } from './recent-backups.ts';
 
 /** `status` warns only about the newest backup, which isn't always the last one recorded. */
@@ -39,7 +49,22 @@ interface CheckedBackups {
   readonly stores: BackupStoreManager;
   readonly records: BackupRunHistory;
   readonly parts: { readonly stateDirectory: string; readonly installation: InstallationClient };
-  readonly cluster: () => SnapshotOwner['cluster'];
+  readonly history: BackupHistoryKeeper;
+  readonly load: () => Promise<void>;
+  readonly owner: () => SnapshotOwner;
+  readonly peers: (signal: AbortSignal) => Promise<readonly PeerBackupState[]>;
+  readonly member: () => Promise<MemberFacts | undefined>;
+  readonly isConfirmed: () => Promise<boolean>;
+}
+
+interface Judged extends BackupChainAssessment {
+  /** The recent backups that have this cluster's identity and signature, but aren't in its history. Newest first. */
+  readonly copies: readonly StoredSnapshot[];
+}
+
+export interface CheckResult extends Judged {
+  /** Whether the newest backup is dated in the future. */
+  readonly isInFuture: boolean;
 }
 
 /**
@@ -50,6 +75,7 @@ export class BackupChainChecker {
   readonly #backups: CheckedBackups;
   readonly #saved: PersistentCache;
   readonly #last = new Map<string, BackupChainStatus>();
+  readonly #failures = new Map<string, CheckFailure>();
   /** What each schedule's last check read. Holding the manifests keeps them cached. */
   readonly #recent = new Map<string, RecentBackups>();
   /** The results of `findPrefixes`, by schedule and store. It runs once, and only if the usual names have no chain. */
@@ -57,7 +83,7 @@ export class BackupChainChecker {
   readonly #queues = new Map<string, SerialQueue>();
   readonly #refreshing = new Map<string, Promise<unknown>>();
   /**
-   * Caches whether each backup is ours, because verifying hundreds of signatures takes a second. Keyed by the manifest
+   * Caches the results of `#hasOurIdentity`, because verifying hundreds of signatures takes a second. Keyed by the manifest
    * objects that the catalog caches.
    */
   readonly #isOwn = new WeakMap<SnapshotManifest, { readonly own: string; readonly isOwn: boolean }>();
@@ -75,15 +101,33 @@ export class BackupChainChecker {
 
   async last(schedule: string): Promise<BackupChainStatus | undefined> {
     const saved = v.safeParse(v.pipe(v.string(), v.parseJson(), backupChainStatus), await this.#saved.get(schedule));
-    return this.#last.get(schedule) ?? (saved.success ? saved.output : undefined);
+    const check = this.#last.get(schedule) ?? (saved.success ? saved.output : undefined);
+    // A check from the future would outrank all later ones.
+    return check === undefined || isInFuture(check.at, Date.now()) ? undefined : check;
+  }
+
+  /** Set if the last attempt to check the schedule's store has failed. */
+  failure(schedule: string): CheckFailure | undefined {
+    return this.#failures.get(schedule);
   }
 
   /** Checks the schedule's store now. @throws {Failure} store errors; the previous result is then kept. */
-  async check(schedule: ScheduleRecord, signal: AbortSignal): Promise<BackupChainAssessment> {
+  async check(schedule: ScheduleRecord, signal: AbortSignal): Promise<CheckResult> {
     const queue = this.#queues.get(schedule.name) ?? new SerialQueue();
     this.#queues.set(schedule.name, queue);
     const limitMs = (schedule.limitSeconds ?? defaultTimeLimitSeconds) * 1000;
-    return await queue.run(() => this.#check(schedule, AbortSignal.any([signal, AbortSignal.timeout(limitMs)])));
+    try {
+      const result = await queue.run(() =>
+        this.#check(schedule, AbortSignal.any([signal, AbortSignal.timeout(limitMs)])),
+      );
+      this.#failures.delete(schedule.name);
+      return result;
+    } catch (thrown) {
+      const since = this.#failures.get(schedule.name)?.since ?? new Date().toISOString();
+      if (!signal.aborted)
+        this.#failures.set(schedule.name, { since, failure: failureToRecord(thrown, this.#backups.node) });
+      throw thrown;
+    }
   }
 
   /**
@@ -95,7 +139,7 @@ export class BackupChainChecker {
       const check =
         this.#refreshing.get(schedule.name) ??
         this.check(schedule, new AbortController().signal)
-          // The schedule's own runs report store errors.
+          // `failure` has the error.
           .catch(() => undefined)
           .finally(() => this.#refreshing.delete(schedule.name));
       this.#refreshing.set(schedule.name, check);
@@ -104,12 +148,21 @@ export class BackupChainChecker {
     await Promise.race([Promise.all(checks), sleep(withinMs, undefined, { ref: false })]);
   }
 
-  async #check(schedule: ScheduleRecord, signal: AbortSignal): Promise<BackupChainAssessment> {
+  async #check(schedule: ScheduleRecord, signal: AbortSignal): Promise<CheckResult> {
     const { node, stores } = this.#backups;
+    await this.#backups.load();
     const at = new Date().toISOString();
     await using opened = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = opened;
-    const judged = await this.#judgeNewest(store, schedule, chooseEncoding(schedule, definition).encryptTo, signal);
+    const judge = () => this.#judgeNewest(store, schedule, chooseEncoding(schedule, definition).encryptTo, signal);
+    let judged = await judge();
+    // Another agent may have written these backups while it couldn't reach this one.
+    const others = judged.copies.length === 0 ? [] : await this.#backups.peers(signal);
+    if (judged.copies.some(({ manifest }) => isInHistory(manifest, this.#backups.history.current)))
+      judged = await judge();
+    const copy = this.#ofOtherWriter(judged.copies, others);
+    const why = await this.#whyOutdated(judged, schedule);
+    const before = this.#last.get(schedule.name);
     const gone = await this.#findGone(store, schedule, signal);
     const newest = judged.links.at(-1);
     const check: BackupChainStatus = {
@@ -124,14 +177,47 @@ export class BackupChainChecker {
         broken: judged.broken,
         storedBytes: schedule.keep.totalBytes === undefined ? undefined : judged.storedBytes,
         gone: gone.length === 0 ? undefined : gone,
+        outdated: why === undefined ? undefined : { why, since: before?.outdated?.since ?? at },
+        otherWriter: copy && { name: copy.name, node: copy.manifest.node },
       }),
     };
-    const before = this.#last.get(schedule.name);
     this.#last.set(schedule.name, check);
     // Write the result only if it changed: every `status` triggers a check, and etcd shares this disk.
     if (JSON.stringify({ ...before, at }) !== JSON.stringify(check))
       await this.#saved.set(schedule.name, JSON.stringify(check));
-    return judged;
+    return {
+      ...judged,
+      needsFull: judged.needsFull ?? why,
+      isInFuture: isInFuture(newest?.manifest.time ?? 0, Date.now()),
+    };
+  }
+
+  /**
+   * The newest backup that shows another copy of the cluster at work. It is unknown who wrote a backup from a node that
+   * doesn't answer. And a rebuild from an older backup leaves the newer ones behind.
+   */
+  #ofOtherWriter(copies: readonly StoredSnapshot[], others: readonly PeerBackupState[]): StoredSnapshot | undefined {
+    const { node, parts, history } = this.#backups;
+    const answered = new Set([node, ...others.map((other) => other.node)]);
+    const silent = parts.installation.nodes().filter((each) => !answered.has(each));
+    const rebuiltMs = Date.parse(history.current.rebuilt?.at ?? '');
+    return copies.find(
+      ({ manifest, modifiedAt }) =>
+        !silent.includes(manifest.node) && !(snapshotTimestampMs(manifest, modifiedAt) < rebuiltMs),
+    );
+  }
+
+  async #whyOutdated(judged: BackupChainAssessment, { name }: ScheduleRecord): Promise<string | undefined> {
+    const { records } = this.#backups;
+    const own = this.#backups.owner();
+    let member = await this.#backups.member();
+    // A member that only lags has caught up once it has confirmed a read.
+    if (member !== undefined && member.revision < (judged.links.at(-1)?.manifest.revision ?? 0))
+      member = (await this.#backups.isConfirmed()) ? await this.#backups.member() : undefined;
+    const hadBackups = records.all.some(
+      (run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed',
+    );
+    return whyOutdated(judged, { own, member, hadBackups, nowMs: Date.now() });
   }
 
   /** Judges the schedule's backups, going back only as far as the newest chain that can be restored. */
@@ -140,7 +226,7 @@ export class BackupChainChecker {
     schedule: ScheduleRecord,
     recipients: readonly string[],
     signal: AbortSignal,
-  ): Promise<BackupChainAssessment> {
+  ): Promise<Judged> {
     const { name, keep } = schedule;
     const { all } = this.#backups.records;
     const drills = [...all, ...this.othersDrills].filter(({ drilled }) => drilled?.schedule === name);
@@ -151,7 +237,7 @@ export class BackupChainChecker {
     const place = `${name} ${store.url}`;
     // The records have the earlier prefix if the cluster was renamed.
     const prefixesSince = (timeMs: number) => [
-      snapshotNamePrefix(this.#backups.cluster().name, name),
+      snapshotNamePrefix(this.#backups.owner().cluster.name, name),
       ...(this.#prefixes.get(place) ?? []),
       ...prefixesInRuns(
         all.filter((run) => run.schedule === name && run.store === schedule.store),
@@ -161,7 +247,7 @@ export class BackupChainChecker {
     // A size limit needs the size of every backup, but it also limits their number.
     const listFromMs = keep.totalBytes === undefined ? this.#recent.get(name)?.fromMs : 0;
     for await (const recent of readRecentBackups({ store, prefixesSince, listFromMs, signal })) {
-      const found = await this.#ofSchedule(recent.entries, schedule);
+      const { copies, ...found } = await this.#ofSchedule(recent.entries, schedule);
       const judged = await this.#judgeIntact(store, { ...found, drills, recipients }, signal);
       const brokenMs = judged.broken === undefined ? Infinity : parseTimeFromName(judged.broken.file);
       // An earlier backup may have more data than an unconfirmed one, and may be the file that seems to be missing.
@@ -178,7 +264,10 @@ export class BackupChainChecker {
         this.#prefixes.set(place, prefixes);
         if (prefixes.length > 0) return await this.#judgeNewest(store, schedule, recipients, signal);
       }
-      return { ...judged, storedBytes: judged.storedBytes + recent.unreadBytes };
+      // The period also has the names that are dated in the future, however long ago they were stored.
+      const isRecent = ({ manifest, modifiedAt }: StoredSnapshot) =>
+        snapshotTimestampMs(manifest, modifiedAt) >= recent.fromMs;
+      return { ...judged, copies: copies.filter(isRecent), storedBytes: judged.storedBytes + recent.unreadBytes };
     }
     throw new Error('the last period must have all backups');
   }
@@ -187,7 +276,7 @@ export class BackupChainChecker {
   async #findGone(store: Store, schedule: ScheduleRecord, signal: AbortSignal): Promise<string[]> {
     const larger = this.#backups.records.all
       .filter((run) => run.kind === 'backup' && run.result !== 'failed')
-      .filter((run) => run.schedule === schedule.name && run.store === schedule.store)
+      .filter((run) => (run.schedule ?? schedule.name) === schedule.name && run.store === schedule.store)
       .slice(-latestRuns)
       .flatMap(({ holdsLess }) => holdsLess?.than ?? []);
     const gone: string[] = [];
@@ -199,27 +288,31 @@ export class BackupChainChecker {
   async #ofSchedule(
     entries: readonly CatalogEntry[],
     { name }: ScheduleRecord,
-  ): Promise<Pick<BackupChainInputs, 'stored' | 'unusable'>> {
-    const own = snapshotOwnerOf(this.#backups.parts.installation, this.#backups.cluster());
+  ): Promise<Pick<BackupChainInputs, 'stored' | 'unusable'> & Pick<Judged, 'copies'>> {
+    const own = this.#backups.owner();
     const prefix = sanitizeClusterName(snapshotNamePrefix(own.cluster.name, name));
-    const stored: StoredSnapshot[] = [];
-    for (const entry of entries)
-      if (entry.kind === 'snapshot' && entry.manifest.schedule?.name === name && entry.manifest.verified !== undefined)
-        if (await this.#owns(entry, own)) stored.push(entry);
+    const [stored, copies]: [StoredSnapshot[], StoredSnapshot[]] = [[], []];
+    for (const entry of entries) {
+      if (entry.kind !== 'snapshot' || entry.manifest.schedule?.name !== name) continue;
+      if (entry.manifest.verified === undefined || !(await this.#hasOurIdentity(entry, own))) continue;
+      this.#backups.history.notice(entry.manifest);
+      (isInHistory(entry.manifest, this.#backups.history.current) ? stored : copies).push(entry);
+    }
     const unusable = entries.flatMap((entry) => {
       if (entry.kind !== 'incomplete' || entry.there === 'file' || entry.there === 'bundle') return [];
       const named = parseBackupFileName(entry.name);
       // Ignore names dated in the future: no new backup could supersede them.
       return named?.cluster === prefix && named.time.getTime() <= Date.now() ? [entry] : [];
     });
-    return { stored, unusable };
+    return { stored: sortByHistory(stored).map(({ entry }) => entry), unusable, copies };
   }
 
-  async #owns(entry: StoredSnapshot, grounds: SnapshotOwner): Promise<boolean> {
+  /** Whether the backup has this cluster's identity and signature, as those of a clone do too. */
+  async #hasOurIdentity(entry: StoredSnapshot, grounds: SnapshotOwner): Promise<boolean> {
     const own = JSON.stringify([grounds.cluster, grounds.authority, [...grounds.revoked]]);
     const known = this.#isOwn.get(entry.manifest);
     if (known?.own === own) return known.isOwn;
-    const isOwn = whyForeignSnapshot(entry, grounds) === undefined;
+    const isOwn = (whyForeignSnapshot(entry, grounds) ?? writtenByCopy) === writtenByCopy;
     this.#isOwn.set(entry.manifest, { own, isOwn });
     // Yield: this thread also serves etcd's streams.
     await setImmediate();

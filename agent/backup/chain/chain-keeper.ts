@@ -3,8 +3,8 @@ import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
 import { messageOf } from '../../../core/failure.ts';
+import { clocksMayDifferMs } from '../../../core/snapshot/taken-at.ts';
 import type { BackupService } from '../backups.ts';
-import { fetchPeerBackupStates } from '../peer-states.ts';
 import { backupNodeOrder } from '../turn.ts';
 import { fetchClusterView } from '../view-cluster.ts';
 
@@ -21,8 +21,8 @@ const longestBackOffMs = 30 * 60_000;
 export type TakeFullBackup = (isWanted: () => Promise<boolean>) => Promise<void>;
 
 /**
- * Watches one schedule's store, and takes a full backup as soon as the newest chain can't be trusted or decrypted.
- * Increments continue meanwhile.
+ * Watches one schedule's store, and takes a full backup as soon as the newest chain can't be trusted or decrypted, or
+ * isn't of the cluster as it is now. Increments continue meanwhile.
  */
 export class BackupChainMonitor {
   readonly #backups: BackupService;
@@ -82,15 +82,14 @@ export class BackupChainMonitor {
   }
 
   async #whyFull(signal: AbortSignal): Promise<string | undefined> {
-    const { checks, parts, records } = this.#backups;
-    const others = await fetchPeerBackupStates(parts.installation, signal);
+    const { checks } = this.#backups;
+    const others = await this.#backups.peers(signal);
     checks.othersDrills = others.flatMap(({ state }) => state.runs.filter(({ kind }) => kind === 'drill'));
-    const { needsFull, links } = await checks.check(this.#schedule, signal);
+    const { needsFull, isInFuture } = await checks.check(this.#schedule, signal);
     if (this.#schedule.paused === true) return undefined;
-    // A new schedule waits for its first scheduled run. If a schedule has had backups before, they were lost or its
-    // store has changed.
-    const hadBackups = records.all.some((run) => this.#isOwnBackup(run) && run.result !== 'failed');
-    return needsFull ?? (links.length === 0 && hadBackups ? 'the store has none' : undefined);
+    // While the nodes disagree about the time, each would keep replacing the others' backups.
+    const isDisputed = others.some(({ state }) => Math.abs(Date.parse(state.now) - Date.now()) > clocksMayDifferMs);
+    return isInFuture && isDisputed ? undefined : needsFull;
   }
 
   /**
@@ -101,7 +100,7 @@ export class BackupChainMonitor {
     const { node, parts, underWay } = this.#backups;
     if ((await this.#backups.held()) !== undefined || !(await this.#backups.isConfirmed())) return false;
     if (whyOutsideCluster(await fetchClusterView(parts, signal), node) !== undefined) return false;
-    const others = await fetchPeerBackupStates(parts.installation, signal);
+    const others = await this.#backups.peers(signal);
     return ![...underWay.all, ...others.flatMap(({ state }) => state.underWay)].some((run) => this.#isOwnBackup(run));
   }
 

@@ -37,6 +37,8 @@ export interface BackupChainAssessment {
   readonly trusted: readonly StoredSnapshot[];
   /** The size of all the schedule's backups in the store. */
   readonly storedBytes: number;
+  /** Whether the newest chain is encrypted to other recipients than the schedule's. */
+  readonly hasOtherKey: boolean;
   /** Why a full backup is needed now. */
   readonly needsFull: string | undefined;
 }
@@ -103,6 +105,7 @@ export function assessBackupChain({ stored, unusable, drills, recipients }: Back
     lastMerged: typeof lastMerged === 'string' ? undefined : lastMerged,
     trusted: stored.filter((entry) => !suspects.has(entry)),
     storedBytes: stored.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
+    hasOtherKey: hasOtherKey(links),
     needsFull:
       broken?.why ??
       breaks[0]?.why ??

@@ -66,7 +66,7 @@ export async function takeIncrementalBackup(
   if (record.result === 'done' && plan.isHealthy && !plan.startsChain)
     await keepWithinSize(
       backups,
-      { schedule, tick },
+      { schedule, after: record },
       plan.storedBytes + (record.storedBytes ?? record.sizeBytes ?? 0),
       signal,
     );
@@ -76,21 +76,22 @@ export async function takeIncrementalBackup(
 /** The next full backup may be a day away, and increments could fill the store before its retention runs. */
 async function keepWithinSize(
   backups: BackupService,
-  { schedule, tick }: { readonly schedule: ScheduleRecord; readonly tick: string },
+  { schedule, after }: { readonly schedule: ScheduleRecord; readonly after: RunRecord },
   storedBytes: number,
   signal: AbortSignal,
 ): Promise<void> {
   if (storedBytes <= (schedule.keep.totalBytes ?? Infinity)) retainedAtMs.delete(schedule);
   else if (Date.now() - (retainedAtMs.get(schedule) ?? 0) >= retainsAgainMs) {
     retainedAtMs.set(schedule, Date.now());
-    await cleanUpAfterBackup(backups, schedule, { isThin: true, stopped: signal, tick }, signal);
+    await cleanUpAfterBackup(backups, schedule, { after, stopped: signal }, signal);
   }
 }
 
 async function deleteMerged(backups: BackupService, schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {
-  const { trusted } = await backups.checks.check(schedule, signal);
-  const inUse = await backups.filesInUse(signal);
-  if (typeof inUse === 'string') return;
+  const { trusted, copies } = await backups.checks.check(schedule, signal);
+  const inUse = await backups.filesInUse(await backups.peers(signal));
+  // Another copy of the cluster may build on the small increments. Retention knows which ones it doesn't.
+  if (typeof inUse === 'string' || copies.length > 0) return;
   await using opened = await backups.stores.open({ name: schedule.store }, signal);
   const isInUse = (name: string) => inUse.has(fileInUseKey(opened.store.url, name));
   for (const { name } of findSupersededIncrementals(trusted, { nowMs: Date.now(), isInUse }))

@@ -16,7 +16,6 @@ import { mergeBackupChain, type BackupChainFile } from '../../../core/unpack/joi
 import type { HostFilesystem } from '../../host/fs/root.ts';
 import { isScheduleEncrypted, type BackupService } from '../backups.ts';
 import { findLocalApiServerProgram } from '../open/scratch-workspace.ts';
-import { snapshotOwnerOf } from '../snapshot-owner.ts';
 import { drillFolder, runRestoreDrill, cleanUpDrill, type DrillHost } from './drill.ts';
 import { findBackupToDrill } from './newest.ts';
 import { streamBackupWhileTaking } from './tap-backup.ts';
@@ -195,7 +194,8 @@ export class DrillService {
         skipped: [],
       };
     }
-    const own = snapshotOwnerOf(this.#backups.parts.installation, this.#backups.cluster());
+    await this.#backups.peers(signal);
+    const own = this.#backups.owner();
     const { entry, links, skipped } = await findBackupToDrill(store, { own, node: this.#place.node }, signal);
     return { name: entry.name, manifest: entry.manifest, links, skipped };
   }

@@ -3,10 +3,10 @@ import { Failure } from '../../../core/failure.ts';
 import { isSameCluster } from '../../../core/retention/candidate.ts';
 import { whyForeignSnapshot, type SnapshotOwner } from '../../../core/retention/own.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { iterateSnapshots, sortNewestFirst, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
+import { iterateSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
 import { BackupChains } from '../../../core/snapshot/increment/chain.ts';
-import { maxSnapshotTimestampMs, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { isNewestOfListing, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { Store } from '../../../core/store/store.ts';
 
 type Snapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
@@ -41,8 +41,8 @@ export async function findBackupToDrill(
     const { found, hasBrokenChain } = choose(entries, own);
     // The unread backups could complete a broken chain, or have more data than an unconfirmed backup.
     if (found === undefined || hasBrokenChain || !isQuorumConfirmed(found.entry.manifest)) continue;
-    const foundMs = snapshotTimestampMs(found.entry.manifest, found.entry.modifiedAt);
-    if (foundMs > maxSnapshotTimestampMs(entry.modifiedAt)) return found;
+    const listing = { store: store.url, node, reached: entry.modifiedAt };
+    if (isNewestOfListing(found.entry, listing, own.history)) return found;
   }
   const { found, skipped } = choose(entries, own);
   if (found !== undefined) return found;
@@ -62,9 +62,14 @@ function choose(
 ): { readonly found?: Newest; readonly skipped: Newest['skipped']; readonly hasBrokenChain: boolean } {
   const skipped: { name: string; why: string }[] = [];
   let hasBrokenChain = false;
-  const snapshots = sortNewestFirst(entries).filter((entry) => entry.kind === 'snapshot');
+  const all = entries.filter((entry) => entry.kind === 'snapshot');
+  // Only this cluster's backups can be ordered by their numbers. The others are placed by their times.
+  const { ours = [], others = [] } = Object.groupBy(all, (each) => (whyNotDrilled(each, own) ? 'others' : 'ours'));
+  const snapshots = [...sortByHistory(ours), ...others.flatMap((each) => sortByHistory([each]))]
+    .sort((one, other) => other.orderMs - one.orderMs)
+    .map(({ entry }) => entry);
   const chains = new BackupChains(
-    snapshots.filter((entry) => whyNotDrilled(entry, own) === undefined),
+    ours,
     entries.filter((entry) => entry.kind !== 'snapshot'),
   );
   for (const entry of snapshots) {

@@ -2,10 +2,10 @@ import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts'
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
+import { headOf } from '../../../core/snapshot/lineage.ts';
 import type { BackupService } from '../backups.ts';
-import { fetchPeerBackupStates } from '../peer-states.ts';
+import { seriesOf } from '../history.ts';
 import { findScheduledSnapshot, type StoredSnapshot } from '../retain.ts';
-import { snapshotOwnerOf } from '../snapshot-owner.ts';
 import { fetchClusterView } from '../view-cluster.ts';
 import type { ObservedTaskState } from './decide.ts';
 
@@ -33,12 +33,14 @@ export async function inspectScheduledRun(
 ): Promise<ObservedBackupState> {
   const { node, parts } = backups;
   const within = AbortSignal.any([signal, AbortSignal.timeout(runInspectionTimeoutMs)]);
+  const asked = backups.peers(within);
   const [others, view, role, confirmed, found] = await Promise.all([
-    fetchPeerBackupStates(parts.installation, within),
+    asked,
     fetchClusterView(parts, within),
     backups.role(),
     kind === 'drill' || backups.isConfirmed(),
-    kind === 'drill' ? undefined : storedOf(backups, { schedule, kind, tickMs }, within),
+    // The other agents say which backups are ours.
+    kind === 'drill' ? undefined : asked.then(() => storedOf(backups, { schedule, kind, tickMs }, within)),
   ]);
   const tick = new Date(tickMs).toISOString();
   const isThis = (each: Partial<Pick<RunRecord, 'kind' | 'schedule' | 'tick'>>) =>
@@ -77,7 +79,7 @@ export async function inspectScheduledRun(
 
 async function storedOf(backups: BackupService, { schedule, kind, tickMs }: Tick, signal: AbortSignal) {
   await using opened = await backups.stores.open({ name: schedule.store }, signal);
-  const own = snapshotOwnerOf(backups.parts.installation, backups.cluster());
+  const own = backups.owner();
   const isIncrement = kind === 'increment';
   return await findScheduledSnapshot({
     store: opened.store,
@@ -85,6 +87,7 @@ async function storedOf(backups: BackupService, { schedule, kind, tickMs }: Tick
     schedule: schedule.name,
     isIncrement,
     tickMs,
+    head: headOf(own.history, seriesOf(opened.store, backups.node, schedule.name, isIncrement)),
     signal,
   });
 }

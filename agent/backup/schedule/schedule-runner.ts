@@ -43,10 +43,8 @@ export class ScheduleRunner {
 
   /** Runs until `signal`. Never fails: errors are recorded and the work is retried. */
   async keep(signal: AbortSignal): Promise<void> {
-    const { installation, say } = this.#backups.parts;
-    await this.#backups.records
-      .read()
-      .catch((thrown: unknown) => say(`cannot read the backup records: ${messageOf(thrown)}`));
+    const { installation } = this.#backups.parts;
+    await this.#backups.load();
     const refresh = () => this.#refresh(signal);
     installation.onChange(refresh);
     this.#backups.records.onRun((run) => {
@@ -96,7 +94,10 @@ export class ScheduleRunner {
       if (!(await isWanted())) return;
       const { limitSeconds = defaultTimeLimitSeconds } = schedule;
       const limited = AbortSignal.any([signal, backupTimeoutSignal(schedule.name, 'backup', limitSeconds * 1000)]);
-      await this.#take(schedule, new Date().toISOString(), limited);
+      const record = await this.#take(schedule, new Date().toISOString(), limited);
+      // No retention follows a success, so that a chain that keeps breaking can't push out the old backups.
+      if (record.result === 'failed')
+        await cleanUpAfterBackup(this.#backups, schedule, { after: record, stopped: signal }, limited);
     });
   }
 
@@ -153,7 +154,7 @@ export class ScheduleRunner {
   #taskOf(schedule: ScheduleRecord, kind: TaskKind): ScheduledTask {
     const { uid, name } = this.#backups.cluster();
     const storeUrl = this.#backups.stores.definitions().find((each) => each.name === schedule.store)?.url ?? '';
-    return scheduledTaskOf(schedule, kind, { cluster: uid ?? name, storeUrl });
+    return scheduledTaskOf(schedule, kind, { cluster: uid ?? name, storeUrl, nowMs: Date.now() });
   }
 
   async #known(schedule: ScheduleRecord, kind: TaskKind): Promise<LocalTaskState> {
@@ -220,12 +221,7 @@ export class ScheduleRunner {
     // Clean up under a separate time limit. Do so even after a failed backup, since leftovers may have caused the
     // failure.
     const tidying = AbortSignal.any([signal, backupTimeoutSignal(schedule.name, kind, task.limitMs)]);
-    await cleanUpAfterBackup(
-      this.#backups,
-      schedule,
-      { isThin: record.result === 'done', stopped: signal, tick },
-      tidying,
-    );
+    await cleanUpAfterBackup(this.#backups, schedule, { after: record, stopped: signal }, tidying);
     if (record.result === 'done' && schedule.defrag !== undefined) await this.#beside.defragment?.(schedule, signal);
   }
 

@@ -22,12 +22,12 @@ const leastDrillLimitMs = 3_600_000;
 export function scheduledTaskOf(
   schedule: ScheduleRecord,
   kind: TaskKind,
-  { cluster, storeUrl }: { readonly cluster: string; readonly storeUrl: string },
+  { cluster, storeUrl, nowMs }: { readonly cluster: string; readonly storeUrl: string; readonly nowMs: number },
 ): ScheduledTask {
   const { limitSeconds = defaultTimeLimitSeconds, jitterSeconds = defaultJitterSeconds } = schedule;
   const usual = {
     key: `${cluster} ${schedule.name} ${kind}`,
-    sinceMs: scheduleStartMs(schedule),
+    sinceMs: scheduleStartMs(schedule, nowMs),
     jitterMs: jitterSeconds * 1000,
     limitMs: limitSeconds * 1000,
     onEach: storeUrl.startsWith('node:'),
@@ -48,7 +48,7 @@ export function scheduledTaskOf(
         ...usual,
         ticks: new CronSchedule(schedule.drill ?? schedule),
         // Count from the schedule's last change, since that change may have added the drill.
-        sinceMs: Date.parse(schedule.at),
+        sinceMs: scheduleStartMs({ at: schedule.at }, nowMs),
         // A drill needs its own limit: fetching, restoring and reading a backup can take much longer than saving it.
         limitMs: Math.max(leastDrillLimitMs, 2 * usual.limitMs),
         mostTries: mostDrillTries,

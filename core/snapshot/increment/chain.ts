@@ -1,6 +1,7 @@
 /** Finds the chain needed to restore an increment: a full snapshot, and the increments that follow it. */
 import type { FileHashes } from '../../database/checksum.ts';
 import { isQuorumConfirmed } from '../confirmed.ts';
+import { areRelated, descendsFrom } from '../lineage.ts';
 import { manifestFormat, type SnapshotManifest } from '../manifest.ts';
 import { compareFingerprints, wasRaftLogReset } from './fingerprint.ts';
 
@@ -98,6 +99,7 @@ export class BackupChains<Entry extends Link> {
     const fitting = this.#whole.filter(
       (whole) =>
         isBeginningOf(increment, whole.manifest) &&
+        areRelated(increment, whole.manifest) &&
         sharesHistory(whole.manifest) &&
         msOf(increment) < this.#givenUpAt(whole),
     );
@@ -135,11 +137,17 @@ export function isEncryptedToRecipients({ stored }: SnapshotManifest, recipients
  */
 function leavesHistoryOf(later: SnapshotManifest, whole: SnapshotManifest): boolean {
   if (later.revision > whole.revision || later.cluster.etcdClusterId !== whole.cluster.etcdClusterId) return false;
-  if (whole.verified === undefined || msOf(later) <= Date.parse(whole.verified.at) || !isQuorumConfirmed(later))
-    return false;
+  if (!beganAfter(later, whole) || !isQuorumConfirmed(later)) return false;
   if (later.revision < whole.revision) return true;
   const history = compareFingerprints(later, whole);
   return history === 'different' || (history === 'unknown' && later.raftIndex < whole.raftIndex);
+}
+
+/** Whether the cluster that took `earlier` began `later` once `earlier` was complete. */
+function beganAfter(later: SnapshotManifest, earlier: SnapshotManifest): boolean {
+  if (later.lineage !== undefined && earlier.lineage !== undefined)
+    return later.lineage.position > earlier.lineage.number && descendsFrom(later.lineage, earlier.lineage);
+  return earlier.verified !== undefined && msOf(later) > Date.parse(earlier.verified.at);
 }
 
 /** Whether the manifests show that a full snapshot and another backup belong to different histories. */

@@ -53,9 +53,6 @@ export function s3Failure(session: S3Session, doing: string, thrown: unknown): F
         what: `${url} is in another region`,
         next: "set the bucket's region with --region",
       });
-    case 'QuotaExceeded':
-    case 'XMinioStorageFull':
-      return storeFullFailure(url, why, thrown);
     case 'AccessDenied':
       return forbidden(told, doing, url);
     default:
@@ -67,8 +64,10 @@ export function s3Failure(session: S3Session, doing: string, thrown: unknown): F
       what: `${url} rejects these credentials`,
       next: otherCredentials,
     });
+  // Servers have many codes for a used-up quota, and send them with 400, 403, 409 or 413.
+  if (status === 413 || status === 507 || /quota|(storage|disk|bucket)full|capacity/i.test(error.code))
+    return storeFullFailure(url, why, thrown);
   if (status === 403) return forbidden(told, doing, url);
-  if (status === 413 || status === 507) return storeFullFailure(url, why, thrown);
   if (status === 301 || status === 307)
     return told({
       reason: 'store-wrong-region',

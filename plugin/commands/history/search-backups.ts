@@ -7,8 +7,9 @@ import type { CommandInput } from '../../connect/context.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
-import { belongsToCluster } from '../../stores/catalog/latest.ts';
-import { tryGetClusterIdentity, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
+import { createSignatureChecker } from '../../stores/catalog/trust.ts';
+import { belongsToCluster, isFromCopy } from '../../stores/catalog/latest.ts';
+import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
 import { findStore, toResolvedStore, connectToStore } from '../../stores/reach-store.ts';
@@ -96,7 +97,7 @@ async function listBackups(search: BackupSearch, opened: AsyncDisposableStack): 
     known === undefined
       ? [await findStore(parseStoreLocation(flags.store), search)]
       : (known instanceof Failure ? [] : known.stores).map(toResolvedStore);
-  const cluster = await tryGetClusterIdentity(search);
+  const [cluster, trust] = await Promise.all([tryGetClusterHistory(search), createSignatureChecker(search)]);
   const links: StoredBackupChainFile[] = [];
   for (const found of stores)
     try {
@@ -116,6 +117,7 @@ async function listBackups(search: BackupSearch, opened: AsyncDisposableStack): 
       .filter(
         ({ manifest }) => manifest.revision <= newest && (cluster === undefined || belongsToCluster(manifest, cluster)),
       )
+      .filter(({ manifest }) => !isFromCopy(manifest, cluster, trust))
       .sort((one, other) => other.manifest.revision - one.manifest.revision)
   );
 }

@@ -1,7 +1,8 @@
+import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import type { ApiServerRecord } from '../../../core/access/register.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { programVersion } from '../../../core/version.ts';
-import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { isAgentReport } from '../../cluster/inspect-cluster.ts';
 import { loadAccessFiles, findAccessFile, hasSameCa } from '../../connect/agent/access-directory.ts';
 import type { CommandContext } from '../../connect/context.ts';

@@ -1,5 +1,6 @@
 import { mkdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { omitUndefined } from '../../../core/defined.ts';
@@ -9,7 +10,7 @@ import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { runScheduledBackupNow } from '../../backups/schedule/run-run.ts';
 import { intervalToCron, runScheduleSet } from '../../backups/schedule/run-set.ts';
 import { runStoreAdd } from '../../backups/store/run-add.ts';
-import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { accessDirectory, keyFileExtension } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';

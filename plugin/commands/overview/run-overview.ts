@@ -1,6 +1,7 @@
+import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
-import { fetchBackupStates, newestVerifiedRestorePoint } from '../../cluster/backup-states.ts';
+import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import { openCluster } from '../../command-line/open-cluster.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';

@@ -1,26 +1,25 @@
-import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
-import { formatFailureSummary } from '../../../core/failure.ts';
-import { quotedCommand } from '../../../core/shell.ts';
+import { adviceText } from '../../../core/advice.ts';
+import type { ScheduleAssessment } from '../../../core/backup/assess.ts';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import type { BackupProblemKind, BackupVerdict } from '../../../core/backup/verdict.ts';
+import { evidenceOf } from '../../diagnosis/restorable-text.ts';
 import { renderTable, type Cell } from '../../report/table.ts';
 import type { Terminal } from '../../report/terminal.ts';
+import { joinWithNewlines } from '../../report/text.ts';
 import { formatAge, formatDuration, formatSize } from '../../report/units.ts';
-import type { ScheduleAssessment } from '../../diagnosis/judge-backups.ts';
-import { describeNewestRestorable } from '../../diagnosis/restorable-text.ts';
-
-interface Seen {
-  readonly schedules: readonly ScheduleAssessment[];
-  readonly newest: BackupState['newestVerified'];
-  readonly nowMs: number;
-}
 
 /** Renders a headline, one row per schedule, then any problems and their fixes. */
-export function formatScheduleStatus(seen: Seen, terminal: Pick<Terminal, 'widthColumns' | 'paint'>): string {
-  const { schedules, newest, nowMs } = seen;
+export function formatScheduleStatus(
+  judged: BackupVerdict,
+  nowMs: number,
+  terminal: Pick<Terminal, 'widthColumns' | 'paint'>,
+): string {
+  const { schedules, newest } = judged;
   const age = (time: string) => formatAge(nowMs - Date.parse(time));
   const ahead = (time: string | null) => (time === null ? '' : `in ${formatAge(Date.parse(time) - nowMs)}`);
   const columns = [
     { header: 'schedule', cell: ({ name }: ScheduleAssessment) => name },
-    { header: 'state', cell: stateCell },
+    { header: 'state', cell: (schedule: ScheduleAssessment) => stateCell(schedule, judged) },
     { header: 'next', cell: ({ nextTick, paused }: ScheduleAssessment) => (paused ? '' : ahead(nextTick)) },
     {
       header: 'last success',
@@ -41,33 +40,49 @@ export function formatScheduleStatus(seen: Seen, terminal: Pick<Terminal, 'width
       header: 'restorable',
       cell: ({ restorable }) => (restorable === null ? '' : `${age(restorable.time)} ago`),
     });
-  const overdue = schedules.filter((schedule) => schedule.overdue).length;
-  const broken = schedules.filter((schedule) => schedule.broken.length > 0).length;
-  const of = `of ${schedules.length} schedules`;
-  const answer =
-    overdue + broken === 0
-      ? `${schedules.length} ${of} on time`
-      : terminal.paint('red', overdue > 0 ? `${overdue} ${of} OVERDUE` : `${broken} ${of} BROKEN`);
   const backup =
     newest === undefined
       ? 'no known verified backup'
       : `latest verified backup ${age(newest.time)} ago, in ${newest.store}`;
-  return [
-    `${answer}; ${backup}`,
-    '',
-    ...renderTable(columns, schedules, { widthColumns: terminal.widthColumns, paint: terminal.paint }),
-    ...troubles(seen, age),
-  ]
-    .map((line) => `${line}\n`)
-    .join('');
+  const table = schedules.length === 0 ? [] : renderTable(columns, schedules, terminal);
+  const headline = `${terminal.paint(verdictStyles[judged.verdict], answerOf(judged))}; ${backup}`;
+  const blocks = [[headline], table, ...problemBlocks(judged, nowMs), notes(schedules)];
+  return blocks
+    .filter((lines) => lines.length > 0)
+    .map(joinWithNewlines)
+    .join('\n');
 }
 
-function stateCell({ overdue, broken, paused, underWay }: ScheduleAssessment): Cell {
-  if (overdue) return { text: 'overdue', style: 'red' };
-  if (broken.length > 0) return { text: 'broken', style: 'red' };
+const verdictStyles = { restorable: 'green', pending: 'yellow', 'at-risk': 'red' } as const;
+
+/** The problems that have a state of their own, the most serious first. */
+const states: Readonly<Partial<Record<BackupProblemKind, string>>> = {
+  'backup-overdue': 'overdue',
+  'backup-chain-broken': 'broken',
+  'backup-failed': 'failing',
+};
+
+function answerOf({ verdict, problems, schedules }: BackupVerdict): string {
+  const of = `of ${schedules.length} schedules`;
+  if (verdict === 'restorable') return `${schedules.filter(({ paused }) => !paused).length} ${of} on time`;
+  if (verdict === 'pending') return 'The first scheduled backup is not due yet';
+  if (problems.some(({ kind }) => kind === 'no-backup-schedule')) return 'NO SCHEDULE takes backups';
+  for (const [kind, state] of Object.entries(states)) {
+    const count = problems.filter((problem) => problem.kind === kind).length;
+    if (count > 0) return `${count} ${of} ${state.toUpperCase()}`;
+  }
+  return 'Backups are AT RISK';
+}
+
+function stateCell({ name, paused, underWay, restorable }: ScheduleAssessment, { problems }: BackupVerdict): Cell {
+  const problem =
+    problems.find(({ schedule }) => schedule === name) ??
+    (paused ? undefined : problems.find(({ schedule }) => schedule === null));
+  if (problem !== undefined) return { text: states[problem.kind] ?? 'at risk', style: 'red' };
   if (paused) return { text: 'suspended', style: 'yellow' };
   const [running] = underWay;
-  return running === undefined ? 'on time' : `${running.kind} on ${running.node}`;
+  if (running !== undefined) return `${running.kind} on ${running.node}`;
+  return restorable === null ? { text: 'pending', style: 'yellow' } : 'on time';
 }
 
 function sizeOf(run: RunRecord | null): string {
@@ -85,48 +100,18 @@ function drillCell(run: RunRecord | null, age: (time: string) => string): Cell {
   return run.result === 'done' ? `restored ${when}` : { text: `FAILED ${when}`, style: 'red' };
 }
 
-function troubles({ schedules, nowMs }: Seen, age: (time: string) => string): string[] {
-  const lines = schedules.flatMap(
-    ({
-      name,
-      store,
-      missing,
-      dueAt,
-      restorable,
-      broken,
-      failures,
-      lastSuccess,
-      lastDrill,
-      held,
-      unheard,
-      overSize,
-    }) => [
-      ...(missing === 'backup'
-        ? [`${name}: the backup due at ${dueAt} is missing: kubectl etcd schedule run ${name}`]
-        : []),
-      ...(missing === 'increment' ? [`${name}: the increment due at ${dueAt} is missing`] : []),
-      ...broken.map(
-        ({ node, why }) =>
-          `${name}: its newest backups${node === null ? '' : ` on ${node}`} cannot be restored: ${why}`,
-      ),
-      ...(missing === 'increment' || broken.length > 0
-        ? [`${name}: ${describeNewestRestorable({ restorable }, nowMs)}`]
-        : []),
-      ...(lastSuccess?.holdsLess === undefined ? [] : [lessLine(name, store, lastSuccess.holdsLess)]),
-      ...(overSize === undefined ? [] : [`${name}: ${overSize}`]),
-      ...failures.map(
-        (run) => `${name}: failed on ${run.node} ${age(run.endedAt)} ago: ${formatFailureSummary(run.failure)}`,
-      ),
-      ...(lastDrill?.result === 'failed'
-        ? [`${name}: the drill failed on ${lastDrill.node}: ${formatFailureSummary(lastDrill.failure)}`]
-        : []),
-      ...unheard.map(({ node, why }) => `${name}: ${node} could not notify ${why}`),
-      ...held.map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),
-    ],
-  );
-  return lines.length === 0 ? [] : ['', ...lines];
+function problemBlocks(judged: BackupVerdict, nowMs: number): string[][] {
+  return judged.problems.map((problem) => {
+    const details = [...evidenceOf(problem, judged, nowMs), ...problem.next.map((step) => `next: ${adviceText(step)}`)];
+    return [problem.what, ...details.map((line) => `  ${line}`)];
+  });
 }
 
-function lessLine(name: string, store: string, { than, why }: NonNullable<RunRecord['holdsLess']>): string {
-  return `${name}: the last backup holds far less than ${than}: ${why}. The larger backup is kept. If this is expected: ${quotedCommand`kubectl etcd snapshot delete ${store} ${than}`}`;
+/** What is worth knowing, although it doesn't put the backups at risk. */
+function notes(schedules: readonly ScheduleAssessment[]): string[] {
+  return schedules.flatMap(({ name, held, unheard, overSize }) => [
+    ...(overSize === undefined ? [] : [`${name}: ${overSize}`]),
+    ...unheard.map(({ node, why }) => `${name}: ${node} could not notify ${why}`),
+    ...held.map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),
+  ]);
 }

@@ -3,7 +3,7 @@ import { outputFlag } from '../../command-line/flags.ts';
 
 export const status = defineCommand({
   name: 'status',
-  summary: 'Show whether backups are on time, and what failed',
+  summary: 'Show whether the backups can be restored, and what failed',
   details: 'Shows the last and the next backup of each schedule, the last error, and the last drill.',
   arguments: { '[name]': 'Only this schedule; default: all' },
   flags: outputFlag('json or yaml'),
@@ -13,8 +13,8 @@ export const status = defineCommand({
   },
   anyRole: true,
   exits: {
-    done: 'all schedules are on time',
-    degraded: 'a backup is overdue or holds far less than the one before, or an agent does not answer',
+    done: 'a recent backup can be restored, or the first one is not due yet',
+    degraded: 'the backups have a problem, no schedule takes any, or an agent does not answer',
   },
   run: async (given: CommandHandlerInput<{ readonly output?: string }>, name?: string) =>
     (await import('./run-status.ts')).runScheduleStatus({ ...given, name }),

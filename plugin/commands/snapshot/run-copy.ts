@@ -16,7 +16,7 @@ import { formatNames, formatValue, parseOutputFormat } from '../../report/output
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import type { StoredBackupChainFile } from '../../stores/catalog/catalog.ts';
-import { tryGetClusterIdentity, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
+import { tryGetClusterHistory, findStoredSnapshot } from '../../stores/catalog/stored-snapshot.ts';
 import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/reach-store.ts';
@@ -103,7 +103,7 @@ async function sourceOf(
   const from = opened.use(await connectToStore(await findStore(place.place, parts), parts));
   const trust = await createSignatureChecker(parts);
   const found = await findStoredSnapshot(from, place.name, {
-    cluster: () => tryGetClusterIdentity(parts),
+    cluster: () => tryGetClusterHistory(parts),
     trust,
     terminal,
     signal,

@@ -12,10 +12,10 @@ import { Progress } from '../../report/progress.ts';
 import { surveyOnNode } from '../../snapshot-source/choose/from-node.ts';
 import { listForeignBackups } from '../../snapshot-source/choose/list-foreign.ts';
 import type { Catalog, ClusterSelector } from '../../stores/catalog/catalog.ts';
-import { belongsToCluster } from '../../stores/catalog/latest.ts';
+import { belongsToCluster, isFromCopy } from '../../stores/catalog/latest.ts';
 import { createBackupChainLookup, type BackupChainLookup } from '../../stores/catalog/links.ts';
 import { renderSnapshotList, type ListedSnapshot } from '../../stores/catalog/listed.ts';
-import { tryGetClusterIdentity, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
+import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../../stores/catalog/trust.ts';
 import { parseNodeLocation, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';
@@ -60,7 +60,7 @@ export async function runSnapshotList(
   progress.wait(`listing ${found.title}`);
   const catalog: Catalog =
     stores === undefined ? { entries: [], unreached: new Map() } : await readCatalog(stores, signal);
-  const cluster = flags.allClusters === true || isFile ? undefined : await tryGetClusterIdentity(parts);
+  const cluster = flags.allClusters === true || isFile ? undefined : await tryGetClusterHistory(parts);
   const rows = buildSnapshotListRows(catalog, { cluster, trust: await createSignatureChecker(parts) });
   const url = parseStoreUrl(found.openable.url);
   const path = url.kind === 'file' ? url.directory : undefined;
@@ -92,7 +92,7 @@ export function buildSnapshotListRows(
     ({ entry }) => entry.kind !== 'snapshot' || cluster === undefined || belongsToCluster(entry.manifest, cluster),
   );
   const linksOf = createBackupChainLookup(entries);
-  const listed = wanted.map((found) => listedOf(found, { trust, linksOf }));
+  const listed = wanted.map((found) => listedOf(found, { cluster, trust, linksOf }));
   return listed.sort(newestFirst);
 }
 
@@ -143,7 +143,11 @@ function inOrder(one: string, other: string): number {
 
 function listedOf(
   { store, entry, nodes = [] }: Catalog['entries'][number],
-  { trust, linksOf }: { readonly trust: SignatureChecker; readonly linksOf: BackupChainLookup },
+  {
+    cluster,
+    trust,
+    linksOf,
+  }: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker; readonly linksOf: BackupChainLookup },
 ): ListedSnapshot {
   const { name } = entry;
   const node = nodes.length === 0 ? null : nodes.join(',');
@@ -176,6 +180,8 @@ function listedOf(
     verified: problem === null ? (manifest.verified ?? null) : null,
     unconfirmed: 'unconfirmed' in manifest.confirmed ? manifest.confirmed.unconfirmed : null,
     signature: trust.of(manifest),
+    timeline: manifest.lineage?.timeline ?? null,
+    fromCopy: isFromCopy(manifest, cluster, trust),
   };
 }
 

@@ -1,6 +1,7 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { planRetention, type RetentionOptions } from '../../../core/retention/judge.ts';
+import { emptyHistory, historyOf } from '../../../core/snapshot/lineage.ts';
 import { parseRetentionFlags, type RetentionFlags } from '../../backups/rule-flags.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
@@ -46,7 +47,8 @@ export async function runSnapshotPrune(
   const catalog = await readCatalog(stores, signal);
   const [grounds, { states }] = await Promise.all([loadTrustAnchors(parts), fetchBackupStates(reach, signal)]);
   const reading = new Set(states.flatMap((state) => state.reading));
-  const own = { cluster, ...grounds };
+  // If no agent says which backups are this cluster's, the numbered ones all stay.
+  const own = { cluster, ...grounds, history: historyOf(states) ?? emptyHistory };
   const { judged, warnings } = await planPrune(catalog, { rules, own, reading, nowMs: Date.now(), signal });
   progress.end();
   for (const warning of warnings) terminal.note(`warning: ${warning}`);

@@ -35,7 +35,7 @@ export const kubeadmRunningRule: Rule = (inspection) =>
 
 /** kubeadm causes none of these, and they may be what it is stuck on. */
 const independent =
-  /^(?:kubeadm-|alarm-|backup-|drill-|clocks-|quota-|webhook-|mount-|hashes-|values-|operation-|member-damaged|agent-version|files-readable|pki-not-saved|no-recent-snapshot)|disk/;
+  /^(?:kubeadm-|alarm-|backup-|drill-|clocks-|quota-|webhook-|mount-|hashes-|values-|operation-|member-damaged|agent-version|files-readable|pki-not-saved|no-recent-snapshot|no-backup-schedule)|disk/;
 /** Seen on other nodes too when one member or API server restarts. */
 const ofCluster =
   /^(?:quorum-|endpoint-|writes-unconfirmed|kubernetes-|no-leader|reads-unconfirmed|peers-unreachable|member-lists-differ|even-number|kubeconfig-server-down|kubelet-silent|lease-expired|salvageable|backups-found)/;

@@ -1,7 +1,7 @@
 /** Checks that the schedules save everything needed to rebuild on new machines. */
+import { listBackupRuns, newestScheduleRecords } from '../../../core/backup/assess.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { listBackupRuns, newestScheduleRecords } from '../../cluster/backup-states.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
 import type { Inspection } from '../../cluster/inspection.ts';
 import { detectEtcdInstaller } from '../../distributions/servers.ts';

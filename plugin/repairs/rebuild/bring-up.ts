@@ -12,6 +12,7 @@ import { Progress } from '../../report/progress.ts';
 import { settingsIn, type AgentSettings } from './agent-settings.ts';
 import { withClusterKeys } from './derive-files.ts';
 import { filesForMachine } from './files-for.ts';
+import { inheritedHistoryFiles } from './inherited-history.ts';
 import { hasKubeadm, issuePkiFiles, issueKubeletClientCert } from './issue-files.ts';
 import { connectToNewMachines } from './reach-machines.ts';
 import type { RebuildInputs } from './rebuild.ts';
@@ -53,7 +54,8 @@ export async function provisionMachines(
     const issue = () => (withKubeadm ? issueKubeletClientCert(target) : issuePkiFiles(machine, target));
     const issued = old.units.length === 0 ? issue() : reissuePkiFiles(made.files, machine, target);
     const marked = rehearsal === undefined ? made.files : [rehearsalMarker, ...made.files];
-    await setUpMachine(await logins.to(destination), { ...made, files: marked, issued, withKubeadm, old });
+    const all = [...marked, ...inheritedHistoryFiles(made.files, snapshot.manifest)];
+    await setUpMachine(await logins.to(destination), { ...made, files: all, issued, withKubeadm, old });
     progress.state(
       `${machine.name}: certificates, kubeconfigs and ${old.units.length === 0 ? 'manifests' : 'units'} are in place`,
     );

@@ -78,7 +78,7 @@ export async function readBackup(
   await using undo = new AsyncDisposableStack();
   // Ask for the key once, for both snapshot and bundle.
   const identities = await loadDecryptionKeys(flags.identity, context);
-  const local = undo.use(await resolveLocalSnapshot(given, { flags, parts, progress, identities }));
+  const local = undo.use(await resolveLocalSnapshot(given, { flags, parts, progress, identities, isForRestore: true }));
   const snapshot = await readSnapshotFacts(local.file, { ...local, progress, signal });
   progress.wait('reading the recovery bundle');
   const hasBundle = (await readManifest(local.file))?.bundle !== undefined;

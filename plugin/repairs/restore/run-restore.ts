@@ -88,6 +88,7 @@ export async function runRestore(
     parts: { flags, context, open },
     progress,
     refused,
+    isForRestore: true,
     keys,
     // The plan checks the rest of the space.
     moreCopies: 0,

@@ -1,4 +1,5 @@
 import type { Failure } from '../../../core/failure.ts';
+import type { BackupHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { CatalogEntry, StoreConnection } from '../reached-store.ts';
 
@@ -20,7 +21,14 @@ export type StoredBackupChainFile = Pick<StoredSnapshot, 'store' | 'name'> & { r
  * The cluster that `latest` refers to. Undefined if the cluster is unreachable, in which case all snapshots in the
  * store must be from a single cluster.
  */
-export type ClusterSelector = { readonly name: string; readonly uid?: string | undefined } | undefined;
+export type ClusterSelector =
+  | {
+      readonly name: string;
+      readonly uid?: string | undefined;
+      /** Undefined if no agent can say which backups the cluster wrote. */
+      readonly history?: BackupHistory | undefined;
+    }
+  | undefined;
 
 export interface Catalog {
   readonly entries: readonly {

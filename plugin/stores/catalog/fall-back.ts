@@ -1,9 +1,11 @@
 import { Failure } from '../../../core/failure.ts';
 import { userCommand } from '../../../core/shell.ts';
+import { areRelated } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import type { UnreadableChainFileFailure } from '../../../core/unpack/unreadable-link.ts';
 import type { StoreConnections } from '../reach-store.ts';
+import type { CatalogEntry } from '../reached-store.ts';
 import type { Catalog } from './catalog.ts';
 import { brokenBackupsBetween, latestSnapshotOf } from './latest.ts';
 import { readCatalog } from './stored-snapshot.ts';
@@ -24,11 +26,12 @@ export async function withFallbackBackupHint(
 ): Promise<Failure> {
   const { stores, wanted, trust, signal } = options;
   const { file, reason, what, node, why, exit } = failure;
+  const isUnrelated = (entry: CatalogEntry) => entry.kind === 'snapshot' && !areRelated(entry.manifest, wanted);
   try {
     const { entries, unreached } = await readCatalog(stores, signal);
     if (reason === 'seal-wrong-identity') return withNewerDamage(failure, entries, wanted);
     const { name, manifest } = latestSnapshotOf(
-      { entries: entries.filter(({ entry }) => entry.name !== file), unreached },
+      { entries: entries.filter(({ entry }) => entry.name !== file && !isUnrelated(entry)), unreached },
       { cluster: wanted.cluster, beforeMs: Date.parse(wanted.time), trust, terminal: { note: () => undefined } },
     );
     const next = `use the newest backup that does not need this file: ${userCommand`${name}`}, from ${manifest?.time}`;

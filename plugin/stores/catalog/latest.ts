@@ -1,95 +1,103 @@
 /** Resolves `latest`, and explains any newer snapshots that are skipped. */
-import { refusalFailure } from '../../../core/failure.ts';
+import { refusalFailure, type Failure } from '../../../core/failure.ts';
+import { isSameCluster } from '../../../core/retention/candidate.ts';
+import { writtenByCopy } from '../../../core/retention/own.ts';
 import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
+import { emptyHistory, isInHistory, isNewestOfListing, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { sanitizeClusterName, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
-import { maxSnapshotTimestampMs, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
 import { isCompanionFile, isNamedLikeSnapshot } from '../../../core/survey/names.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import type { Catalog, StoredBackupChainFile, StoredSnapshot, ClusterSelector } from './catalog.ts';
+import { assertOneCluster, assertOneHistory, doubtAbout, whichLatestRefusal } from './doubts.ts';
 import { createBackupChainLookup } from './links.ts';
 import type { SignatureChecker, SignatureVerdict } from './trust.ts';
 
+export interface LatestOptions {
+  readonly cluster: ClusterSelector;
+  /** The name or UID of another cluster whose backups are wanted. */
+  readonly differentCluster?: string | undefined;
+  /** Ignore snapshots taken after this time. */
+  readonly beforeMs?: number;
+  /** Refuse a doubtful choice, instead of warning about it. A time in `beforeMs` is the user's own choice. */
+  readonly isForRestore?: boolean | undefined;
+  readonly trust: SignatureChecker;
+}
+
+interface Candidate extends StoredBackupChainFile {
+  readonly modifiedAt: string;
+}
+
 /**
- * Picks the newest verified snapshot. If this installation's CA is known, the snapshot must also be signed by that CA;
- * otherwise anyone with write access to the store could plant a newer one marked as verified. Skips a snapshot of a
- * cut-off member if another snapshot holds more data. Warns about each newer snapshot that is skipped, since the user
- * loses its data.
- * @throws {Failure} `no-verified-snapshot`, `whose-latest`; exit code 5.
+ * Picks the head of the cluster's history: its newest verified snapshot, whatever the clocks said. If this
+ * installation's CA is known, the snapshot must also be signed by that CA; otherwise anyone with write access to the
+ * store could plant a newer one marked as verified. Skips a snapshot of a cut-off member if another snapshot holds more
+ * data. Warns about each newer snapshot that is skipped, since the user loses its data.
+ * @throws {Failure} `no-verified-snapshot`, `whose-latest`, `which-latest`; exit code 5.
  */
 export function latestSnapshotOf(
   { entries, unreached }: Catalog,
-  {
-    cluster,
-    beforeMs = Infinity,
-    trust,
-    terminal,
-  }: {
-    readonly cluster: ClusterSelector;
-    /** Ignore snapshots taken after this time. */
-    readonly beforeMs?: number;
-    readonly trust: SignatureChecker;
-    readonly terminal: Pick<Terminal, 'note'>;
-  },
+  options: LatestOptions & { readonly terminal: Pick<Terminal, 'note'> },
 ): StoredSnapshot {
-  const snapshots = entries.flatMap(({ store, entry }) =>
-    entry.kind === 'snapshot'
-      ? [
-          {
-            store,
-            name: entry.name,
-            manifest: entry.manifest,
-            timeMs: snapshotTimestampMs(entry.manifest, entry.modifiedAt),
-          },
-        ]
-      : [],
-  );
-  const whose = new Set(snapshots.map(({ manifest }) => manifest.cluster.uid ?? manifest.cluster.name));
-  if (cluster === undefined && whose.size > 1)
-    throw refusalFailure({
-      reason: 'whose-latest',
-      what: 'the store has snapshots of several clusters, and it is unclear which to use',
-      why: `it has: ${[...new Set(snapshots.map(({ manifest }) => manifest.cluster.name))].join(', ')}`,
-      next: 'instead of latest, use a snapshot name from this list: kubectl etcd snapshot list STORE --all-clusters',
-    });
-  const ofCluster = snapshots
-    .filter(({ manifest }) => cluster === undefined || belongsToCluster(manifest, cluster))
-    .sort((one, other) => other.timeMs - one.timeMs || (one.manifest.time < other.manifest.time ? 1 : -1));
-  const own = ofCluster.filter(({ timeMs }) => timeMs <= beforeMs);
+  const { beforeMs = Infinity, isForRestore = false, terminal } = options;
+  const snapshots = entries.flatMap(({ store, entry }) => (entry.kind === 'snapshot' ? [{ ...entry, store }] : []));
+  const { cluster, trust, ofCluster } = wantedAmong(snapshots, options);
+  if (cluster === undefined) assertOneCluster(ofCluster);
+  const reasons = new Map(ofCluster.map(({ manifest }) => [manifest, whyNotCounted(manifest, cluster, trust)]));
+  const whyNot = ({ manifest }: StoredBackupChainFile) =>
+    reasons.has(manifest) ? reasons.get(manifest) : `it is from another cluster, ${manifest.cluster.name}`;
+  const counted = ofCluster.filter((one) => whyNot(one) === undefined);
+  // Only numbers from one history can be compared. All other backups are placed by their times.
+  const dated = [counted, ...ofCluster.filter((one) => whyNot(one) !== undefined).map((one) => [one])]
+    .flatMap((some) => sortByHistory(some))
+    .sort((one, other) => other.orderMs - one.orderMs)
+    .map(({ entry, timeMs }) => ({ ...entry, timeMs }));
+  const own = dated.filter(({ timeMs }) => timeMs <= beforeMs);
+  if (cluster?.history === undefined)
+    assertOneHistory(
+      own.filter((one) => whyNot(one) === undefined),
+      { isSigned: trust.isKnown },
+    );
   const linksOf = createBackupChainLookup(entries);
-  const unsound = (one: (typeof own)[number]) => {
+  const unsound = (one: Candidate) => {
     const links = linksOf(one);
     if (typeof links === 'string') return links;
-    for (const { name, manifest } of links.toReversed()) {
-      const why = whyUnsound(manifest, trust.of(manifest));
-      if (why !== undefined) return name === one.name ? why : `it needs ${name}, and ${why}`;
+    for (const link of links.toReversed()) {
+      const why = whyNot(link);
+      if (why !== undefined) return link.name === one.name ? why : `it needs ${link.name}, and ${why}`;
     }
     return undefined;
   };
-  const outdone = ({ manifest }: (typeof own)[number]) =>
+  const outdone = ({ manifest }: Candidate) =>
     own.some((other) => isSnapshotSuperseded(manifest, other.manifest) && unsound(other) === undefined)
       ? 'its member was cut off, and another snapshot has more data'
       : undefined;
   const passedOver: { readonly name: string; readonly why: string }[] = [];
   for (const one of own) {
     const why = unsound(one) ?? outdone(one);
-    if (why === undefined) {
-      for (const [node, { what }] of unreached) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
-      const broken = brokenBackupsBetween(one.timeMs, beforeMs, entries, cluster);
-      tell([...passedOver, ...broken, ...foreignBackupsBetween(one.timeMs, beforeMs, entries)], terminal);
-      const { store, name, manifest } = one;
-      const links = linksOf(one);
-      return { store, name, manifest, ...(manifest.increment && typeof links !== 'string' ? { links } : {}) };
+    const links = linksOf(one);
+    if (why !== undefined || typeof links === 'string') {
+      passedOver.push({ name: one.name, why: why ?? '' });
+      continue;
     }
-    passedOver.push({ name: one.name, why });
+    const copies = own.filter((each) => whyNot(each) === writtenByCopy);
+    const doubt = doubtAbout(links, { own: counted, copies, history: cluster?.history });
+    if (doubt !== undefined && isForRestore && beforeMs === Infinity) throw whichLatestRefusal(one, doubt);
+    if (doubt !== undefined) terminal.note(`warning: ${one.name} may not be the backup that you want: ${doubt.why}`);
+    for (const [node, { what }] of unreached) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
+    const broken = brokenBackupsBetween(one.timeMs, beforeMs, entries, cluster);
+    tell([...passedOver, ...broken, ...foreignBackupsBetween(one.timeMs, beforeMs, entries)], terminal);
+    const { store, name, manifest } = one;
+    return { store, name, manifest, ...(manifest.increment && { links }) };
   }
   const [newest] = [
     ...passedOver,
     ...brokenBackupsBetween(0, beforeMs, entries, cluster),
     ...foreignBackupsBetween(0, beforeMs, entries),
   ];
-  const oldest = ofCluster.findLast((one) => one.timeMs > beforeMs && unsound(one) === undefined);
+  const oldest = dated.findLast((one) => one.timeMs > beforeMs && unsound(one) === undefined);
   if (oldest !== undefined)
     throw refusalFailure({
       reason: 'no-verified-snapshot',
@@ -100,72 +108,123 @@ export function latestSnapshotOf(
       ].join('\n'),
       next: `use the oldest snapshot: ${userCommand`${oldest.name}`}`,
     });
+  if (newest === undefined && ofCluster.length === 0) throw noneOfCluster(cluster, snapshots, isForRestore);
   // Suggest only a backup with a complete chain. Choosing one by name overrides doubts about its origin, but can't
   // repair its chain.
   const usable = own.find((one) => typeof linksOf(one) !== 'string');
   throw refusalFailure({
     reason: 'no-verified-snapshot',
-    what: `the store has no verified and signed snapshot${cluster === undefined ? '' : ` of ${cluster.name}`}`,
-    why:
-      newest === undefined
-        ? ofCluster.length === 0
-          ? whyNoneOf(cluster, snapshots)
-          : 'all are from a later time'
-        : `the newest is ${newest.name}: ${newest.why}`,
+    what: noSnapshotOf(cluster),
+    why: newest === undefined ? 'all are from a later time' : `the newest is ${newest.name}: ${newest.why}`,
     next:
       usable === undefined
-        ? 'list all snapshots: kubectl etcd snapshot list STORE --all-clusters'
+        ? listAll
         : `${quotedCommand`kubectl etcd snapshot verify ${usable.name} --store STORE`}; to use it anyway, give its name`,
   });
 }
 
-/** If a UID is missing, only names were compared, and a snapshot under another name may still be this cluster's. */
-function whyNoneOf(cluster: ClusterSelector, others: readonly { readonly manifest: SnapshotManifest }[]): string {
-  const doubtful = others.filter(({ manifest }) => cluster?.uid === undefined || manifest.cluster.uid === undefined);
-  const names = [...new Set(doubtful.map(({ manifest }) => manifest.cluster.name))].slice(0, 5);
-  if (names.length === 0) return 'it has none at all; if the backups are in a subfolder, add that to the URL';
-  return `it has snapshots of ${names.join(', ')}; without a UID to compare, it is unknown whether that is this cluster`;
+const listAll = 'list all snapshots: kubectl etcd snapshot list STORE --all-clusters';
+
+function noSnapshotOf(cluster: ClusterSelector): string {
+  return `the store has no verified and signed snapshot${cluster === undefined ? '' : ` of ${cluster.name}`}`;
+}
+
+/** The backups of the cluster that `--different-cluster` names, whose signatures can't be checked, or else this cluster's. */
+function wantedAmong(
+  snapshots: readonly Candidate[],
+  { cluster, differentCluster, trust }: LatestOptions,
+): Pick<LatestOptions, 'cluster' | 'trust'> & { readonly ofCluster: readonly Candidate[] } {
+  const ofCluster = snapshots.filter(({ manifest }) => cluster === undefined || belongsToCluster(manifest, cluster));
+  // A staging copy has this cluster's UID too, but another signature.
+  const isOwn = ({ manifest }: Candidate) =>
+    cluster !== undefined && belongsToCluster(manifest, cluster) && trust.of(manifest).verdict === 'good';
+  const isNamed = ({ manifest }: Candidate) =>
+    differentCluster !== undefined && [manifest.cluster.name, manifest.cluster.uid].includes(differentCluster);
+  const named = snapshots.filter((one) => isNamed(one) && !isOwn(one));
+  if (named.length === 0) return { cluster, trust, ofCluster };
+  const of = (manifest: SnapshotManifest): SignatureVerdict => {
+    const found = trust.of(manifest);
+    return found.verdict === 'foreign' ? { ...found, verdict: 'unchecked' } : found;
+  };
+  return { cluster: undefined, trust: { of, isKnown: false }, ofCluster: named };
+}
+
+function noneOfCluster(cluster: ClusterSelector, others: readonly Candidate[], isForRestore: boolean): Failure {
+  const facts = { reason: 'no-verified-snapshot', what: noSnapshotOf(cluster) };
+  const describe = ({ name, uid }: NonNullable<ClusterSelector>) =>
+    uid === undefined ? name : `${name} (kube-system ${uid.slice(0, 8)})`;
+  const first = others[0]?.manifest.cluster;
+  if (first === undefined || cluster === undefined) {
+    const why = 'it has none at all; if the backups are in a subfolder, add that to the URL';
+    return refusalFailure({ ...facts, why, next: listAll });
+  }
+  const names = [...new Set(others.map(({ manifest }) => describe(manifest.cluster)))].slice(0, 5);
+  // If a UID is missing, only names were compared, and a snapshot under another name may still be this cluster's.
+  const isCertain = cluster.uid !== undefined && others.every(({ manifest }) => manifest.cluster.uid !== undefined);
+  const ours = isCertain
+    ? `this cluster is ${describe(cluster)}`
+    : 'without a UID to compare, it is unknown whether that is this cluster';
+  const flag = quotedCommand`--different-cluster ${first.uid ?? first.name}`;
+  return refusalFailure({
+    ...facts,
+    why: `it has snapshots of ${names.join(', ')}; ${ours}`,
+    next: isForRestore ? `${listAll}\nto use the latest backup of ${describe(first)}, add ${flag}` : listAll,
+  });
 }
 
 /**
- * Returns a predicate for stopping a store's listing early, once `latestSnapshotOf` would pick a snapshot newer than all
- * remaining entries.
+ * Returns a predicate for stopping a store's listing early, once the remaining entries can't change what
+ * `latestSnapshotOf` picks.
  */
-export function createLatestFoundPredicate({
-  cluster,
-  beforeMs = Infinity,
-  trust,
-}: {
-  readonly cluster: ClusterSelector;
-  readonly beforeMs?: number;
-  readonly trust: SignatureChecker;
-}): (found: Catalog['entries']) => boolean {
-  const isSound = ({ manifest }: StoredBackupChainFile) => whyUnsound(manifest, trust.of(manifest)) === undefined;
-  let newest: (StoredBackupChainFile & { readonly timeMs: number }) | undefined;
+export function createLatestFoundPredicate(options: LatestOptions): (found: Catalog['entries']) => boolean {
+  const { cluster, differentCluster, beforeMs = Infinity, trust } = options;
+  const isCounted = ({ manifest }: StoredBackupChainFile) => whyNotCounted(manifest, cluster, trust) === undefined;
+  let newest: Candidate | undefined;
   return (found) => {
     const [last] = found.slice(-1);
     // Without a known cluster, only the full listing shows whether the store holds several.
-    if (last === undefined || cluster === undefined) return false;
+    if (last === undefined || cluster === undefined || differentCluster !== undefined) return false;
     const { store, entry } = last;
     if (entry.kind === 'snapshot' && belongsToCluster(entry.manifest, cluster)) {
-      const one = { store, name: entry.name, manifest: entry.manifest };
-      const timeMs = snapshotTimestampMs(entry.manifest, entry.modifiedAt);
-      if (timeMs <= beforeMs && timeMs > (newest?.timeMs ?? -Infinity) && isSound(one)) newest = { ...one, timeMs };
+      const one = { ...entry, store };
+      if (snapshotTimestampMs(entry.manifest, entry.modifiedAt) <= beforeMs && isCounted(one))
+        newest = sortByHistory(newest === undefined ? [one] : [newest, one])[0]?.entry;
     }
-    if (newest === undefined || newest.timeMs <= maxSnapshotTimestampMs(entry.modifiedAt ?? new Date(0))) return false;
+    // Likewise, only the full listing shows whether an unknown history has forked.
+    if (newest === undefined || (cluster.history === undefined && newest.manifest.lineage !== undefined)) return false;
+    const listing = { store: store.url, node: store.node, reached: entry.modifiedAt ?? new Date(0) };
+    const history = beforeMs === Infinity ? cluster.history : undefined;
+    if (!isNewestOfListing(newest, listing, history ?? emptyHistory)) return false;
     // A snapshot of a cut-off member must be compared with all the others.
     if (!isQuorumConfirmed(newest.manifest)) return false;
     const links = createBackupChainLookup(found)(newest);
-    return typeof links !== 'string' && links.every(isSound);
+    if (typeof links === 'string' || !links.every(isCounted)) return false;
+    const larger = links[0]?.manifest.holdsLess?.than;
+    return larger === undefined || found.some((each) => each.entry.name === larger);
   };
 }
 
 /** Whether the snapshot is from this cluster: by UID if both have one, else by name. */
-export function belongsToCluster(
-  { cluster: { name, uid } }: SnapshotManifest,
-  wanted: NonNullable<ClusterSelector>,
-): boolean {
-  return uid === undefined || wanted.uid === undefined ? name === wanted.name : uid === wanted.uid;
+export function belongsToCluster({ cluster }: SnapshotManifest, wanted: NonNullable<ClusterSelector>): boolean {
+  return isSameCluster(cluster, wanted);
+}
+
+/** Whether the backup has the cluster's identity and signature, although its agents didn't write it. */
+export function isFromCopy(manifest: SnapshotManifest, cluster: ClusterSelector, trust: SignatureChecker): boolean {
+  return (
+    cluster !== undefined &&
+    belongsToCluster(manifest, cluster) &&
+    whyNotCounted(manifest, cluster, trust) === writtenByCopy
+  );
+}
+
+function whyNotCounted(
+  manifest: SnapshotManifest,
+  cluster: ClusterSelector,
+  trust: SignatureChecker,
+): string | undefined {
+  const isOfHistory = cluster?.history === undefined || isInHistory(manifest, cluster.history);
+  return whyUnsound(manifest, trust.of(manifest)) ?? (isOfHistory ? undefined : writtenByCopy);
 }
 
 function whyUnsound({ verified }: SnapshotManifest, { verdict }: SignatureVerdict): string | undefined {

@@ -43,6 +43,10 @@ export interface ListedSnapshot {
    * Why the member could not confirm that it had every acknowledged write (it may have been cut off). Null if it could.
    */
   readonly unconfirmed: string | null;
+  /** Counts the restores, recoveries and rebuilds before the backup, beginning with 1. Absent without a manifest. */
+  readonly timeline?: number | null;
+  /** Whether another copy of this cluster wrote it, such as a clone. Absent without a manifest. */
+  readonly fromCopy?: boolean;
   /** What a look into another tool's backup shows. Absent for other files. */
   readonly contents?: {
     readonly holds: DatabaseContents | 'damaged' | 'unknown';
@@ -141,7 +145,8 @@ function signedCell({ state, signature: { verdict, by } }: ListedSnapshot): Cell
   }
 }
 
-function stateCell({ state, increment, unconfirmed }: ListedSnapshot): Cell {
+function stateCell({ state, increment, unconfirmed, fromCopy }: ListedSnapshot): Cell {
+  if (fromCopy === true) return { text: 'other writer', style: 'yellow' };
   if (unconfirmed !== null) return { text: 'unconfirmed', style: 'yellow' };
   if (state === 'complete' && increment !== null) return 'increment';
   return state === 'complete' || state === 'foreign'

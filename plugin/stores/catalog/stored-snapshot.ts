@@ -1,11 +1,15 @@
-import { Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { historyReply } from '../../../core/backup/messages.ts';
+import { backupPath } from '../../../core/backup/paths.ts';
+import { catchFailure, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
+import { historyOf } from '../../../core/snapshot/lineage.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { parseLatestSelector } from '../place.ts';
 import type { StoreConnections, StoreContext } from '../reach-store.ts';
 import type { StoreConnection } from '../reached-store.ts';
 import type { Catalog, StoredSnapshot, ClusterSelector } from './catalog.ts';
-import { createLatestFoundPredicate, latestSnapshotOf } from './latest.ts';
+import { createLatestFoundPredicate, latestSnapshotOf, type LatestOptions } from './latest.ts';
 import { findBackupWithChain } from './links.ts';
 import type { SignatureChecker } from './trust.ts';
 
@@ -19,6 +23,22 @@ export async function tryGetClusterIdentity({ open, context }: StoreContext): Pr
     context.signal.throwIfAborted();
     return undefined;
   }
+}
+
+/** Like `tryGetClusterIdentity`, with the history of the cluster's backups. */
+export async function tryGetClusterHistory(parts: StoreContext): Promise<ClusterSelector> {
+  const cluster = await tryGetClusterIdentity(parts);
+  if (cluster === undefined) return undefined;
+  const { signal } = parts.context;
+  // Agents of earlier versions have no history, and the command works without one.
+  const reach = { ...(await parts.open()), onUnknownRequest: () => undefined };
+  const replies = await catchFailure(askEachAgent(reach, { target: backupPath.history, schema: historyReply }, signal));
+  signal.throwIfAborted();
+  if (replies instanceof Failure) return cluster;
+  return {
+    ...cluster,
+    history: historyOf([...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply))),
+  };
 }
 
 /**
@@ -77,7 +97,7 @@ function seenOnce(entries: Catalog['entries']): Catalog['entries'] {
 
 /**
  * Finds the named snapshot, or for `latest` the cluster's newest verified one.
- * @throws {Failure} `snapshot-missing`, `no-verified-snapshot`, `whose-latest`; exit code 5.
+ * @throws {Failure} `snapshot-missing`, `no-verified-snapshot`, `whose-latest`, `which-latest`; exit code 5.
  */
 export async function findStoredSnapshot(
   stores: StoreConnections,
@@ -87,7 +107,8 @@ export async function findStoredSnapshot(
     trust,
     terminal,
     signal,
-  }: {
+    ...how
+  }: Pick<LatestOptions, 'differentCluster' | 'isForRestore'> & {
     readonly cluster: () => Promise<ClusterSelector>;
     readonly trust: SignatureChecker;
     readonly terminal: Pick<Terminal, 'note'>;
@@ -96,7 +117,7 @@ export async function findStoredSnapshot(
 ): Promise<StoredSnapshot> {
   const before = parseLatestSelector(name);
   if (before !== undefined) {
-    const wanted = { cluster: await cluster(), ...before, trust };
+    const wanted = { cluster: await cluster(), ...before, ...how, trust };
     return latestSnapshotOf(await readCatalog(stores, signal, () => createLatestFoundPredicate(wanted)), {
       ...wanted,
       terminal,

@@ -2,6 +2,7 @@
 import { mkdtemp, readdir, rm, utimes, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { emptyHistory } from '../../../core/snapshot/lineage.ts';
 import {
   dayMs,
   issueCertificate,
@@ -82,6 +83,7 @@ export function installation() {
       cluster: { name: 'prod', uid: 'uid-1' },
       authority: authority.certificate,
       revoked: new Set<string>(),
+      history: emptyHistory,
     } satisfies SnapshotOwner,
   };
 }

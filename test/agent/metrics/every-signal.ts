@@ -39,5 +39,11 @@ export const everySignal: NodeMetrics = {
       failures: new Map([['store-unreachable', 2]]),
     },
   ],
+  verdict: {
+    verdict: 'at-risk',
+    problems: [
+      { kind: 'backup-other-writer', schedule: 'nightly', nodes: [], what: 'a clone', evidence: [], next: [] },
+    ],
+  },
   certificates: [{ role: 'etcd-server', notAfterMs: 1_800_000_000_000 }],
 };

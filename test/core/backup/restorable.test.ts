@@ -5,10 +5,9 @@ import { computeScheduleMetrics } from '../../../agent/metrics/backup-signals.ts
 import type { BackupState, BackupChainStatus, RunRecord } from '../../../core/backup/node-state.ts';
 import { restorePointStatusOf } from '../../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { judgeBackups } from '../../../core/backup/verdict.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
-import { assessSchedules } from '../../../plugin/diagnosis/judge-backups.ts';
-import { newestVerifiedRestorePoint } from '../../../plugin/cluster/backup-states.ts';
 import { summarizeBackups } from '../../../plugin/status/backups.ts';
 import { inspected } from '../../plugin/diagnosis/inspections.ts';
 
@@ -103,8 +102,8 @@ test.each([
       broken: [broken],
     });
 
-    const seen = { schedules: assessSchedules([own], nowMs), newest: newestVerifiedRestorePoint([own]), nowMs };
-    const lines = formatScheduleStatus(seen, { widthColumns: undefined, paint: (_style, text) => text });
+    const judged = judgeBackups([own], nowMs);
+    const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
     expect(lines).toContain(`1 of 1 schedules ${headline}; latest verified backup ${minutes}m ago`);
     expect(lines).toContain(broken.why);
 
@@ -117,7 +116,7 @@ test.each([
     expect(full).toMatchObject({ lastVerifiedMs: Date.parse(ago(minutes)), isBroken: true });
     expect((increments?.mustHaveRunMs ?? 0) > (increments?.lastDoneMs ?? 0)).toBe(overdue);
 
-    const news = backupNoticeFor(schedule, [own], nowMs);
+    const news = backupNoticeFor(schedule, judged, undefined);
     expect(news?.event).toBe(event);
     for (const part of [broken.why, ago(minutes)]) expect(news?.text).toContain(part);
   },

@@ -1,10 +1,16 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
+import { emptyHistory } from '../../../core/snapshot/lineage.ts';
 import { planRetention } from '../../../core/retention/judge.ts';
 import type { RetentionRules } from '../../../core/retention/rules.ts';
 import { backupAt, type Backup } from '../../suites/backup-chains.ts';
 
-const own = { cluster: { name: 'prod', uid: 'uid-1' }, authority: undefined, revoked: new Set<string>() };
+const own = {
+  cluster: { name: 'prod', uid: 'uid-1' },
+  authority: undefined,
+  revoked: new Set<string>(),
+  history: emptyHistory,
+};
 const names = (backups: readonly { readonly name: string }[]) => backups.map(({ name }) => name).sort();
 
 async function judge(all: readonly Backup[], rules: RetentionRules, reading: readonly Backup[] = []) {

@@ -1,7 +1,8 @@
 import { expect, test } from '@jest/globals';
 import { backupNoticeFor } from '../../../../agent/backup/notify/backup-notice.ts';
-import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
+import type { BackupState, LastNotification, RunRecord } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
+import { judgeBackups } from '../../../../core/backup/verdict.ts';
 
 const schedule: ScheduleRecord = {
   version: 1,
@@ -38,6 +39,21 @@ const states = (nodes: Readonly<Record<string, RunRecord[]>>): BackupState[] =>
     unreadable: [],
   }));
 
+/** By default, the last message was about something else, so that both a failure and a success are news. */
+function noticeAt(
+  nowMs: number,
+  reported: readonly BackupState[],
+  record = schedule,
+  last: LastNotification = { problems: ['drill-failed'] },
+) {
+  const now = new Date(nowMs).toISOString();
+  const judged = judgeBackups(
+    reported.map((state) => ({ ...state, now, schedules: [{ schedule: record }] })),
+    nowMs,
+  );
+  return backupNoticeFor(record, judged, last);
+}
+
 test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord[]>>, event: string | undefined]>([
   ['reports "working" after a successful backup', '12:05', { cp1: [run('cp1', '12:00', 'done')] }, 'working'],
   [
@@ -66,7 +82,7 @@ test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord
   ],
   ['reports a missing backup as overdue', '12:30', { cp1: [run('cp1', '11:00', 'done')] }, 'overdue'],
 ])('the backup notifier %s', (_what, clock, nodes, event) => {
-  expect(backupNoticeFor(schedule, states(nodes), Date.parse(`2026-11-20T${clock}:00Z`))?.event).toBe(event);
+  expect(noticeAt(Date.parse(`2026-11-20T${clock}:00Z`), states(nodes))?.event).toBe(event);
 });
 
 test.each<[what: string, saved: string, event: string]>([
@@ -78,17 +94,43 @@ test.each<[what: string, saved: string, event: string]>([
   const increments: RunRecord[] = [{ ...run('cp1', saved, 'done'), kind: 'increment', tick }];
   const seen = own === undefined ? [] : [{ ...own, increments }];
   const nowMs = Date.parse('2026-11-20T12:30:00Z');
-  expect(backupNoticeFor({ ...schedule, incrementMinutes: 5 }, seen, nowMs)?.event).toBe(event);
+  expect(noticeAt(nowMs, seen, { ...schedule, incrementMinutes: 5 })?.event).toBe(event);
 });
 
 test('sends no notification for a new schedule that has not been due yet', () => {
   const fresh = { ...schedule, at: '2026-11-20T12:01:00.000Z' };
-  expect(backupNoticeFor(fresh, states({ cp1: [] }), Date.parse('2026-11-20T12:05:00Z'))).toBeUndefined();
+  expect(noticeAt(Date.parse('2026-11-20T12:05:00Z'), states({ cp1: [] }), fresh)).toBeUndefined();
 });
 
 test('a notification about a failed backup quotes the error message', () => {
   const seen = states({ cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] });
-  expect(backupNoticeFor(schedule, seen, Date.parse('2026-11-20T12:02:00Z'))?.text).toBe(
-    'backups of schedule main fail on cp1: eu is full. The latest restore point is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',
+  expect(noticeAt(Date.parse('2026-11-20T12:02:00Z'), seen)?.text).toBe(
+    'backups for schedule main are failing: cp1: eu is full. The latest restore point is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',
   );
+});
+
+const pruneFailed: RunRecord = { ...run('cp1', '11:01', 'failed'), kind: 'prune' };
+const failing = [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')];
+
+test.each<[what: string, last: LastNotification, runs: RunRecord[], clock: string, event: string | undefined]>([
+  ['sends nothing while all is well', {}, [run('cp1', '12:00', 'done')], '12:05', undefined],
+  ['reports a failure only once', { problems: ['backup-failed'] }, failing, '12:05', undefined],
+  ['understands what an earlier version has sent', { event: 'failed' }, failing, '12:05', undefined],
+  ['reports that a failing backup has become overdue', { problems: ['backup-failed'] }, failing, '12:30', 'overdue'],
+  [
+    'does not report the failures behind an overdue backup',
+    { problems: ['backup-overdue'] },
+    failing,
+    '12:05',
+    undefined,
+  ],
+  [
+    'reports failing backups although deletions have been failing for long',
+    { problems: ['backup-retention-failed'] },
+    [...failing, pruneFailed],
+    '12:05',
+    'failed',
+  ],
+])('the backup notifier %s', (_what, last, runs, clock, event) => {
+  expect(noticeAt(Date.parse(`2026-11-20T${clock}:00Z`), states({ cp1: runs }), schedule, last)?.event).toBe(event);
 });

@@ -13,6 +13,7 @@ const content = Buffer.alloc(512);
 const checksum = createHash('sha256').update(content).digest();
 const file = Buffer.concat([content, checksum]);
 const sha256 = createHash('sha256').update(file).digest('hex');
+const earlierWriter = '0123456789ab';
 const revisionAt = (timeMs: number) => Math.floor(timeMs / 1000);
 
 /** A full snapshot, or an increment if `before` is given. */
@@ -34,6 +35,11 @@ export function openBackup(node: string, before?: IncrementalBackupBase | string
   return Promise.resolve(stream as unknown as SnapshotStream);
 }
 
+/** The writer of the backups that `putBackup` stores, with the number of its last backup until that time. */
+export function writersUntil(timeMs: number): Record<string, number> {
+  return { [earlierWriter]: revisionAt(timeMs) + 1 };
+}
+
 /** Stores the backup that schedule `main` would have taken at that time, without running an agent. */
 export function putBackup(
   bucket: CountingBucket,
@@ -46,7 +52,9 @@ export function putBackup(
   const modifiedAt = new Date(timeMs);
   const manifest = (): SnapshotManifest => {
     const [time, revision] = [modifiedAt.toISOString(), revisionAt(timeMs)];
+    const number = revision + (previousMs === undefined ? 0 : 1);
     return manifestOf(name, {
+      lineage: { timeline: 1, writer: earlierWriter, number, position: number, ancestors: { [earlierWriter]: number } },
       sha256,
       time,
       revision,

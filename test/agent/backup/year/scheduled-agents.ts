@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { jest } from '@jest/globals';
+import { emptyHistory, type BackupHistory } from '../../../../core/snapshot/lineage.ts';
 import { BackupService, type BackupDependencies } from '../../../../agent/backup/backups.ts';
 import { ScheduleRunner } from '../../../../agent/backup/schedule/schedule-runner.ts';
 import {
@@ -17,7 +18,7 @@ import {
 } from '../../../../core/access/certificates.ts';
 import type { SnapshotOwner } from '../../../../core/retention/own.ts';
 import type { RetentionRules } from '../../../../core/retention/rules.ts';
-import { openBackup, putBackup } from './busy-member.ts';
+import { openBackup, putBackup, writersUntil } from './busy-member.ts';
 import { CountingBucket } from './counting-bucket.ts';
 
 export const hourMs = 3_600_000;
@@ -38,6 +39,8 @@ export class ScheduledAgents implements AsyncDisposable {
   readonly #paused = new Set<{ readonly untilMs: number; readonly resume: () => void }>();
   #nowMs = Date.parse('2027-01-01T00:00:00Z');
   #stop = new AbortController();
+  /** Has the backups of the skipped times. */
+  #history = emptyHistory;
 
   static async create(keep: RetentionRules): Promise<ScheduledAgents> {
     // Every record is synced to disk, which would take most of the time.
@@ -59,7 +62,12 @@ export class ScheduledAgents implements AsyncDisposable {
   }
 
   get owner(): SnapshotOwner {
-    return { cluster: this.identity, authority: this.#credentials.authority, revoked: new Set() };
+    return {
+      cluster: this.identity,
+      authority: this.#credentials.authority,
+      revoked: new Set(),
+      history: this.#history,
+    };
   }
 
   /** Starts the agents, or restarts them. They keep only what is on their disks. */
@@ -68,6 +76,10 @@ export class ScheduledAgents implements AsyncDisposable {
     this.#stop = new AbortController();
     this.agents = nodes.map((node) => this.#agent(node));
     const pause = (untilMs: number) => new Promise<void>((resume) => this.#paused.add({ untilMs, resume }));
+    for (const agent of this.agents) {
+      await agent.load();
+      await agent.history.merge(this.#history);
+    }
     for (const agent of this.agents) await new ScheduleRunner(agent, {}, pause).keep(this.#stop.signal);
     await this.#untilPaused();
   }
@@ -101,6 +113,7 @@ export class ScheduledAgents implements AsyncDisposable {
     const fromMs = this.#nowMs;
     const keptMs = Object.keys(this.#keep).length === 0 ? Infinity : 2 * dayMs;
     this.#setClock(fromMs + forMs);
+    this.#history = { ...emptyHistory, writers: writersUntil(this.#nowMs) };
     for (let timeMs = fromMs + incrementMs; timeMs <= this.#nowMs; timeMs += incrementMs) {
       const isRecent = this.#nowMs - timeMs <= keptMs;
       if (timeMs % (isRecent ? hourMs : dayMs) === 0) putBackup(this.bucket, { timeMs }, this.#credentials);
@@ -159,7 +172,12 @@ export class ScheduledAgents implements AsyncDisposable {
         nodes: () => nodes,
         onChange: () => undefined,
         askEach: () => Promise.resolve(new Map()),
-        askOthers: () => Promise.resolve(this.agents.filter((other) => other.node !== node).map(replyOf)),
+        askOthers: async ({ body }: { readonly body?: Buffer }) => {
+          const others = this.agents.filter((other) => other.node !== node);
+          if (body === undefined) return others.map(replyOf);
+          for (const { history } of others) await history.merge(JSON.parse(body.toString()) as BackupHistory);
+          return others.map((other) => ({ node: other.node, reply: other.history.current }));
+        },
       },
     };
     const agent = new BackupService(parts as unknown as BackupDependencies);
@@ -169,6 +187,8 @@ export class ScheduledAgents implements AsyncDisposable {
       openSnapshot: () => openBackup(node),
       openIncrement: (...[, , before]: Parameters<BackupService['openIncrement']>) => openBackup(node, before),
       role: () => Promise.resolve('follower'),
+      member: () => Promise.resolve(undefined),
+      lastDataReplacement: () => Promise.resolve(undefined),
       isConfirmed: () => Promise.resolve(true),
       held: () => Promise.resolve(undefined),
       openOperation: () => Promise.resolve(undefined),
@@ -177,7 +197,10 @@ export class ScheduledAgents implements AsyncDisposable {
 }
 
 /** The part of an agent's state that the others act on. */
-function replyOf({ node, records, underWay }: BackupService) {
+function replyOf({ node, records, underWay, history }: BackupService) {
   const runs = records.all.slice(-20);
-  return { node, reply: { role: 'follower', runs, increments: runs, underWay: underWay.all, reading: [] } };
+  return {
+    node,
+    reply: { role: 'follower', runs, increments: runs, underWay: underWay.all, reading: [], history: history.current },
+  };
 }

@@ -1,5 +1,6 @@
 /** Decisions about stored snapshots: which is the latest, which to trust, and which may be deleted. */
 import { describe, expect, test } from '@jest/globals';
+import { emptyHistory } from '../../../../core/snapshot/lineage.ts';
 import {
   dayMs,
   issueCertificate,
@@ -318,7 +319,7 @@ describe('deletion protects the newest verified snapshot', () => {
       { entries },
       {
         rules: { last: 1 },
-        own: { cluster: prod, authority: undefined, revoked: new Set<string>() },
+        own: { cluster: prod, authority: undefined, revoked: new Set<string>(), history: emptyHistory },
         // In use by a restore that reads through an agent.
         reading: new Set(['s3://b 06:00']),
         nowMs: Date.parse('2026-11-21'),
@@ -342,7 +343,7 @@ describe('deletion protects the newest verified snapshot', () => {
       { entries },
       {
         rules: { last: 1 },
-        own: { cluster: prod, authority: undefined, revoked: new Set<string>() },
+        own: { cluster: prod, authority: undefined, revoked: new Set<string>(), history: emptyHistory },
         reading: new Set<string>(),
         nowMs: Date.parse('2026-11-21'),
         signal: new AbortController().signal,

@@ -1,10 +1,9 @@
-/** Decides from the nodes' records whether each schedule is up to date. Pure. */
-import type { BackupState, RestorePoint, RunRecord } from '../../core/backup/node-state.ts';
-import { dueTimesOf } from '../../core/backup/overdue.ts';
-import { restorePointStatusOf, scheduledTimeOf, type BrokenChain } from '../../core/backup/restorable.ts';
-import type { ScheduleRecord } from '../../core/backup/schedule.ts';
-import { describeSizeExcess } from '../../core/retention/over-size.ts';
-import { newestScheduleRecords, listBackupRuns } from '../cluster/backup-states.ts';
+/** Works out from the nodes' records and checks how each schedule stands. Pure. */
+import { describeSizeExcess } from '../retention/over-size.ts';
+import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
+import { dueTimesOf } from './overdue.ts';
+import { newestRestorePoint, restorePointStatusOf, scheduledTimeOf, type BrokenChain } from './restorable.ts';
+import type { ScheduleRecord } from './schedule.ts';
 
 /** A contract with scripts: fields are only ever added. */
 export interface ScheduleAssessment {
@@ -44,11 +43,47 @@ export interface ScheduleAssessment {
   readonly lastDrill: RunRecord | null;
   /** Each node's last attempt, if it failed and no later backup has made up for it. */
   readonly failures: readonly RunRecord[];
+  /** The last clean-up, if it could not delete what the retention rules no longer keep. */
+  readonly failedPrune: RunRecord | null;
+  /** Set if the newest backup in the schedule's store holds far less data than the one named here. */
+  readonly holdsLess: NonNullable<RunRecord['holdsLess']> | null;
 }
 
 export function assessSchedules(states: readonly BackupState[], nowMs: number): ScheduleAssessment[] {
   const runs = listBackupRuns(states);
   return newestScheduleRecords(states).map((schedule) => judged(schedule, { states, runs, nowMs }));
+}
+
+/** The runs of all nodes, newest first. */
+export function listBackupRuns(states: readonly BackupState[]): RunRecord[] {
+  return states.flatMap(({ runs }) => runs).sort(newestFirst);
+}
+
+/** The newest restorable point across all nodes. */
+export function newestVerifiedRestorePoint(states: readonly BackupState[]): RestorePoint | undefined {
+  return newestRestorePoint(
+    newestScheduleRecords(states),
+    states,
+    states.map(({ newestVerified }) => newestVerified),
+  );
+}
+
+/** The newest version of each schedule. A node that was offline may have an older one. */
+export function newestScheduleRecords(states: readonly BackupState[]): ScheduleRecord[] {
+  const byName = new Map<string, ScheduleRecord>();
+  for (const { schedule } of states.flatMap(({ schedules }) => schedules))
+    if ((byName.get(schedule.name)?.version ?? 0) < schedule.version) byName.set(schedule.name, schedule);
+  return [...byName.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
+}
+
+/** The schedule's last clean-up, if it failed. */
+export function failedPruneIn(runs: readonly RunRecord[], schedule: string): RunRecord | undefined {
+  const [last] = runs.filter((run) => run.kind === 'prune' && run.schedule === schedule).sort(newestFirst);
+  return last?.result === 'failed' ? last : undefined;
+}
+
+function newestFirst(one: RunRecord, other: RunRecord): number {
+  return one.endedAt < other.endedAt ? 1 : -1;
 }
 
 function judged(
@@ -59,7 +94,10 @@ function judged(
   const { name, store, cron, timeZone = 'UTC', paused = false } = schedule;
   const own = runs.filter((run) => run.schedule === name);
   const backups = own.filter(({ kind }) => kind === 'backup');
-  const lastSuccess = withoutStaleWarning(lastSuccessIn(backups), states);
+  const lastSuccess = withoutStaleWarning(lastSuccessIn(backups), name, states);
+  // `latest` may also be a backup that was saved by hand.
+  const byHand = runs.filter((run) => run.kind === 'backup' && run.schedule === undefined && run.store === store);
+  const lastInStore = lastSuccessIn([...backups, ...byHand]);
   const lastFailure = backups.find(({ result }) => result === 'failed') ?? null;
   const lastDrill = own.find(({ kind, result }) => kind === 'drill' && result !== 'settled') ?? null;
   const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
@@ -78,6 +116,8 @@ function judged(
     lastSuccess,
     lastFailure,
     lastDrill,
+    failedPrune: failedPruneIn(own, name) ?? null,
+    holdsLess: withoutStaleWarning(lastInStore, name, states)?.holdsLess ?? null,
     // Ignore failed increments once increments have been turned off.
     failures: [
       ...standingFailures(backups),
@@ -111,11 +151,11 @@ function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
 }
 
 /** Drops the `detectSnapshotShrinkage` warning (the backup shrank) once the node finds that the earlier, larger snapshot is gone. */
-function withoutStaleWarning(run: RunRecord | null, states: readonly BackupState[]): RunRecord | null {
+function withoutStaleWarning(run: RunRecord | null, name: string, states: readonly BackupState[]): RunRecord | null {
   if (run?.holdsLess === undefined) return run;
   const { holdsLess, ...rest } = run;
   const own = states.find(({ node }) => node === run.node)?.schedules;
-  const gone = own?.find(({ schedule }) => schedule.name === run.schedule)?.check?.gone ?? [];
+  const gone = own?.find(({ schedule }) => schedule.name === name)?.check?.gone ?? [];
   return gone.includes(holdsLess.than) ? rest : run;
 }
 
@@ -123,10 +163,12 @@ function withoutStaleWarning(run: RunRecord | null, states: readonly BackupState
  * The failures that still apply. A later backup by any node clears a failure, except `member-outside`, which needs
  * manual repair.
  */
-function standingFailures(newestFirst: readonly RunRecord[]): RunRecord[] {
+function standingFailures(runs: readonly RunRecord[]): RunRecord[] {
   const isMadeGood = ({ endedAt, failure }: RunRecord) =>
-    failure?.reason !== 'member-outside' && newestFirst.some((run) => run.result !== 'failed' && run.endedAt > endedAt);
-  const lastOfEach = [...Map.groupBy(newestFirst, ({ node }) => node).values()].flatMap(([last]) => last ?? []);
+    failure?.reason !== 'member-outside' && runs.some((run) => run.result !== 'failed' && run.endedAt > endedAt);
+  const lastOfEach = [...Map.groupBy(runs.toSorted(newestFirst), ({ node }) => node).values()].flatMap(
+    ([last]) => last ?? [],
+  );
   return lastOfEach.filter((run) => run.result === 'failed' && !isMadeGood(run));
 }
 

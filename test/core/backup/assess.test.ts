@@ -1,9 +1,9 @@
 import { describe, expect, test } from '@jest/globals';
+import { newestVerifiedRestorePoint, assessSchedules } from '../../../core/backup/assess.ts';
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { judgeBackups } from '../../../core/backup/verdict.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
-import { assessSchedules } from '../../../plugin/diagnosis/judge-backups.ts';
-import { newestVerifiedRestorePoint } from '../../../plugin/cluster/backup-states.ts';
 import { backupProblems, summarizeBackups } from '../../../plugin/status/backups.ts';
 
 /** Returns the timestamp for a time of day on 2026-11-20. */
@@ -141,32 +141,29 @@ test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]
   expect(judged?.failures.map(({ node }) => node)).toEqual(expected);
 });
 
+const nowMs = Date.parse(at('09:00'));
+const linesOf = (states: readonly BackupState[]) =>
+  formatScheduleStatus(judgeBackups(states, nowMs), nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+
 test('warns about a backup that holds far less data than an earlier one', () => {
   const holdsLess = { than: 'prod-1.db', why: '3 keys instead of 1023' };
-  const nowMs = Date.parse(at('08:30'));
-  const seen = { schedules: assessSchedules([state('cp1', [run('08:00', { holdsLess })])], nowMs), newest: undefined };
-  expect(
-    formatScheduleStatus({ ...seen, nowMs }, { widthColumns: undefined, paint: (_style, text) => text }),
-  ).toContain(
-    'main: the last backup holds far less than prod-1.db: 3 keys instead of 1023. The larger backup is kept. If this is expected: kubectl etcd snapshot delete offsite prod-1.db',
-  );
+  const lines = linesOf([state('cp1', [run('08:00', { holdsLess })])]);
+  expect(lines).toContain('3 keys instead of 1023 in prod-1.db, which retention never deletes');
+  expect(lines).toContain('if that much data was deleted on purpose: kubectl etcd snapshot delete offsite prod-1.db');
 });
 
 test('prints a headline, then a row per schedule, then the problems', () => {
-  const states = [state('cp1', [run('08:00', failed), run('06:00')])];
-  const nowMs = Date.parse(at('09:00'));
-  const seen = { schedules: assessSchedules(states, nowMs), newest: undefined, nowMs };
-  expect(formatScheduleStatus(seen, { widthColumns: undefined, paint: (_style, text) => text }).split('\n')).toEqual([
-    '1 of 1 schedules OVERDUE; no known verified backup',
+  expect(linesOf([state('cp1', [run('08:00', failed), run('06:00', { name: 'six.db' })])]).split('\n')).toEqual([
+    '1 of 1 schedules OVERDUE; latest verified backup 3h ago, in offsite',
     '',
     'SCHEDULE   STATE     NEXT    LAST SUCCESS   ON    STORED    TOOK    VERIFIED    DRILL',
-    'main       overdue   in 60m   3h ago         cp1   1.0 KiB   0.0 s   read-back   -'.replace(
-      'in 60m   ',
-      'in 1h   ',
-    ),
+    'main       overdue   in 1h   3h ago         cp1   1.0 KiB   0.0 s   read-back   -',
     '',
-    'main: the backup due at 2026-11-20T08:00:00.000Z is missing: kubectl etcd schedule run main',
-    'main: failed on cp1 60m ago: the store is full'.replace('60m', '1h'),
+    'the backup for schedule main is overdue',
+    '  it was due at 2026-11-20T08:00:00.000Z',
+    '  cp1: the store is full',
+    '  the newest that can be restored is 3h old: six.db',
+    '  next: kubectl etcd schedule run main',
     '',
   ]);
 });
@@ -180,6 +177,17 @@ test('summarizes the newest backup of any node and the overdue schedules for the
   expect(newestVerifiedRestorePoint(states)).toBe(newest);
   const view = summarizeBackups(states, Date.parse(at('09:00')));
   expect(view).toEqual({
+    verdict: 'at-risk',
+    problems: [
+      {
+        kind: 'backup-overdue',
+        schedule: 'main',
+        nodes: [],
+        what: 'the backup for schedule main is overdue',
+        evidence: [`it was due at ${at('08:00')}`],
+        next: ['kubectl etcd schedule run main'],
+      },
+    ],
     newestVerified: { name: 'b', store: 'offsite', time: at('08:00'), revision: 7, ageSeconds: 3600 },
     schedules: 1,
     overdue: ['main'],

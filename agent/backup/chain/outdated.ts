@@ -1,0 +1,36 @@
+/** Decides whether a schedule's newest backup is one of the cluster as it is now. Pure. */
+import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
+import type { SnapshotOwner } from '../../../core/retention/own.ts';
+import { isOfEarlierTimeline } from '../../../core/snapshot/lineage.ts';
+import { isInFuture } from '../../../core/snapshot/taken-at.ts';
+import type { MemberFacts } from '../read-member.ts';
+import type { BackupChainAssessment } from './judge-chain.ts';
+
+interface Present {
+  readonly own: SnapshotOwner;
+  /** Undefined if the member doesn't answer. Its revision must not lag behind the cluster's. */
+  readonly member: MemberFacts | undefined;
+  /** Whether the schedule has ever taken a backup. A new one waits for its first scheduled time. */
+  readonly hadBackups: boolean;
+  readonly nowMs: number;
+}
+
+export function whyOutdated(
+  { links, newestFull, hasOtherKey }: Pick<BackupChainAssessment, 'links' | 'newestFull' | 'hasOtherKey'>,
+  { own, member, hadBackups, nowMs }: Present,
+): string | undefined {
+  const newest = links.at(-1);
+  if (newest === undefined) return hadBackups ? 'the store has none that can be restored' : undefined;
+  const { name, manifest } = newest;
+  if (hasOtherKey) return `the recipients have changed since ${name}`;
+  if (isOfEarlierTimeline((newestFull ?? newest).manifest, own.history))
+    return `operation ${own.history.timeline.operation} has replaced etcd's data since the last full backup`;
+  if (isInFuture(manifest.time, nowMs)) return `${name} is dated in the future`;
+  if (member === undefined) return undefined;
+  if (isNewerMinor(manifest.etcdVersion, member.etcdVersion))
+    return `${name} was written by etcd ${minorOf(manifest.etcdVersion)}, but ${minorOf(member.etcdVersion)} runs here`;
+  // An etcd without this cluster's data has lost it. Its backup would only hide the good ones.
+  if (member.clusterUid === undefined || member.clusterUid !== own.cluster.uid) return undefined;
+  const wasRestored = member.etcdClusterId !== manifest.cluster.etcdClusterId || member.revision < manifest.revision;
+  return wasRestored ? `etcd has been restored since ${name}` : undefined;
+}

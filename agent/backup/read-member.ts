@@ -1,0 +1,30 @@
+import { findClusterUidInChunk, kubeSystemKey } from '../../core/keyspace/cluster-uid.ts';
+import { MemberClient } from '../etcd/member-client.ts';
+import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../serve/routes.ts';
+
+const answerWithinMs = 1_000;
+
+/** What a backup must match to be one of the cluster as it is now. */
+export interface MemberFacts {
+  readonly etcdVersion: string;
+  readonly etcdClusterId: string;
+  /** May lag behind the cluster's. */
+  readonly revision: number;
+  /** The UID of the kube-system namespace; undefined if etcd has none that can be read. */
+  readonly clusterUid: string | undefined;
+}
+
+/** Asks this node's member, which needs no quorum. Undefined if the member doesn't answer. */
+export async function readMemberFacts(etcd: LocalEtcdAccessor): Promise<MemberFacts | undefined> {
+  try {
+    using client = new MemberClient(await localOrRemoteMemberEndpoint(etcd));
+    const [{ version, header }, record] = await Promise.all([
+      client.status(answerWithinMs),
+      client.keyValue(Buffer.from(kubeSystemKey), answerWithinMs).catch(() => undefined),
+    ]);
+    const clusterUid = record && findClusterUidInChunk(record);
+    return { etcdVersion: version, etcdClusterId: header.clusterId, revision: header.revision, clusterUid };
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,221 @@
+/**
+ * Which backups belong to one cluster's history, and in what order. Pure. A clone has the same keys, names and IDs as
+ * its original, and any clock can be wrong, so neither decides. DESIGN.md explains the scheme.
+ */
+import * as v from 'valibot';
+import { isoTimeString, nonNegativeInt } from '../protocol/values.ts';
+import { lastNumbers, type BackupLineage, type SnapshotManifest } from './manifest.ts';
+import { clocksMayDifferMs, maxSnapshotTimestampMs, snapshotTimestampMs } from './taken-at.ts';
+
+type LastNumbers = BackupLineage['ancestors'];
+
+const mostWritersInManifest = 32;
+const mostWriters = 1_000;
+const mostHeads = 200;
+
+/** The last backup of one kind that a schedule has written to a store. */
+const head = v.object({
+  /** The store's URL. */
+  store: v.string(),
+  /** Set if the store is a directory on that node. */
+  node: v.optional(v.string()),
+  schedule: v.optional(v.string()),
+  isIncrement: v.boolean(),
+  name: v.string(),
+  number: nonNegativeInt,
+  tick: v.optional(isoTimeString),
+});
+export type BackupHead = v.InferOutput<typeof head>;
+export type BackupSeries = Pick<BackupHead, 'store' | 'node' | 'schedule' | 'isIncrement'>;
+
+/** What a cluster's agents know about the backups that they wrote or descend from. */
+export const backupHistory = v.object({
+  timeline: v.object({
+    number: nonNegativeInt,
+    /** The operation that started the timeline. */
+    operation: v.optional(v.string()),
+    /** The revision of the snapshot that the operation restored. */
+    revision: v.optional(nonNegativeInt),
+  }),
+  writers: lastNumbers,
+  heads: v.array(head),
+  /** When each node's agent began to number its backups. Its earlier backups were adopted. */
+  adopted: v.record(v.string(), isoTimeString),
+  /** The last rebuild. The backups up to `number` were inherited from a cluster that may still be running. */
+  rebuilt: v.optional(v.object({ at: isoTimeString, number: nonNegativeInt })),
+});
+export type BackupHistory = v.InferOutput<typeof backupHistory>;
+
+export const emptyHistory: BackupHistory = { timeline: { number: 1 }, writers: {}, heads: [], adopted: {} };
+
+/** The file in which an agent keeps the history, relative to its state directory. */
+export const historyFile = 'backup/history.json';
+
+/** The union of two agents' knowledge. Commutative, associative and idempotent. */
+export function mergeHistories(one: BackupHistory, other: BackupHistory): BackupHistory {
+  const heads = Map.groupBy([...one.heads, ...other.heads], seriesKey).values();
+  const rebuilt = highest([one.rebuilt, other.rebuilt].filter((each) => each !== undefined));
+  const adopted = [...Object.entries(one.adopted), ...Object.entries(other.adopted)];
+  return {
+    timeline: highest([one.timeline, other.timeline]) ?? one.timeline,
+    writers: mostRecent([one.writers, other.writers], mostWriters),
+    heads: [...heads]
+      .flatMap((same) => highest(same) ?? [])
+      .sort(highestFirst)
+      .slice(0, mostHeads),
+    // Of two entries for a node, the later time comes last, and wins.
+    adopted: Object.fromEntries(adopted.sort((a, b) => (a.join(' ') < b.join(' ') ? -1 : 1))),
+    ...(rebuilt === undefined ? {} : { rebuilt }),
+  };
+}
+
+/** The history that several agents know between them. Undefined if none of them has one. */
+export function historyOf(
+  replies: readonly { readonly history?: BackupHistory | undefined }[],
+): BackupHistory | undefined {
+  const known = replies.flatMap(({ history }) => history ?? []);
+  return known.length === 0 ? undefined : known.reduce(mergeHistories);
+}
+
+/** The history that a cluster begins with if it is rebuilt from this backup. */
+export function historyAfterRebuild(lineage: BackupLineage | undefined, at: Date): BackupHistory {
+  const { timeline = 1, ancestors = {}, number = 0 } = lineage ?? {};
+  return {
+    ...emptyHistory,
+    timeline: { number: timeline },
+    writers: ancestors,
+    rebuilt: { at: at.toISOString(), number },
+  };
+}
+
+/** Adds the ancestors of a backup that is in the history. */
+export function withAncestorsOf({ lineage }: SnapshotManifest, history: BackupHistory): BackupHistory {
+  const unknown = Object.entries(lineage?.ancestors ?? {}).filter(([writer]) => !(writer in history.writers));
+  return unknown.length === 0
+    ? history
+    : { ...history, writers: { ...history.writers, ...Object.fromEntries(unknown) } };
+}
+
+export function nextBackupNumber({ writers }: Pick<BackupHistory, 'writers'>): number {
+  return Math.max(0, ...Object.values(writers)) + 1;
+}
+
+/** The part of a history that goes into a manifest. */
+export function recentAncestors({ writers }: Pick<BackupHistory, 'writers'>): LastNumbers {
+  return mostRecent([writers], mostWritersInManifest);
+}
+
+export function headOf({ heads }: BackupHistory, series: BackupSeries): BackupHead | undefined {
+  return heads.find((each) => seriesKey(each) === seriesKey(series));
+}
+
+/** Whether the cluster wrote the backup or descends from it. The caller must check its cluster and its signature. */
+export function isInHistory({ lineage, schedule, node, time }: SnapshotManifest, history: BackupHistory): boolean {
+  if (lineage !== undefined) return lineage.number <= (history.writers[lineage.writer] ?? 0);
+  // Earlier versions number nothing, and neither does the plugin. But if a node has been upgraded, and an earlier
+  // version still runs a schedule under its name, that is a copy of the node.
+  const adoptedAt = schedule === undefined ? undefined : history.adopted[node];
+  return adoptedAt === undefined || Date.parse(time) <= Date.parse(adoptedAt) + clocksMayDifferMs;
+}
+
+/** Whether the cluster has been restored, recovered or rebuilt since the backup. */
+export function isOfEarlierTimeline({ lineage }: SnapshotManifest, { timeline }: BackupHistory): boolean {
+  return (lineage?.timeline ?? 1) < timeline.number;
+}
+
+/** Whether `other` was in the history of `one`'s cluster when `one` was complete. */
+export function descendsFrom({ ancestors }: BackupLineage, other: BackupLineage): boolean {
+  const known = ancestors[other.writer];
+  if (known !== undefined) return other.number <= known;
+  const numbers = Object.values(ancestors);
+  return numbers.length >= mostWritersInManifest && other.number <= Math.min(...numbers);
+}
+
+/** False if two backups are known to be from histories that have parted. */
+export function areRelated({ lineage: one }: SnapshotManifest, { lineage: other }: SnapshotManifest): boolean {
+  return one === undefined || other === undefined || descendsFrom(one, other) || descendsFrom(other, one);
+}
+
+interface Backup {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+  readonly modifiedAt: Date | string;
+}
+
+/** The numbered backups that no other one descends from. More than one means that the history has forked. */
+export function findHeads<Entry extends Pick<Backup, 'manifest'>>(entries: readonly Entry[]): Entry[] {
+  const numbered = entries.flatMap((entry) => {
+    const { lineage } = entry.manifest;
+    return lineage === undefined ? [] : [{ entry, lineage }];
+  });
+  const heads: typeof numbered = [];
+  for (const one of numbered.sort((a, b) => b.lineage.number - a.lineage.number))
+    if (!heads.some(({ lineage }) => descendsFrom(lineage, one.lineage))) heads.push(one);
+  return heads.map(({ entry }) => entry);
+}
+
+export interface DatedBackup<Entry> {
+  readonly entry: Entry;
+  /** The best guess of when the backup was taken, in ms since 1970. */
+  readonly timeMs: number;
+  /** Grows with the history, whatever the clocks said. Equals `timeMs` as long as they were right. */
+  readonly orderMs: number;
+}
+
+/** Sorts the backups of one history, newest first. Backups without a number are placed by their time. */
+export function sortByHistory<Entry extends Backup>(entries: readonly Entry[]): DatedBackup<Entry>[] {
+  const positionOf = ({ manifest }: Entry) => manifest.lineage?.position ?? 0;
+  let [latestMs, orderMs] = [-Infinity, -Infinity];
+  return entries
+    .map((entry) => ({ entry, saidMs: snapshotTimestampMs(entry.manifest, entry.modifiedAt) }))
+    .sort((one, other) => positionOf(one.entry) - positionOf(other.entry) || one.saidMs - other.saidMs)
+    .map(({ entry, saidMs }) => {
+      if (entry.manifest.lineage === undefined) return { entry, timeMs: saidMs, orderMs: saidMs };
+      // A backup that seems older than its predecessors comes from a clock that is behind. Use the store's clock.
+      const isBehind = saidMs < latestMs - clocksMayDifferMs;
+      const timeMs = isBehind ? Math.max(saidMs, new Date(entry.modifiedAt).getTime()) : saidMs;
+      [latestMs, orderMs] = [Math.max(latestMs, saidMs), Math.max(orderMs + 1, timeMs)];
+      return { entry, timeMs, orderMs };
+    })
+    .sort(
+      ({ orderMs: oneMs, entry: one }, { orderMs: otherMs, entry: other }) =>
+        otherMs - oneMs ||
+        Date.parse(other.manifest.time) - Date.parse(one.manifest.time) ||
+        (one.name < other.name ? -1 : 1),
+    );
+}
+
+/**
+ * Whether a listing that goes from the most recently stored file backwards can stop at `reached`, because no backup
+ * further on is newer than `found`. The times in a directory come from the writer's clock, so the listing also goes on
+ * until it has found the last backup that the agents wrote there.
+ */
+export function isNewestOfListing(
+  found: Backup,
+  { store, node, reached }: Pick<BackupSeries, 'store' | 'node'> & { readonly reached: Date | string },
+  { heads }: BackupHistory,
+): boolean {
+  if (snapshotTimestampMs(found.manifest, found.modifiedAt) <= maxSnapshotTimestampMs(reached)) return false;
+  const last = heads.find((head) => head.store === store && (head.node ?? node) === node);
+  return found.manifest.lineage === undefined || found.manifest.lineage.number >= (last?.number ?? 0);
+}
+
+function seriesKey({ store, node, schedule, isIncrement }: BackupSeries): string {
+  return JSON.stringify([store, node, schedule, isIncrement]);
+}
+
+function mostRecent(all: readonly LastNumbers[], most: number): LastNumbers {
+  const merged = new Map<string, number>();
+  for (const [writer, number] of all.flatMap((each) => Object.entries(each)))
+    merged.set(writer, Math.max(number, merged.get(writer) ?? 0));
+  return Object.fromEntries([...merged].sort(([a, m], [b, n]) => n - m || (a < b ? -1 : 1)).slice(0, most));
+}
+
+function highest<Item extends { readonly number: number }>(items: readonly Item[]): Item | undefined {
+  return items.toSorted(highestFirst)[0];
+}
+
+/** Breaks ties by content, so that all agents choose the same. */
+function highestFirst<Item extends { readonly number: number }>(one: Item, other: Item): number {
+  return other.number - one.number || (JSON.stringify(one) > JSON.stringify(other) ? -1 : 1);
+}

@@ -1,0 +1,122 @@
+/** Tests that whatever the agents know to be wrong reaches all five reports. */
+import { expect, test } from '@jest/globals';
+import { backupNoticeFor } from '../../../agent/backup/notify/backup-notice.ts';
+import { buildMetricsRegistry } from '../../../agent/metrics/gauges.ts';
+import type { BackupChainStatus, BackupState, RunRecord } from '../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { judgeBackups, type BackupProblemKind } from '../../../core/backup/verdict.ts';
+import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
+import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
+import { summarizeBackups } from '../../../plugin/status/backups.ts';
+import { everySignal } from '../../agent/metrics/every-signal.ts';
+import { inspected } from '../../plugin/diagnosis/inspections.ts';
+
+const { nowMs } = inspected([{}]);
+const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();
+const schedule: ScheduleRecord = {
+  version: 1,
+  name: 'main',
+  cron: '0 * * * *',
+  store: 'nas',
+  keep: { last: 3 },
+  by: 'anna',
+  at: ago(600),
+};
+const failure = { reason: 'store-forbidden', what: 'no permission' };
+const month = 30 * 24 * 60;
+
+function run(minutes: number, more: Partial<RunRecord> = {}): RunRecord {
+  const times = { tick: ago(minutes), startedAt: ago(minutes), endedAt: ago(minutes) };
+  const saved = { name: `${minutes}.db`, store: 'nas', verified: 'read-back' };
+  return { kind: 'backup', node: 'cp1', schedule: 'main', result: 'done', ...times, ...saved, ...more };
+}
+
+function checked(more: Partial<BackupChainStatus> = {}): BackupState['schedules'] {
+  const newest = { name: '20.db', store: 'nas', time: ago(20), revision: 7, verified: 'read-back' };
+  const check = { at: ago(0), node: 'cp1', store: 'nas', isShared: true, newest, tick: ago(20), fullTick: ago(20) };
+  return [{ schedule, check: { ...check, ...more } }];
+}
+
+function state(more: Partial<BackupState> = {}): BackupState {
+  const idle = { underWay: [], reading: [], unreadable: [] };
+  return { node: 'cp1', now: ago(0), role: 'leader', schedules: checked(), runs: [run(20)], ...idle, ...more };
+}
+
+test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
+  [
+    'failed deletions',
+    { runs: [run(19, { kind: 'prune', result: 'failed', failure }), run(20)] },
+    'backup-retention-failed',
+  ],
+  ['a shrunken backup', { runs: [run(20, { holdsLess: { than: '80.db', why: '3 keys' } })] }, 'backup-holds-less'],
+  [
+    'a shrunken backup that was saved by hand',
+    { runs: [run(5, { schedule: undefined, holdsLess: { than: '20.db', why: '3 keys' } }), run(20)] },
+    'backup-holds-less',
+  ],
+  ['another writer', { schedules: checked({ otherWriter: { name: 'x.db', node: 'cp1' } }) }, 'backup-other-writer'],
+  ['an outdated backup', { schedules: checked({ outdated: { why: 'restored', since: ago(10) } }) }, 'backup-outdated'],
+  [
+    'a failure behind a record from the future',
+    { runs: [run(-month), run(10, { result: 'failed', failure }), run(20)] },
+    'backup-failed',
+  ],
+  [
+    'a missing backup behind one from the future',
+    { runs: [], schedules: checked({ tick: ago(-month), fullTick: ago(-month) }) },
+    'backup-overdue',
+  ],
+  ['a wrong clock', { now: ago(-60) }, 'backup-clock-wrong'],
+  ['another cluster in etcd', { otherClusterUid: 'uid-2' }, 'backup-of-other-cluster'],
+  [
+    'a store that cannot be read',
+    { schedules: checked().map((each) => ({ ...each, checkFailure: { since: ago(10), failure } })) },
+    'backup-store-unreadable',
+  ],
+  ['a failed drill', { runs: [run(5, { kind: 'drill', result: 'failed', failure }), run(20)] }, 'drill-failed'],
+  ['a suspended schedule', { schedules: [{ schedule: { ...schedule, paused: true } }] }, 'no-backup-schedule'],
+  ['no schedule at all', { schedules: [] }, 'no-backup-schedule'],
+])('%s is reported everywhere', async (_what, more, kind) => {
+  const backups = state(more);
+  const judged = judgeBackups([backups], nowMs);
+  expect([judged.verdict, ...judged.problems.map((problem) => problem.kind)]).toEqual(['at-risk', kind]);
+  const what = judged.problems[0]?.what ?? '';
+
+  const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  expect(lines).toContain(what);
+  expect(lines).not.toContain('on time');
+  expect(summarizeBackups([backups], nowMs)).toMatchObject({ verdict: 'at-risk', problems: [{ kind }] });
+  const { findings } = diagnose(inspected([{}, {}, {}], { ofNodes: [{ backups }] })).diagnosis;
+  expect(findings).toContainEqual(expect.objectContaining({ rule: kind, what }));
+  const metrics = await buildMetricsRegistry('cp1', { ...everySignal, verdict: judged }).metrics();
+  expect(metrics).toContain('kubectl_etcd_backups_restorable{node="cp1"} 0');
+  expect(metrics).toContain(`problem="${kind}"} 1`);
+  expect(backupNoticeFor(schedule, judged, undefined)?.text).toContain(what);
+});
+
+test.each<[what: string, states: BackupState[], verdict: string]>([
+  ['a recent backup is in the store', [state()], 'restorable'],
+  [
+    'a new schedule has not been due',
+    [state({ runs: [], schedules: [{ schedule: { ...schedule, at: ago(0) } }] })],
+    'pending',
+  ],
+  [
+    'a schedule was set under a clock that was ahead, and has no backup',
+    [state({ runs: [], schedules: [{ schedule: { ...schedule, at: ago(-month) } }] })],
+    'at-risk',
+  ],
+  [
+    'deletions work again',
+    [state({ runs: [run(5, { kind: 'prune' }), run(19, { kind: 'prune', result: 'failed', failure }), run(20)] })],
+    'restorable',
+  ],
+  [
+    'only one node cannot read the store',
+    [state(), state({ node: 'cp2', schedules: [{ schedule, checkFailure: { since: ago(10), failure } }] })],
+    'restorable',
+  ],
+  ['only one member has another cluster', [state(), state({ node: 'cp2', otherClusterUid: 'uid-2' })], 'restorable'],
+])('the verdict if %s', (_what, states, verdict) => {
+  expect(judgeBackups(states, nowMs).verdict).toBe(verdict);
+});
