@@ -2,7 +2,8 @@ import { exitCode, refusalFailure, wrongUsageFailure, type ExitCode } from '../.
 import { once } from '../../../core/once.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
-import { snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { sortByHistory } from '../../../core/snapshot/lineage.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';
 import { formatCount } from '../../report/counted.ts';
@@ -11,10 +12,10 @@ import { Progress } from '../../report/progress.ts';
 import { formatSize } from '../../report/units.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 import type { Catalog } from '../../stores/catalog/catalog.ts';
-import { belongsToCluster } from '../../stores/catalog/latest.ts';
+import { belongsToCluster, isFromCopy } from '../../stores/catalog/latest.ts';
 import { countOrphanedIncrementals } from '../../stores/catalog/links.ts';
 import { renderSnapshotList } from '../../stores/catalog/listed.ts';
-import { readCatalog } from '../../stores/catalog/stored-snapshot.ts';
+import { readCatalog, tryGetClusterHistory } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker } from '../../stores/catalog/trust.ts';
 import { hasPathSeparator, parseStoreLocation, type StoreLocation } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';
@@ -40,8 +41,9 @@ export async function runSnapshotDelete(
   progress.wait(`listing ${found.title}`);
   const catalog = await readCatalog(stores, signal);
   const doomed = findSnapshotsByName(catalog, names, found.title);
-  if (flags.evenNewestVerified !== true) assertKeepsNewestVerified(catalog, doomed);
-  const trust = await createSignatureChecker(parts);
+  const [trust, cluster] = await Promise.all([createSignatureChecker(parts), tryGetClusterHistory(parts)]);
+  if (flags.evenNewestVerified !== true)
+    assertKeepsNewestVerified(catalog, doomed, (manifest) => isFromCopy(manifest, cluster, trust));
   const listed = buildSnapshotListRows({ entries: doomed, unreached: new Map() }, { cluster: undefined, trust });
   progress.end();
   const shown = { format: 'table', nowMs: Date.now(), paint: terminal.notePaint } as const;
@@ -92,22 +94,26 @@ export function findSnapshotsByName({ entries }: Catalog, names: readonly string
   });
 }
 
-/** Protects each cluster's newest verified full snapshot. @throws {Failure} `newest-verified`, exit code 5. */
-export function assertKeepsNewestVerified({ entries }: Catalog, doomed: readonly Entry[]): void {
-  for (const { entry } of doomed) {
-    if (entry.kind !== 'snapshot' || entry.manifest.verified === undefined) continue;
-    if (entry.manifest.increment !== undefined) continue;
+/**
+ * Protects each cluster's newest verified full snapshot.
+ * @param isCopy identifies the backups of this cluster's clones, which neither are protected nor replace its own.
+ * @throws {Failure} `newest-verified`, exit code 5.
+ */
+export function assertKeepsNewestVerified(
+  { entries }: Catalog,
+  doomed: readonly Entry[],
+  isCopy: (manifest: SnapshotManifest) => boolean = () => false,
+): void {
+  const counted = entries
+    .flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry : []))
+    .filter(({ manifest }) => manifest.verified !== undefined && manifest.increment === undefined && !isCopy(manifest));
+  for (const entry of counted.filter((each) => doomed.some((one) => one.entry === each))) {
     const { cluster } = entry.manifest;
-    const newer = entries.some(
-      ({ entry: other }) =>
-        other.kind === 'snapshot' &&
-        other.name !== entry.name &&
-        other.manifest.verified !== undefined &&
-        other.manifest.increment === undefined &&
-        belongsToCluster(other.manifest, cluster) &&
-        snapshotTimestampMs(other.manifest, other.modifiedAt) >=
-          snapshotTimestampMs(entry.manifest, entry.modifiedAt) &&
-        !isSnapshotSuperseded(other.manifest, entry.manifest),
+    const dated = sortByHistory(counted.filter(({ manifest }) => belongsToCluster(manifest, cluster)));
+    const ownMs = dated.find((each) => each.entry === entry)?.orderMs ?? Infinity;
+    const newer = dated.some(
+      ({ entry: other, orderMs }) =>
+        other.name !== entry.name && orderMs >= ownMs && !isSnapshotSuperseded(other.manifest, entry.manifest),
     );
     if (newer) continue;
     throw refusalFailure({

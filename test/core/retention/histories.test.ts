@@ -1,0 +1,70 @@
+/** Retention in a store that clones, rehearsals and wrong clocks have written to. */
+import { expect, test } from '@jest/globals';
+import { planRetention } from '../../../core/retention/judge.ts';
+import type { RetentionRules } from '../../../core/retention/rules.ts';
+import { WritingCluster, type NumberedBackup } from '../../suites/histories.ts';
+
+async function deletedBy({ history }: WritingCluster, store: readonly NumberedBackup[], rules: RetentionRules) {
+  const own = { cluster: { name: 'prod', uid: 'uid-1' }, authority: undefined, revoked: new Set<string>(), history };
+  const nowMs = Date.parse(store.at(-1)?.modifiedAt ?? '');
+  const { signal } = new AbortController();
+  const { remove } = await planRetention(store, { rules, own, schedule: 'main', inUse: () => false, nowMs, signal });
+  return remove.map(({ snapshot }) => snapshot.name).sort();
+}
+
+test("a clone and its original delete neither each other's backups nor the ones that they share", async () => {
+  const original = new WritingCluster();
+  const store = [original.backUp('shared', 0)];
+  const clone = original.clone();
+  for (const hour of [1, 2]) store.push(original.backUp(`original ${hour}`, hour), clone.backUp(`clone ${hour}`, hour));
+  expect(await deletedBy(original, store, { last: 1 })).toEqual(['original 1']);
+  expect(await deletedBy(clone, store, { last: 1 })).toEqual(['clone 1']);
+  store.push(original.backUp('much later', 40 * 24));
+  expect(await deletedBy(original, store, { last: 1 })).toEqual(['original 1', 'original 2', 'shared']);
+});
+
+test('a rebuilt cluster deletes what it has inherited only after a week, and never what came after', async () => {
+  const original = new WritingCluster();
+  const [first, second] = [original.backUp('first', 0), original.backUp('second', 1)];
+  const rebuilt = WritingCluster.rebuiltFrom(second, 2);
+  const store = [first, second, rebuilt.backUp('rebuilt 1', 2), rebuilt.backUp('rebuilt 2', 3)];
+  expect(await deletedBy(rebuilt, store, { last: 1 })).toEqual(['rebuilt 1']);
+  const next = rebuilt.backUp('next week', 9 * 24);
+  expect(await deletedBy(rebuilt, [...store, next], { last: 2 })).toEqual(['first', 'rebuilt 1', 'second']);
+  const alive = original.backUp('still running', 9 * 24);
+  expect(await deletedBy(rebuilt, [...store, alive, next], { last: 2 })).toEqual(['rebuilt 1']);
+});
+
+test('a rebuilt cluster recognizes ancestors from more restarts ago than a manifest holds', async () => {
+  const original = new WritingCluster();
+  const all = Array.from({ length: 61 }, (_, hour) => {
+    original.restart();
+    return original.backUp(`${hour}`, hour);
+  });
+  const store = all.filter((_, hour) => hour % 20 === 0);
+  const rebuilt = WritingCluster.rebuiltFrom(store.at(-1) as NumberedBackup, 61);
+  expect(await deletedBy(rebuilt, [...store, rebuilt.backUp('new', 400)], { last: 2 })).toEqual(['0', '20', '40']);
+});
+
+test.each<[what: string, clockHours: number, isOnNode: boolean]>([
+  ['ahead', 720, false],
+  ['ahead, in a folder on the node', 720, true],
+  ['behind', -720, false],
+  ['behind, in a folder on the node', -720, true],
+])('the last backups stay if a clock was %s', async (_what, clockHours, isOnNode) => {
+  const cluster = new WritingCluster();
+  const store = [0, 1, 2, 3].map((hour) =>
+    cluster.backUp(`${hour}`, hour, { isOnNode, clockHours: hour === 1 || hour === 3 ? clockHours : 0 }),
+  );
+  expect(await deletedBy(cluster, store, { last: 2 })).toEqual(['0', '1']);
+});
+
+test('a scheduled time that comes twice, because the clock was set back, has no duplicates', async () => {
+  const cluster = new WritingCluster();
+  const store = [
+    cluster.backUp('first', 0),
+    cluster.backUp('next day', 24),
+    cluster.backUp('again', 48, { clockHours: -48 }),
+  ];
+  expect(await deletedBy(cluster, store, { daily: 3 })).toEqual([]);
+});

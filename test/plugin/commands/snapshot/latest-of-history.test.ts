@@ -1,0 +1,139 @@
+/** What `latest` means in a store that clones, restores and wrong clocks have written to. */
+import { expect, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import type { BackupHistory } from '../../../../core/snapshot/lineage.ts';
+import { assertKeepsNewestVerified } from '../../../../plugin/commands/snapshot/run-delete.ts';
+import type { LatestOptions } from '../../../../plugin/stores/catalog/latest.ts';
+import { findStoredSnapshot } from '../../../../plugin/stores/catalog/stored-snapshot.ts';
+import type { SignatureChecker } from '../../../../plugin/stores/catalog/trust.ts';
+import type { StoreConnections } from '../../../../plugin/stores/reach-store.ts';
+import { WritingCluster, type NumberedBackup } from '../../../suites/histories.ts';
+import { catalogOf, each, signal, store } from './catalogs.ts';
+
+const prod = { name: 'prod', uid: 'uid-1' };
+const trust: SignatureChecker = {
+  isKnown: true,
+  of: ({ cluster }) => ({ verdict: cluster.name === 'prod' ? 'good' : 'foreign', by: 'cp1', why: null }),
+};
+const unchecked: SignatureChecker = { isKnown: false, of: () => ({ verdict: 'unchecked', by: null, why: null }) };
+
+/** @returns the name of the backup, then the warnings; or the reason of the refusal, then its text. */
+async function latest(
+  backups: readonly NumberedBackup[],
+  history: BackupHistory | 'no cluster',
+  how: Partial<Omit<LatestOptions, 'cluster'>> & { readonly uid?: string } = {},
+): Promise<string[]> {
+  const listed = backups.toSorted((one, other) => (one.modifiedAt < other.modifiedAt ? 1 : -1));
+  const stores = { all: [{ ...store, list: () => each(listed) }], isDefined: true } as unknown as StoreConnections;
+  const notes: string[] = [];
+  const cluster = history === 'no cluster' ? undefined : { ...prod, uid: how.uid ?? prod.uid, history };
+  try {
+    const { name } = await findStoredSnapshot(stores, 'latest', {
+      trust: cluster === undefined ? unchecked : trust,
+      isForRestore: true,
+      ...how,
+      cluster: () => Promise.resolve(cluster),
+      terminal: { note: (text) => notes.push(text) },
+      signal,
+    });
+    return [name, ...notes];
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return [thrown.reason, [thrown.what, thrown.why, thrown.next].join('\n')];
+  }
+}
+
+const containing = (text: string) => expect.stringContaining(text);
+
+test("a cluster picks its own backup, not its clone's; without a cluster, the user chooses", async () => {
+  const original = new WritingCluster();
+  const shared = original.backUp('shared', 0);
+  const clone = original.clone();
+  const backups = [shared, original.backUp('ours', 1), clone.backUp('theirs 1', 2), clone.backUp('theirs 2', 3)];
+  expect(await latest(backups, original.history)).toEqual([
+    'ours',
+    containing("skipping theirs 2, which is newer: this cluster's agents did not write it"),
+    containing('skipping theirs 1'),
+  ]);
+  expect(await latest(backups, clone.history)).toEqual(['theirs 2']);
+  expect(await latest(backups, 'no cluster')).toEqual(['whose-latest', expect.stringMatching(/theirs 2 [^]*ours /)]);
+});
+
+test('the user chooses if unknown backups continue from the last one, as after reverting a machine', async () => {
+  const cluster = new WritingCluster();
+  const before = cluster.backUp('before', 0);
+  const reverted = cluster.clone();
+  const backups = [before, cluster.backUp('after', 1)];
+  expect(await latest(backups, reverted.history)).toEqual(['which-latest', containing('after continues from it')]);
+  expect(await latest(backups, 'no cluster')).toEqual(['after']);
+});
+
+test.each([
+  { clocks: [0, 720, 0, 0], isOnNode: true },
+  { clocks: [0, 0, 0, -720], isOnNode: true },
+  { clocks: [0, 0, 0, -720], isOnNode: false },
+])('the last backup is the latest with clocks that were off by $clocks hours', async ({ clocks, isOnNode }) => {
+  const cluster = new WritingCluster();
+  const backups = clocks.map((clockHours, hour) => cluster.backUp(`${hour}`, hour, { clockHours, isOnNode }));
+  expect(await latest(backups, cluster.history)).toEqual(['3']);
+  expect(await latest(backups, 'no cluster')).toEqual(['3']);
+});
+
+test('a shrunken backup is refused for a restore, and warned about otherwise', async () => {
+  const cluster = new WritingCluster();
+  const holdsLess = { than: 'full', why: '3 keys instead of 200' };
+  const backups = [
+    cluster.backUp('full', 0),
+    ...[1, 2, 3].map((hour) => cluster.backUp(`empty ${hour}`, hour, { holdsLess })),
+  ];
+  expect(await latest(backups, cluster.history)).toEqual(['which-latest', containing('far less than full')]);
+  expect(await latest(backups, cluster.history, { isForRestore: false })).toEqual(['empty 3', containing('far less')]);
+  expect(await latest(backups.slice(1), cluster.history)).toEqual(['empty 3']);
+});
+
+test('a backup that a restore has undone is not the latest', async () => {
+  const cluster = new WritingCluster();
+  const backups = [cluster.backUp('good', 0, { revision: 50 }), cluster.backUp('ruined', 1, { revision: 70 })];
+  const restored = (revision: number) => ({
+    ...cluster.history,
+    timeline: { number: 2, operation: 'r-abcd', revision },
+  });
+  expect(await latest(backups, restored(70))).toEqual(['ruined']);
+  cluster.history = restored(50);
+  expect(await latest(backups, cluster.history)).toEqual(['which-latest', containing('r-abcd has undone')]);
+  expect(await latest([...backups, cluster.backUp('restored', 2, { revision: 51 })], cluster.history)).toEqual([
+    'restored',
+  ]);
+});
+
+test('a staging copy with the same UID is another cluster', async () => {
+  const [production, staging] = [new WritingCluster(), new WritingCluster()];
+  const cluster = { name: 'staging', uid: prod.uid, etcdClusterId: 'ab' };
+  const backups = [production.backUp('of production', 0), staging.backUp('of staging', 1, { cluster })];
+  const unnumbered = backups.map((backup) => ({ ...backup, manifest: { ...backup.manifest, lineage: undefined } }));
+  for (const some of [backups, unnumbered]) {
+    expect((await latest(some, production.history))[0]).toBe('of production');
+    expect((await latest(some, 'no cluster'))[0]).toBe('whose-latest');
+    expect(await latest(some, 'no cluster', { differentCluster: 'prod' })).toEqual(['of production']);
+    expect(await latest(some, production.history, { differentCluster: 'staging' })).toEqual(['of staging']);
+  }
+});
+
+test('a new cluster is told about the backups of the lost one, and can ask for them', async () => {
+  const backups = [new WritingCluster().backUp('old', 0)];
+  const { history } = new WritingCluster();
+  const [reason, text] = await latest(backups, history, { uid: 'uid-2' });
+  expect([reason, text]).toEqual(['no-verified-snapshot', containing('add --different-cluster uid-1')]);
+  for (const differentCluster of ['uid-1', 'prod'])
+    expect(await latest(backups, history, { uid: 'uid-2', differentCluster })).toEqual(['old']);
+});
+
+test("a clone's backups can be deleted, and don't stand in for the cluster's own newest one", () => {
+  const original = new WritingCluster();
+  const clone = original.clone();
+  const [ours, theirs] = [original.backUp('ours', 0), clone.backUp('theirs', 1)].map((entry) => ({ store, entry }));
+  if (ours === undefined || theirs === undefined) throw new Error('no backups');
+  const isCopy = ({ stored }: NumberedBackup['manifest']) => stored?.name === 'theirs';
+  expect(() => assertKeepsNewestVerified(catalogOf(ours, theirs), [theirs], isCopy)).not.toThrow();
+  expect(() => assertKeepsNewestVerified(catalogOf(ours, theirs), [ours], isCopy)).toThrow('ours is the newest');
+});
