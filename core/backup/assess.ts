@@ -15,6 +15,8 @@ export interface ScheduleAssessment {
   /** The last time a backup was due; null if none has been due yet. */
   readonly dueAt: string | null;
   readonly overdue: boolean;
+  /** Whether a backup is as recent as the schedule's times promise. One that is new or was resumed may have none yet. */
+  readonly recent: boolean;
   /** What was due and is missing: a full backup or an increment. */
   readonly missing: 'backup' | 'increment' | null;
   /** The newest moment that can be restored from a complete, undamaged chain. */
@@ -103,6 +105,7 @@ function judged(
   const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
   const restorable = restorePointStatusOf(schedule, states);
   const { backupMs, incrementMs, missing = null } = dueTimesOf(schedule, restorable, nowMs);
+  const fromTheStart = { ...schedule, since: new Date(0).toISOString() };
   const dueMs = missing === 'increment' ? incrementMs : backupMs;
   const mine = states.flatMap(({ node, schedules }) =>
     schedules.filter((each) => each.schedule.name === name).map((each) => ({ node, ...each })),
@@ -125,6 +128,8 @@ function judged(
     ],
     dueAt: dueMs === undefined ? null : new Date(dueMs).toISOString(),
     overdue: missing !== null,
+    recent:
+      !paused && restorable.newest !== undefined && dueTimesOf(fromTheStart, restorable, nowMs).missing !== 'backup',
     missing,
     restorable: restorable.newest ?? null,
     broken: restorable.broken,

@@ -40,7 +40,7 @@ export interface BackupProblem {
 export interface BackupVerdict {
   /**
    * - `restorable`: a recent backup of the cluster's current history is in a store, and nothing is known to be wrong.
-   * - `pending`: the schedules are new, and their first backups aren't due yet.
+   * - `pending`: the schedules are new or were resumed, and their first backups aren't due yet.
    * - `at-risk`: there are problems.
    */
   readonly verdict: 'restorable' | 'pending' | 'at-risk';
@@ -78,7 +78,7 @@ export function judgeBackups(
     ...(active.length === 0 ? [noSchedule(schedules)] : [...otherCluster(states), ...wrongClocks(states, nowMs)]),
     ...schedules.flatMap((schedule) => problemsOf(schedule, { states, nowMs })),
   ];
-  const isProven = active.some(({ restorable }) => restorable !== null);
+  const isProven = active.some(({ recent }) => recent);
   return {
     verdict: problems.length > 0 ? 'at-risk' : isProven ? 'restorable' : 'pending',
     problems,

@@ -74,7 +74,7 @@ function answerOf({ verdict, problems, schedules }: BackupVerdict): string {
   return 'Backups are AT RISK';
 }
 
-function stateCell({ name, paused, underWay, restorable }: ScheduleAssessment, { problems }: BackupVerdict): Cell {
+function stateCell({ name, paused, underWay, recent }: ScheduleAssessment, { problems }: BackupVerdict): Cell {
   const problem =
     problems.find(({ schedule }) => schedule === name) ??
     (paused ? undefined : problems.find(({ schedule }) => schedule === null));
@@ -82,7 +82,7 @@ function stateCell({ name, paused, underWay, restorable }: ScheduleAssessment, {
   if (paused) return { text: 'suspended', style: 'yellow' };
   const [running] = underWay;
   if (running !== undefined) return `${running.kind} on ${running.node}`;
-  return restorable === null ? { text: 'pending', style: 'yellow' } : 'on time';
+  return recent ? 'on time' : { text: 'pending', style: 'yellow' };
 }
 
 function sizeOf(run: RunRecord | null): string {

@@ -107,6 +107,11 @@ test.each<[what: string, states: BackupState[], verdict: string]>([
     'at-risk',
   ],
   [
+    'a schedule was resumed, and its last backup is old',
+    [state({ runs: [run(month)], schedules: [{ schedule: { ...schedule, at: ago(0) } }] })],
+    'pending',
+  ],
+  [
     'deletions work again',
     [state({ runs: [run(5, { kind: 'prune' }), run(19, { kind: 'prune', result: 'failed', failure }), run(20)] })],
     'restorable',
