@@ -28,6 +28,8 @@ export async function cleanUpAfterBackup(
   how: { readonly after: RunRecord; readonly keepsAll?: boolean; readonly stopped: AbortSignal },
   signal: AbortSignal,
 ): Promise<void> {
+  const isFull = how.after.failure?.reason === 'store-full';
+  const appliesRules = how.keepsAll !== true && (how.after.result === 'done' || isFull);
   const startedAt = new Date().toISOString();
   const facts = {
     kind: 'prune' as const,
@@ -50,8 +52,7 @@ export async function cleanUpAfterBackup(
       limitMs,
       signal,
     });
-    const isFull = how.after.failure?.reason === 'store-full';
-    if (how.keepsAll === true || (how.after.result !== 'done' && !isFull)) return;
+    if (!appliesRules) return;
     const others = await backups.peers(signal);
     const held = await backups.filesInUse(others);
     if (typeof held === 'string') {
@@ -86,7 +87,9 @@ export async function cleanUpAfterBackup(
     if (how.stopped.aborted) return;
     const failure = failureToRecord(thrown, backups.node);
     backups.parts.say(`cannot clean up ${schedule.store}: ${messageOf(thrown)}`);
-    await backups.records.append({ ...facts, endedAt: new Date().toISOString(), result: 'failed', failure });
+    // If the store is out of reach, the backup's own failure has said so.
+    if (appliesRules)
+      await backups.records.append({ ...facts, endedAt: new Date().toISOString(), result: 'failed', failure });
   }
 }
 

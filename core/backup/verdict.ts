@@ -178,12 +178,12 @@ function overdue({ name, dueAt, missing, failures }: ScheduleAssessment): Found 
         ? `the increments of schedule ${name} are overdue`
         : `the backup for schedule ${name} is overdue`,
     evidence: [`it was due at ${dueAt}`, ...failures.map(failedOn)],
-    next: [...cures(failures), ...(missing === 'backup' ? [runNow(name)] : [])],
+    next: [...curesFor(name, failures), ...(missing === 'backup' ? [runNow(name)] : [])],
   };
 }
 
 function failing({ name, failures, lastSuccess }: ScheduleAssessment, { states, nowMs }: Seen): Found | undefined {
-  if (failures.length === 0) return undefined;
+  if (failures.length === 0 || otherCluster(states).length > 0) return undefined;
   const nodes = [...new Set(failures.map(({ node }) => node))];
   const isFull = failures.some(({ kind }) => kind === 'backup');
   const sinceMs = Math.min(
@@ -199,7 +199,7 @@ function failing({ name, failures, lastSuccess }: ScheduleAssessment, { states, 
     what: `backups for schedule ${name} are failing`,
     evidence: failures.map(failedOn),
     // Increments are retried within minutes, and become overdue if that doesn't help.
-    next: [...cures(failures), ...(isFull ? [runNow(name)] : [])],
+    next: [...curesFor(name, failures), ...(isFull ? [runNow(name)] : [])],
     isSettling: sinceMs === Infinity || (nodes.length < states.length && nowMs - sinceMs < settlesWithinMs),
   };
 }
@@ -303,6 +303,12 @@ function failedDrill({ name, store, lastDrill }: ScheduleAssessment): Found | un
 }
 
 type Failed = Pick<RunRecord, 'node' | 'failure'>;
+
+function curesFor(schedule: string, failures: readonly Failed[]): Advice[] {
+  const isFull = failures.some(({ failure }) => failure?.reason === 'store-full');
+  const fewer = `or keep fewer backups: tighten the retention rules of schedule ${schedule}, which its next attempt applies`;
+  return [...cures(failures), ...(isFull ? [fewer] : [])];
+}
 
 /** The advice that came with the failures. */
 function cures(failures: readonly Failed[]): string[] {

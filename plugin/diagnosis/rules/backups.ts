@@ -76,8 +76,8 @@ export const backupProblemsRule: Rule = (inspection) => {
     // During an outage, or beside `no-recent-snapshot`, this would only be noise.
     if (isUnscheduled && (quorum !== 'kept' || !hasRecentSnapshot(inspection))) return [];
     return {
-      // Other tools may take the backups.
-      severity: isUnscheduled ? 'info' : 'warning',
+      // Other tools may take the backups. And every restore is followed by a moment without a current backup.
+      severity: isUnscheduled || (kind === 'backup-outdated' && problem.isSettling === true) ? 'info' : 'warning',
       rule: kind,
       where: nodes,
       what,
