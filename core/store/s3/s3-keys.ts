@@ -34,9 +34,13 @@ const indirectLogin = /^(aws)?(rolearn|credentialprocess|ssosession|ssostarturl|
  * @throws {Failure} `bad-credentials` if there is still more than one candidate.
  */
 export function selectS3ProfileSection(sections: readonly SettingsSection[], profile?: string): SettingsSection {
-  const asked = sections.find(({ name, settings }) => profile !== undefined && name === profile && settings.length > 0);
+  const named = sections.filter(
+    ({ name, settings }) => profile !== undefined && name === profile && settings.length > 0,
+  );
+  const asked = named.find(({ settings }) => findCredentialPrefixes(settings).length > 0) ?? named[0];
   const usable = sections.filter(({ settings }) => {
-    const type = settings.find(({ name }) => name === 'type')?.value;
+    // `type` is rclone's kind of remote, unless it belongs to a Secret among other manifests.
+    const type = settings.find(({ name, value }) => name === 'type' && value !== 'Opaque')?.value;
     return (
       type === 's3' ||
       ((type?.toLowerCase() ?? 's3') === 's3' &&
@@ -47,7 +51,26 @@ export function selectS3ProfileSection(sections: readonly SettingsSection[], pro
     ({ name, settings }) => name === undefined && findCredentialPrefixes(settings).length > 0,
   );
   const next = 'choose one with AWS_PROFILE=NAME before the command, or copy it to a file of its own';
-  return asked ?? unnamed ?? chooseSection(usable, next) ?? { settings: [] };
+  const chosen = asked ?? unnamed ?? chooseSection(usable, next);
+  return chosen === undefined ? { settings: [] } : withProfileConfig(chosen, sections, profile);
+}
+
+/**
+ * A Secret may hold both of Amazon's files: `credentials` with a profile's keys, and `config` with its endpoint and
+ * region. A section with other keys belongs to another login, so it adds nothing.
+ */
+function withProfileConfig(
+  chosen: SettingsSection,
+  sections: readonly SettingsSection[],
+  profile = 'default',
+): SettingsSection {
+  const config = sections
+    .filter(({ name }) => name === (chosen.name ?? profile))
+    .map(({ settings }) => settings.filter((setting) => !chosen.settings.includes(setting)))
+    .filter((settings) => findCredentialPrefixes(settings).length === 0)
+    .flat()
+    .filter(({ key }) => !chosen.settings.some((own) => own.key === key));
+  return { ...chosen, settings: [...chosen.settings, ...config] };
 }
 
 /** The prefixes of all settings that are named like a key, even if empty. */

@@ -16,6 +16,10 @@ const setter = /^(?:export\s+|declare\s+-x\s+|set\s+|\$env:)/i;
 export async function parseSettings(text: string): Promise<SettingsSection[]> {
   const lines = nonCommentLines(text);
   if (/^(\{|\[\s*\{)/.test(lines.join(''))) return await sectionsOfDocument(parseJson(lines.join('\n')));
+  // Look for a Secret's manifest before INI, because its stringData may hold an INI file.
+  const isOneSecret = /^kind:\s*["']?Secret\b/m.test(text) && !lines.slice(1, -1).includes('---');
+  const manifest = isOneSecret ? parseYaml(text) : undefined;
+  if (manifest !== undefined) return await sectionsOfDocument(manifest);
   if (lines.some((line) => sectionHeader.test(line))) return await parseIni(text);
   const tableAt = lines.findIndex((line) => /(^|[,;\t])\s*"?access ?key ?id"?\s*([,;\t]|$)/i.test(line));
   if (tableAt !== -1) return parseTable(lines.slice(tableAt));

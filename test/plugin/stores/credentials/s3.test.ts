@@ -246,3 +246,32 @@ test('a listing hides a secret that was mistakenly stored as the access key ID',
   const stored = { name: 'a', version: 1, url, options: {}, by: 'anna', at: '', credentials };
   expect(JSON.stringify(redactStoreDefinition(stored))).not.toContain(secret);
 });
+
+const config = '[default]\nregion = home-1\nendpoint_url = https://s3.example\n';
+const indented = (text: string) => text.replace(/^(?=.)/gm, '    ');
+const manifest = `apiVersion: v1\nkind: Secret\ntype: Opaque\nstringData:\n  credentials: |\n${indented(`[default]\n${profile}`)}`;
+
+test.each<[string, Input]>([
+  ['a Secret', { secret: { config, credentials: `[default]\n${profile}` } }],
+  ['a Secret that has the keys as values', { secret: { ...environment, config } }],
+  [
+    'a Secret with several profiles',
+    {
+      secret: {
+        config: `[default]\nregion = other\n${config.replace('default', 'profile b')}`,
+        credentials: `[default]\n${other}[b]\n${profile}`,
+      },
+      environment: { AWS_PROFILE: 'b' },
+    },
+  ],
+  ["a Secret's manifest", `${manifest}  config: |\n${indented(config)}`],
+])("reads AWS's config file in %s", async (_what, input) => {
+  expect(await taken(url, input)).toMatchObject({
+    credentials: keys,
+    options: { endpoint: 'https://s3.example', region: 'home-1' },
+  });
+});
+
+test('reads the keys of a Secret among other manifests', async () => {
+  expect(await taken(url, `kind: Namespace\n---\n${manifest}`)).toMatchObject({ credentials: keys });
+});
