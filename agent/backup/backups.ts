@@ -230,7 +230,9 @@ export class BackupService {
       await this.load();
       await using opened = await this.stores.open(wish.store, signal);
       label = opened.label;
-      const seal = chooseEncoding(wish, opened.definition);
+      const { store, others } =
+        schedule === undefined ? this.stores.destinationOf(opened) : { store: opened.definition, others: [] };
+      const seal = chooseEncoding(wish, store, others);
       // Check before reading anything from etcd.
       if (wish.withPki === true && seal.encryptTo.length === 0) throw unencryptedPkiFailure(this.node);
       const uid = (await this.member())?.clusterUid ?? cluster.uid;

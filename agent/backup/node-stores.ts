@@ -1,5 +1,7 @@
 import * as v from 'valibot';
 import { activeStoresOrSchedules } from '../../core/access/register.ts';
+import { describeDestination, type Destination } from '../../core/backup/encoding.ts';
+import { readSchedules } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { decode } from '../../core/protocol/decode.ts';
@@ -67,6 +69,12 @@ export class BackupStoreManager {
       store,
       [Symbol.asyncDispose]: () => store.close(),
     };
+  }
+
+  /** For a backup that no schedule takes. Older plugins send no key if the user named the store by its URL. */
+  destinationOf({ definition }: StoreHandle): Destination {
+    const { schedules } = readSchedules(this.#parts.installation.register());
+    return describeDestination(definition, { stores: this.definitions(), schedules });
   }
 
   /** Protects a file from retention until disposed, on this node and on the nodes that can reach it. */

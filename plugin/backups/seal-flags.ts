@@ -10,14 +10,20 @@ export interface BackupEncodingSpec {
 
 export interface BackupEncodingFlagValues {
   readonly encryptTo?: readonly string[];
+  /** False with --no-encryption. */
+  readonly encryption?: boolean;
   readonly compress?: string;
 }
 
 const compressions: readonly Compression[] = ['zstd', 'gzip', 'none'];
 
-/** @throws {Failure} `bad-compression`, `bad-recipient`; exit code 2. */
+/**
+ * --no-encryption becomes an empty list of recipients.
+ * @throws {Failure} `bad-compression`, `bad-recipient`, `wrong-usage`; exit code 2.
+ */
 export async function parseBackupEncodingFlags({
   encryptTo,
+  encryption,
   compress,
 }: BackupEncodingFlagValues): Promise<BackupEncodingSpec> {
   const how = compressions.find((known) => known === compress);
@@ -27,22 +33,16 @@ export async function parseBackupEncodingFlags({
       what: `--compress takes zstd, gzip or none, not ${JSON.stringify(compress)}`,
       next: 'use --compress zstd',
     });
+  if (encryption === false && encryptTo !== undefined)
+    throw wrongUsageFailure({
+      reason: 'wrong-usage',
+      what: 'choose whether to encrypt it',
+      next: '--encrypt-to age1..., or --no-encryption',
+    });
   if (encryptTo !== undefined) await checkRecipients(encryptTo);
   return {
     ...(how === undefined ? {} : { compress: how }),
     ...(encryptTo === undefined ? {} : { encryptTo: [...encryptTo] }),
-  };
-}
-
-/** Fills in defaults from the store's definition, then falls back to zstd without encryption. */
-export function resolveBackupEncodingOptions(
-  wish: BackupEncodingSpec,
-  definition:
-    | { readonly compress?: Compression | undefined; readonly encryptTo?: readonly string[] | undefined }
-    | undefined,
-): { readonly compress: Compression; readonly encryptTo: readonly string[] } {
-  return {
-    compress: wish.compress ?? definition?.compress ?? 'zstd',
-    encryptTo: wish.encryptTo ?? definition?.encryptTo ?? [],
+    ...(encryption === false ? { encryptTo: [] } : {}),
   };
 }

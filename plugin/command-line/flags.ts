@@ -129,7 +129,8 @@ export function noEncryptionFlag(text: string): FlagDefinitions {
 }
 
 export const encryptAndCompressFlags: FlagDefinitions = {
-  ...encryptToFlag('Encrypt to this age recipient (age1...)'),
+  ...encryptToFlag("Encrypt to this age recipient (age1...); default: the store's"),
+  ...noEncryptionFlag('Do not encrypt, even if the store does'),
   ...compressFlag,
 };
 

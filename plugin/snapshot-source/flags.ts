@@ -3,6 +3,8 @@ import type { ConfirmationFlags } from '../report/ask.ts';
 
 export interface EncryptAndCompressFlags {
   readonly encryptTo?: readonly string[];
+  /** False with --no-encryption. */
+  readonly encryption?: boolean;
   readonly compress?: string;
 }
 

@@ -74,6 +74,7 @@ test('takes an encrypted backup right away, which commands open without --identi
   const { exit, said } = await setUp({ every: '2h' });
   expect(exit).toBe(0);
   expect(said).toMatch(/Schedule main is set: 0 \*\/2 \* \* \*[^]*Only the key in \S+prod\.agekey, which is new,/);
+  expect(said).toMatch(/Checked: it opens \S+\.db\.zst\.age/);
   expect(said).not.toContain('AGE-SECRET-KEY');
   expect(statSync(join(work, keys, 'prod.agekey')).mode & 0o777).toBe(0o600);
   expect(readdirSync(join(work, 'store'), { recursive: true }).join()).toMatch(/\.db\.zst\.age/);
@@ -105,6 +106,18 @@ test('a run without an interval preserves changes made to the schedule since the
   expect(await plugin('schedule', 'set', 'main', '--keep-daily', '90')).toMatchObject({ code: 0 });
   expect(await setUp({})).toMatchObject({ exit: 0, said: expect.stringContaining('main is unchanged') as unknown });
   expect((await plugin('schedule', 'list')).stdout).toMatch(/^main +\*\/30 .*daily 90/m);
+}, 60_000);
+
+test("tries a new key at once, says if it cannot check it, and never claims a key that the schedule doesn't use", async () => {
+  const [own = '', { recipient: other }] = [/age1\w+/.exec(key())?.[0], await generateAgeIdentity()];
+  const changed = await setUp({ encryptTo: [other] });
+  expect(changed.exit).toBe(0);
+  expect(changed.said).toMatch(new RegExp(`Saved [^]*encrypted to ${other}\\. Could not check`));
+  expectCode(await plugin('schedule', 'set', 'main', '--encrypt-to', own), 0);
+  const { exit, said } = await setUp({ encryptTo: [(await generateAgeIdentity()).recipient] });
+  expect(exit).toBe(3);
+  expect(said).toMatch(/schedule main keeps its own key[^]*prod\.agekey can decrypt[^]*Checked[^]*Earlier backups/);
+  expect(await setUp({ encryptTo: [own] })).toMatchObject({ exit: 0 });
 }, 60_000);
 
 test('notifies a webhook once about failing backups, and reports a webhook that rejects the message', async () => {

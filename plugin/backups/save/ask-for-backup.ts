@@ -3,10 +3,10 @@ import { backupPath } from '../../../core/backup/paths.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { failureFromRecord } from '../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../core/protocol/json-lines.ts';
+import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { openSession, type ClusterNodeInfo, type ClusterConnection } from '../../connect/agent/reach.ts';
 import type { Progress } from '../../report/progress.ts';
-import type { BackupEncodingSpec } from '../seal-flags.ts';
 import { formatSaveHeading } from './save.ts';
 
 export type StoreSaveResult = Extract<BackupEvent, { event: 'done' }>;
@@ -20,7 +20,7 @@ export async function requestBackup(options: {
   readonly reach: ClusterConnection;
   readonly node: ClusterNodeInfo;
   readonly choice: StoreReference;
-  readonly seal: BackupEncodingSpec;
+  readonly seal: BackupEncodingOptions;
   readonly withPki: boolean;
   /** Why the member may not belong to the cluster; undefined if it is known to. */
   readonly outside?: string | undefined;

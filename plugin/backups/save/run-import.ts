@@ -18,7 +18,8 @@ import { tryGetClusterIdentity } from '../../stores/catalog/stored-snapshot.ts';
 import type { SignatureVerdict } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
 import { findStore, connectToStore, chooseStoreForWriting } from '../../stores/reach-store.ts';
-import { resolveBackupEncodingOptions, parseBackupEncodingFlags } from '../seal-flags.ts';
+import { chooseEncodingFor } from '../destination.ts';
+import { parseBackupEncodingFlags } from '../seal-flags.ts';
 import { uploadSnapshotToStore } from './put-into-store.ts';
 import { loadSigningCredentials } from './signer.ts';
 
@@ -43,6 +44,7 @@ export async function runSnapshotImport(
   await using stores = await connectToStore(target, parts);
   const { files: store, node } = chooseStoreForWriting(stores, flags.node);
   const title = node === undefined ? target.title : `${target.title} on ${node}`;
+  const seal = await chooseEncodingFor(target, { wish, parts, stores });
   const kept = reusableManifestFields(facts.manifest, local.verdict);
   const manifest =
     kept ??
@@ -62,7 +64,7 @@ export async function runSnapshotImport(
     signal,
     file: local.file,
     signer: await loadSigningCredentials(parts),
-    seal: resolveBackupEncodingOptions(wish, target.definition),
+    seal,
     onBytes: (doneBytes) => progress.bytes(doneBytes, facts.sizeBytes),
     onVerify: () => progress.wait('checking that the store has it'),
   });

@@ -30,9 +30,9 @@ export async function runSave(
 ): Promise<ExitCode> {
   const { to, flags, context } = options;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
-  const seal = await parseBackupEncodingFlags(flags);
+  const wish = await parseBackupEncodingFlags(flags);
   const parts = { flags, context, open: once(async () => requireAgents(await options.open())) };
-  const target = await resolveSaveTarget(to, { flags, parts });
+  const target = await resolveSaveTarget(to, { flags, wish, parts });
   if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
     throw wrongUsageFailure(
       '--allow-damaged saves one member to a plain file',
@@ -47,7 +47,7 @@ export async function runSave(
   // Agents save only the cluster's main etcd to stores.
   if (flags.etcd !== undefined && target.fileName === undefined)
     throw wrongUsageFailure('--etcd saves to a file on this machine', 'kubectl etcd snapshot save --etcd WHICH FILE');
-  return await saveSnapshotToStore({ ...target, seal, parts, flags, format });
+  return await saveSnapshotToStore({ ...target, parts, flags, format });
 }
 
 /** Advises a flag instead of a whole command, which would lack the user's destination and encryption. */

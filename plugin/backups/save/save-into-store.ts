@@ -2,6 +2,7 @@ import { ensureReadme } from '../../../core/backup/readme.ts';
 import { readStatus } from '../../../core/database/status.ts';
 import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
+import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
@@ -11,9 +12,7 @@ import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
 import { PrivateTempDirectory } from '../../snapshot-files/private-folder.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
-import type { StoreLocation } from '../../stores/place.ts';
-import { findStore, openStoreDirectly, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
-import { resolveBackupEncodingOptions, type BackupEncodingSpec } from '../seal-flags.ts';
+import { openStoreDirectly, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
 import { requestBackup } from './ask-for-backup.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
 import { warnAboutSnapshotSource } from './outside.ts';
@@ -23,10 +22,10 @@ import { loadSigningCredentials } from './signer.ts';
 import { warnIfSnapshotUnconfirmed } from './unconfirmed.ts';
 
 interface SaveIntoStore {
-  readonly place: StoreLocation;
+  readonly found: ResolvedStore;
   /** A user-chosen name in a local directory. */
   readonly fileName?: string;
-  readonly seal: BackupEncodingSpec;
+  readonly seal: BackupEncodingOptions;
   readonly parts: StoreContext;
   readonly flags: SaveFlags;
   readonly format: 'table' | 'json' | 'yaml' | 'name';
@@ -40,14 +39,13 @@ interface SavedInStore {
 
 /** Saves straight from the node if it can reach the store, and otherwise through this machine. */
 export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode> {
-  const { place, parts, flags, format } = save;
+  const { found, parts, flags, format } = save;
   const { terminal, signal } = parts.context;
   const begunMs = performance.now();
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const found = await findStore(place, parts);
   const { kind } = parseStoreUrl(found.openable.url);
   if (flags.withPki === true && kind === 'file') throw pkiStaysOnNodes();
-  requireEncryption(save, found);
+  requireEncryption(save);
   const reach = await parts.open();
   progress.wait('choosing a member');
   const saved = await saveFromUndamagedMember(
@@ -58,13 +56,7 @@ export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode
       // A temporary agent doesn't write to stores. The PKI never passes through this machine.
       const isRelayed =
         reach.toInstall?.nodes.includes(node.name) === true && kind !== 'node' && flags.withPki !== true;
-      return (kind === 'file' || isRelayed ? byThisMachine : byItsAgent)(save, {
-        found,
-        reach,
-        node,
-        outside,
-        progress,
-      });
+      return (kind === 'file' || isRelayed ? byThisMachine : byItsAgent)(save, { reach, node, outside, progress });
     },
   );
   progress.end();
@@ -82,7 +74,6 @@ export async function saveSnapshotToStore(save: SaveIntoStore): Promise<ExitCode
 }
 
 interface Parts {
-  readonly found: ResolvedStore;
   readonly reach: ClusterConnection;
   readonly node: ClusterNodeInfo;
   readonly outside: Promise<string | undefined>;
@@ -100,8 +91,8 @@ const anotherWay: ReadonlySet<string> = new Set([
 ]);
 
 async function byItsAgent(save: SaveIntoStore, parts: Parts): Promise<SavedInStore> {
-  const { seal, flags } = save;
-  const { found, reach, node, outside, progress } = parts;
+  const { found, seal, flags } = save;
+  const { reach, node, outside, progress } = parts;
   const { terminal, signal } = save.parts.context;
   try {
     const withPki = flags.withPki === true;
@@ -119,10 +110,8 @@ async function byItsAgent(save: SaveIntoStore, parts: Parts): Promise<SavedInSto
 }
 
 /** Saves to a plain file in a private folder first, so that its keys can be counted before it is sealed. */
-async function byThisMachine(
-  save: SaveIntoStore,
-  { found, reach, node, outside, progress }: Parts,
-): Promise<SavedInStore> {
+async function byThisMachine(save: SaveIntoStore, { reach, node, outside, progress }: Parts): Promise<SavedInStore> {
+  const { found } = save;
   const { signal } = save.parts.context;
   const store = await openStoreDirectly(found.openable, signal);
   if (store instanceof Failure) throw store;
@@ -147,7 +136,7 @@ async function byThisMachine(
     signal,
     manifest: { ...manifest, keys },
     ...(save.fileName === undefined ? {} : { name: save.fileName, replace: save.flags.force === true }),
-    seal: resolveBackupEncodingOptions(save.seal, found.definition),
+    seal: save.seal,
     signer: await loadSigningCredentials(save.parts),
     onBytes: (doneBytes) => progress.bytes(doneBytes, manifest.sizeBytes),
     onVerify: () => progress.wait('checking that the store has it'),
@@ -166,8 +155,8 @@ async function liveKeysIn(file: string, signal: AbortSignal): Promise<number> {
  * Requires encryption when saving the PKI and service account keys, which give full control of the cluster.
  * @throws {Failure} `pki-needs-encryption`, exit code 2.
  */
-function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: ResolvedStore): void {
-  if (flags.withPki !== true || resolveBackupEncodingOptions(seal, definition).encryptTo.length > 0) return;
+function requireEncryption({ flags, seal }: SaveIntoStore): void {
+  if (flags.withPki !== true || seal.encryptTo.length > 0) return;
   throw wrongUsageFailure({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',

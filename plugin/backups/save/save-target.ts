@@ -1,19 +1,27 @@
-/** Decides where `snapshot save` puts a snapshot. Encryption flags don't affect the destination. */
+/** Decides where `snapshot save` puts a snapshot, and in which form. Encryption flags don't affect the destination. */
 import { stat } from 'node:fs/promises';
 import { basename, dirname, resolve, sep } from 'node:path';
+import { chooseEncoding, type EncodingSettings } from '../../../core/backup/encoding.ts';
 import { storePath } from '../../../core/backup/paths.ts';
 import { storesReply } from '../../../core/backup/store-messages.ts';
 import { exitCode, Failure } from '../../../core/failure.ts';
+import type { BackupEncodingOptions } from '../../../core/seal/seal.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import { Progress } from '../../report/progress.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
 import { isUrl, parseStoreLocation, storeNamePattern, type StoreLocation } from '../../stores/place.ts';
-import type { StoreContext } from '../../stores/reach-store.ts';
+import { findStore, type ResolvedStore, type StoreContext } from '../../stores/reach-store.ts';
+import { chooseEncodingFor } from '../destination.ts';
 import { requireUnusedPath } from './save.ts';
 
 export type SaveTarget =
   /** `fileName` is the user's choice. Without it, the name is generated. */
-  | { readonly kind: 'store'; readonly place: StoreLocation; readonly fileName?: string }
+  | {
+      readonly kind: 'store';
+      readonly found: ResolvedStore;
+      readonly seal: BackupEncodingOptions;
+      readonly fileName?: string;
+    }
   /** A plain file, as etcd writes it. */
   | { readonly kind: 'file'; readonly file: string }
   /** A plain file in this folder; undefined means the current one. */
@@ -22,14 +30,19 @@ export type SaveTarget =
 /**
  * Resolves a store's name, a URL or a path. A path that doesn't exist is a file unless it ends in a slash, because
  * scripts save to dated names and then open them.
- * @throws {Failure} `wrong-usage`, `bad-file-name`, exit code 2; `file-exists`, exit code 5.
+ * @throws {Failure} `wrong-usage`, `bad-file-name`, exit code 2; `file-exists`, exit code 5; as `chooseEncodingFor`.
  */
 export async function resolveSaveTarget(
   to: string | undefined,
-  { flags, parts }: { readonly flags: SaveFlags; readonly parts: StoreContext },
+  { flags, wish, parts }: { readonly flags: SaveFlags; readonly wish: EncodingSettings; readonly parts: StoreContext },
 ): Promise<SaveTarget> {
+  const inStore = async (place: StoreLocation) => {
+    using _ = new Progress(parts.context.terminal, 'connecting to the cluster');
+    const found = await findStore(place, parts);
+    return { kind: 'store', found, seal: await chooseEncodingFor(found, { wish, parts }) } as const;
+  };
   if (flags.store !== undefined) {
-    if (to === undefined) return { kind: 'store', place: parseStoreLocation(flags.store) };
+    if (to === undefined) return await inStore(parseStoreLocation(flags.store));
     throw wrongUsageFailure('choose one destination: a file or --store', 'kubectl etcd snapshot save --store NAME');
   }
   if (to === '' || to === '-')
@@ -39,17 +52,23 @@ export async function resolveSaveTarget(
       next: 'name a file: kubectl etcd snapshot save FILE',
       exit: exitCode.usage,
     });
-  if (to !== undefined && isUrl(to)) return { kind: 'store', place: { kind: 'url', url: to } };
+  if (to !== undefined && isUrl(to)) return await inStore({ kind: 'url', url: to });
   if (to !== undefined && storeNamePattern.test(to) && (await isStore(to, parts)))
-    return { kind: 'store', place: { kind: 'name', name: to } };
+    return await inStore({ kind: 'name', name: to });
   const isSealed = (flags.encryptTo ?? []).length > 0 || flags.compress !== undefined || flags.withPki === true;
   if (to === undefined || (await isFolder(to))) {
-    if (isSealed) return { kind: 'store', place: { kind: 'url', url: resolve(to ?? '.') } };
-    return { kind: 'folder', folder: to };
+    if (isSealed) return await inStore({ kind: 'url', url: resolve(to ?? '.') });
+    // A named folder may be an encrypting store. The root directory is never a store, and the rescue flags write only
+    // plain files.
+    const isPlain =
+      to === undefined || dirname(resolve(to)) === resolve(to) || flags.stopped === true || flags.allowDamaged === true;
+    const store = isPlain ? undefined : await inStore({ kind: 'url', url: resolve(to) });
+    return store !== undefined && store.seal.encryptTo.length > 0 ? store : { kind: 'folder', folder: to };
   }
   if (!isSealed) return { kind: 'file', file: to };
   await requireUnusedPath(to, flags.force === true);
-  return { kind: 'store', place: { kind: 'url', url: dirname(resolve(to)) }, fileName: basename(to) };
+  const found = await findStore({ kind: 'url', url: dirname(resolve(to)) }, parts);
+  return { kind: 'store', found, seal: chooseEncoding(wish, undefined), fileName: basename(to) };
 }
 
 async function isStore(name: string, parts: StoreContext): Promise<boolean> {

@@ -1,5 +1,12 @@
 import * as v from 'valibot';
 import { CronSchedule } from '../../../core/backup/cron.ts';
+import {
+  chooseEncoding,
+  describeDestination,
+  isEncrypted,
+  keyHolders,
+  type EncodingDefinitions,
+} from '../../../core/backup/encoding.ts';
 import { scheduleReply, schedulesReply } from '../../../core/backup/messages.ts';
 import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
@@ -13,7 +20,6 @@ import { exitCode, wrongUsageFailure, type Failure, type ExitCode } from '../../
 import { once } from '../../../core/once.ts';
 import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
-import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
@@ -26,8 +32,9 @@ import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { validateStoreName, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
 import { findStore } from '../../stores/reach-store.ts';
+import { differentKeyNotes } from '../other-keys.ts';
 import { parseRetentionFlags, formatRetentionRules } from '../rule-flags.ts';
-import { resolveBackupEncodingOptions, parseBackupEncodingFlags } from '../seal-flags.ts';
+import { parseBackupEncodingFlags } from '../seal-flags.ts';
 import { intervalToCron } from './every.ts';
 import type { SetFlags } from './flags.ts';
 import { describeScheduleChanges, frequentCronWarning } from './show-change.ts';
@@ -55,15 +62,13 @@ export async function runScheduleSet(
     store === undefined ? parseStoreLocation(undefined) : { kind: 'name' as const, name: validateStoreName(store) };
   const { definition, title } = await findStore(place, { flags, context, open });
   const wish = await scheduleSpecFromFlags(options.name, { ...flags, store: title }, before);
-  const wanted =
-    before === undefined || before.store === title
-      ? wish
-      : preserveEncryption(wish, { before, ...(await loadKnownStores({ flags, context, open })) });
-  const isEncrypted = resolveBackupEncodingOptions(wanted, definition).encryptTo.length > 0;
-  if (wanted.withPki === true && !isEncrypted) throw pkiInTheClear();
+  const { stores } = await loadKnownStores({ flags, context, open });
+  const wanted = before?.store === title ? wish : enterStore(wish, { stores, schedules });
+  const encrypts = isEncrypted(wanted, definition);
+  if (wanted.withPki === true && !encrypts) throw pkiInTheClear();
   const isForPki = before === undefined && flags.withPki === undefined;
   const hasPki = isForPki && (await hasPkiToSave(await open(), signal));
-  const withPki = hasPki && isEncrypted;
+  const withPki = hasPki && encrypts;
   const schedule = withPki ? { ...wanted, withPki } : wanted;
   const send = { method: 'PUT', json: { schedule, by: defaultAccessFileOwner() } } as const;
   const reply = await askAnyAgent(await open(), { target: backupPath.schedules, schema: scheduleReply, send }, signal);
@@ -81,6 +86,10 @@ export async function runScheduleSet(
     if (before !== undefined)
       for (const line of describeScheduleChanges(before, schedule)) terminal.print(`  ${line}\n`);
   }
+  if (wanted.encryptTo !== wish.encryptTo)
+    terminal.note(`Store ${title} has no key, so the schedule has its own: ${wanted.encryptTo?.join(', ') ?? ''}`);
+  if (definition !== undefined && flags.encryption !== false)
+    for (const note of differentKeyNotes(schedule, definition, flags.encryptTo !== undefined)) terminal.note(note);
   if (withPki)
     terminal.note(
       "The backups include the control plane's PKI, so that the cluster can be rebuilt on new machines. To leave it out: --no-with-pki",
@@ -140,7 +149,7 @@ export async function scheduleSpecFromFlags(
     ...zone,
     store: validateStoreName(store),
     compress: compress ?? before?.compress,
-    encryptTo: flags.encryption === false ? [] : (encryptTo ?? before?.encryptTo),
+    encryptTo: encryptTo ?? before?.encryptTo,
     keep: { ...(flags.keepAll === true ? {} : before?.keep), ...parseRetentionFlags(flags) },
     jitterSeconds:
       jitter === undefined
@@ -161,22 +170,22 @@ export async function scheduleSpecFromFlags(
 }
 
 /**
- * Keeps a schedule encrypted when it moves to an unencrypted store, unless the user says otherwise. Without this, the
- * next backup would expose every Secret.
- * @param known the previous schedule, and the definitions of both stores.
+ * Prepares a new or moved schedule for its store. The agents know only the schedule's key and the store's, so a key
+ * from anywhere else is recorded in the schedule: the one that it has used so far, or else the one that others use there.
+ * @param known the definitions before the change.
  */
-export function preserveEncryption(
-  wish: ScheduleSpec,
-  known: { readonly before: ScheduleSpec; readonly stores: readonly Pick<StoreDefinition, 'name' | 'encryptTo'>[] },
-): ScheduleSpec {
-  const recipientsOf = (schedule: ScheduleSpec) =>
-    resolveBackupEncodingOptions(
-      schedule,
-      known.stores.find(({ name }) => name === schedule.store),
-    ).encryptTo;
-  const was = recipientsOf(known.before);
-  if (wish.encryptTo !== undefined || was.length === 0 || recipientsOf(wish).length > 0) return wish;
-  return { ...wish, encryptTo: [...was] };
+export function enterStore(wish: ScheduleSpec, known: EncodingDefinitions): ScheduleSpec {
+  const storeOf = ({ store }: { readonly store: string }) => known.stores.find(({ name }) => name === store);
+  const store = storeOf(wish);
+  const soFar = keyHolders(
+    'schedule',
+    known.schedules
+      .filter(({ name }) => name === wish.name)
+      .map((before) => ({ name: before.name, ...chooseEncoding(before, storeOf(before)) })),
+  );
+  const others = soFar.length > 0 || store === undefined ? soFar : describeDestination(store, known).others;
+  const { encryptTo } = chooseEncoding(wish, store, others);
+  return encryptTo.length === 0 || isEncrypted(wish, store) ? wish : { ...wish, encryptTo: [...encryptTo] };
 }
 
 /** @throws {Failure} `wrong-usage`, `bad-time`; exit code 2. */

@@ -26,6 +26,8 @@ interface Asked {
 export interface StoreAccess {
   readonly credentials: StoreCredentials | undefined;
   readonly options: StoreOptions;
+  /** True if no flag or Secret named the host keys, so that they come from this machine's known_hosts. */
+  readonly hasOwnHostKeys?: boolean;
   /** Notes on settings taken implicitly from this machine. */
   readonly notes: readonly string[];
 }
@@ -47,7 +49,12 @@ export async function storeAccessFromFlags(asked: Asked): Promise<StoreAccess> {
   const ofKey = credentials?.kind === 'sftp' ? await withKeyPassphrase(credentials, context) : credentials;
   const knownHosts = source?.kind === 'secret' ? source.data['known_hosts'] : undefined;
   const { hostKeys, notes } = await resolveSftpHostKeys(place, { given: options.hostKeys, knownHosts });
-  return { credentials: ofKey, options: { ...options, ...(hostKeys.length === 0 ? {} : { hostKeys }) }, notes };
+  return {
+    credentials: ofKey,
+    options: { ...options, ...(hostKeys.length === 0 ? {} : { hostKeys }) },
+    notes,
+    hasOwnHostKeys: notes.length > 0,
+  };
 }
 
 function checkSources(flags: AddFlags, kind: StoreUrl['kind']): void {

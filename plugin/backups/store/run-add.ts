@@ -1,10 +1,20 @@
-import { storePath } from '../../../core/backup/paths.ts';
+import { isDeepStrictEqual } from 'node:util';
+import {
+  chooseEncoding,
+  hasSameRecipients,
+  isEncrypted,
+  keyHolders,
+  type KeyHolder,
+} from '../../../core/backup/encoding.ts';
+import { schedulesReply } from '../../../core/backup/messages.ts';
+import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
 import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { storesAt } from '../../../core/store/same-place.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
@@ -14,6 +24,7 @@ import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { validateStoreName } from '../../stores/place.ts';
+import { otherKeyWarnings } from '../other-keys.ts';
 import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../seal-flags.ts';
 import { storeAccessFromFlags, type StoreAccess } from './access-of.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
@@ -34,34 +45,56 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   const { url, kind } = parseStoreUrl(options.url);
   if (kind === 'file') throw notOnTheNodes(options.url, name);
   const asked = await parseBackupEncodingFlags(flags);
-  if (flags.encryption === false && asked.encryptTo !== undefined)
-    throw wrongUsage('choose whether to encrypt it', '--encrypt-to age1..., or --no-encryption');
-  const { notes: accessNotes, ...access } = await storeAccessFromFlags({ ...options, url: options.url });
+  const access = await storeAccessFromFlags({ ...options, url: options.url });
   const open = once(options.open);
   using progress = new Progress(terminal, 'connecting to the cluster');
-  const before = await definedAs(name, { ...options, open });
+  const { stores } = await loadKnownStores({ flags, context, open });
+  const before = stores.find((each) => each.name === name);
   if (before !== undefined && flags.replace !== true) throw taken(before);
-  const { seal, notes } = inheritEncodingSettings(asked, { before, withoutEncryption: flags.encryption === false });
-  const { credentials, options: storeOptions } = inheritStoreAccess(access, before?.url === url ? before : undefined);
+  const {
+    credentials,
+    options: storeOptions,
+    notes: accessNotes,
+  } = inheritStoreAccess(access, before?.url === url ? before : undefined);
+  const others = before?.url === url ? [] : keyHolders('store', storesAt({ name, url, options: storeOptions }, stores));
+  const { seal, notes } = inheritEncodingSettings(asked, { before, others });
   const withCredentials = credentials === undefined || flags.credentials === false ? {} : { credentials };
   const store = { name, url, options: storeOptions, ...withCredentials, ...seal };
   const withoutEncryption = flags.encryption === false ? { withoutEncryption: true } : {};
   const send = { method: 'PUT', json: { store, by: defaultAccessFileOwner(), ...withoutEncryption } } as const;
   const reach = await open();
+  const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
   const reply = await askAnyAgent(reach, { target: storePath.stores, schema: storeReply, send }, signal);
   // Reading the stores back updates the access file. The store is defined even if this fails.
   const after = await loadKnownStores({ flags, context, open }).catch(() => undefined);
   progress.end();
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
   else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
-  for (const note of [...accessNotes, ...notes]) terminal.note(note);
+  const isNewKey = !hasSameRecipients(before?.encryptTo ?? [], seal.encryptTo ?? []);
+  const otherKeys = isNewKey || isEncrypted({}, store) ? otherKeyWarnings(store, { stores, schedules }) : [];
+  for (const note of [...accessNotes, ...credentialNotes(before, store), ...notes, ...otherKeys]) terminal.note(note);
+  for (const schedule of schedules)
+    if (schedule.store === name && schedule.withPki === true && !isEncrypted(schedule, store))
+      terminal.note(
+        `warning: the backups of schedule ${schedule.name} will fail, because the PKI is never stored unencrypted. To leave it out: kubectl etcd schedule set ${schedule.name} --no-with-pki`,
+      );
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   if (after?.inFile !== true && isFromOutside(reach))
     terminal.note(
       'Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: kubectl etcd access save',
     );
   terminal.note(`Try it: kubectl etcd store test ${name}`);
-  return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
+  // Whoever replaces a stolen key must notice, also in a script, that some backups still go to the old one.
+  const isKeyLeftBehind = before !== undefined && isNewKey && isEncrypted({}, store) && otherKeys.length > 0;
+  return reply.unreached.length === 0 && !isKeyLeftBehind ? exitCode.done : exitCode.degraded;
+}
+
+function credentialNotes(
+  before: StoreDefinition | undefined,
+  { credentials }: Pick<StoreDefinition, 'credentials'>,
+): string[] {
+  if (before?.credentials === undefined || isDeepStrictEqual(before.credentials, credentials)) return [];
+  return [`The stored credentials were ${credentials === undefined ? 'removed' : 'replaced'}`];
 }
 
 /**
@@ -81,11 +114,6 @@ function notOnTheNodes(given: string, name: string): Failure {
   });
 }
 
-async function definedAs(name: string, { flags, context, open }: RunAdd): Promise<StoreDefinition | undefined> {
-  const { stores } = await loadKnownStores({ flags, context, open });
-  return stores.find((store) => store.name === name);
-}
-
 /**
  * The refusal for a store name that is already in use. Reusing it by accident would send the next backup somewhere
  * else.
@@ -98,41 +126,55 @@ function taken({ name, url }: StoreDefinition): Failure {
   });
 }
 
-/** Keeps previous settings that the flags don't override, so that renewing credentials doesn't change the server. */
+/**
+ * Keeps previous settings that the flags don't override, so that renewing credentials doesn't change the server. This
+ * machine's known_hosts never replaces pinned host keys.
+ */
 export function inheritStoreAccess(
-  { credentials, options }: Pick<StoreAccess, 'credentials' | 'options'>,
+  { credentials, options, notes, hasOwnHostKeys }: StoreAccess,
   before: Pick<StoreDefinition, 'credentials' | 'options'> | undefined,
-): Pick<StoreAccess, 'credentials' | 'options'> {
-  return { credentials: credentials ?? before?.credentials, options: { ...before?.options, ...options } };
+): StoreAccess {
+  const merged = { credentials: credentials ?? before?.credentials, options: { ...before?.options, ...options } };
+  const hostKeys = before?.options.hostKeys;
+  if (hasOwnHostKeys !== true || hostKeys === undefined) return { ...merged, notes };
+  return {
+    ...merged,
+    options: { ...merged.options, hostKeys },
+    notes: ['The host keys are unchanged. To replace them, pass --host-key'],
+  };
 }
 
 /**
  * Keeps the previous encryption and compression unless the flags override them, so that renewing credentials doesn't
  * silently turn encryption off.
+ * @param others the stores that encrypt at the same place. A second name must not be a way around their key.
  */
 export function inheritEncodingSettings(
   asked: BackupEncodingSpec,
-  { before, withoutEncryption }: { readonly before: StoreDefinition | undefined; readonly withoutEncryption: boolean },
+  { before, others }: { readonly before: StoreDefinition | undefined; readonly others: readonly KeyHolder[] },
 ): { readonly seal: BackupEncodingSpec; readonly notes: readonly string[] } {
-  const wasTo = before?.encryptTo ?? [];
-  const kept = !withoutEncryption && asked.encryptTo === undefined && wasTo.length > 0;
-  const compress = asked.compress ?? before?.compress;
-  const encryptTo = withoutEncryption ? [] : (asked.encryptTo ?? before?.encryptTo);
+  const { compress, encryptTo } = chooseEncoding(asked, before, others);
+  const wasEncrypted = isEncrypted({}, before);
+  const notes: string[] = [];
+  if (asked.encryptTo === undefined && encryptTo.length > 0)
+    notes.push(
+      wasEncrypted
+        ? `Encryption is unchanged: ${encryptTo.join(', ')}`
+        : `Encrypting to the key of ${others[0]?.title ?? ''}, which is the same place: ${encryptTo.join(', ')}`,
+    );
+  if (asked.compress === undefined && before?.compress !== undefined)
+    notes.push(`Compression is unchanged: ${compress}`);
+  if (wasEncrypted && encryptTo.length === 0)
+    notes.push('warning: new snapshots there are not encrypted: every Secret is stored in plain text');
+  else if (before?.encryptTo?.some((each) => !encryptTo.includes(each)) === true)
+    notes.push('The backups that are already in the store keep their key, so keep the old key until they have expired');
+  // Record only what somebody chose, and leave the defaults out.
+  const isChosen = (field: keyof BackupEncodingSpec) => asked[field] !== undefined || before?.[field] !== undefined;
   return {
     seal: {
-      ...(compress === undefined ? {} : { compress }),
-      ...(encryptTo === undefined ? {} : { encryptTo: [...encryptTo] }),
+      ...(isChosen('compress') ? { compress } : {}),
+      ...(isChosen('encryptTo') || encryptTo.length > 0 ? { encryptTo: [...encryptTo] } : {}),
     },
-    notes: [
-      ...(kept ? [`Encryption is unchanged: ${wasTo.join(', ')}`] : []),
-      ...(asked.compress === undefined && compress !== undefined ? [`Compression is unchanged: ${compress}`] : []),
-      ...(withoutEncryption && wasTo.length > 0
-        ? ['warning: new snapshots there are not encrypted: every Secret is stored in plain text']
-        : []),
-    ],
+    notes,
   };
-}
-
-function wrongUsage(what: string, next: string): Failure {
-  return new Failure({ reason: 'wrong-usage', what, next, exit: exitCode.usage });
 }

@@ -54,7 +54,8 @@ export const install = defineCommand({
   },
   exits: {
     done: 'every agent answers and is enrolled',
-    degraded: 'installed, but an agent does not answer or is not enrolled, or the first backup failed',
+    degraded:
+      'installed, but an agent does not answer or is not enrolled, or the first backup failed or could not be opened',
   },
   run: async ({ flags, context }: CommandHandlerInput<InstallFlags>) => {
     const { ssh: destinations } = flags;

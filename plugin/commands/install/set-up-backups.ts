@@ -1,11 +1,15 @@
 import { mkdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { newestVerifiedRestorePoint } from '../../../core/backup/assess.ts';
+import { chooseEncoding } from '../../../core/backup/encoding.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { omitUndefined } from '../../../core/defined.ts';
 import { exitCode, Failure, systemErrorCode, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { generateAgeIdentity, recipientsOf } from '../../../core/seal/new-identity.ts';
+import { quotedCommand } from '../../../core/shell.ts';
+import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { runScheduledBackupNow } from '../../backups/schedule/run-run.ts';
 import { intervalToCron, runScheduleSet } from '../../backups/schedule/run-set.ts';
@@ -18,6 +22,7 @@ import { createSecretFile } from '../../connect/agent/replace-access-file.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import { readIdentityFile } from '../../snapshot-source/identity-file.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
+import { checkAndReportKey } from './check-key.ts';
 
 /** The name of both the store and the schedule that `install` creates. */
 const name = 'main';
@@ -69,53 +74,85 @@ export async function setUpBackups(options: {
   /** The directory for the key file. */
   readonly directory?: string;
 }): Promise<ExitCode> {
-  const { url, flags, clusterName, reach, context, directory = accessDirectory() } = options;
+  const { flags, clusterName, reach, context, directory = accessDirectory() } = options;
   const { terminal, environment, signal } = context;
-  const common = { context, open: () => Promise.resolve(reach) };
-  const { stores } = await loadKnownStores({ flags: {}, ...common });
-  const before = stores.find((store) => store.name === name);
+  const { url, kind } = parseStoreUrl(options.url);
+  const parts = { flags: {}, context, open: () => Promise.resolve(reach) };
+  const loadStore = async () => (await loadKnownStores(parts)).stores.find((store) => store.name === name);
+  const loadSchedule = async () => {
+    const { schedules } = await askAnyAgent(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
+    return schedules.find((schedule) => schedule.name === name);
+  };
+
+  // Define the store. An existing one changes only by flags, never by what happens to be in the shell.
+  const before = await loadStore();
   const isThere = before?.url === url;
-  const key =
-    flags.encryption === false || flags.encryptTo !== undefined || isThere
-      ? undefined
-      : await keyIn(directory, clusterName);
-  const encryptTo = key === undefined ? flags.encryptTo : [key.recipient];
-  const { credentialsFile, credentialsSecret } = flags;
-  const hasAws = /^s3:/.test(url) && (environment['AWS_ACCESS_KEY_ID'] ?? '') !== '';
-  const access =
-    credentialsFile !== undefined
-      ? { credentialsFile }
-      : credentialsSecret !== undefined
-        ? { credentialsSecret }
-        : hasAws
-          ? { credentialsEnv: true }
-          : {};
+  const { credentialsFile, credentialsSecret, encryptTo } = flags;
+  const access = omitUndefined(credentialsFile === undefined ? { credentialsSecret } : { credentialsFile });
+  const encryption = omitUndefined(
+    encryptTo === undefined && flags.encryption === false ? { encryption: false } : { encryptTo },
+  );
+  const key = before === undefined && isEmpty(encryption) ? await keyIn(directory, clusterName) : undefined;
+  const shellKeyId = kind === 's3' && isEmpty(access) ? (environment['AWS_ACCESS_KEY_ID'] ?? '') : '';
   const storeFlags = {
     ...access,
-    ...omitUndefined({ encryptTo }),
-    ...(isThere ? { replace: true } : {}),
-    ...(isThere && flags.encryption === false ? { encryption: false } : {}),
+    ...encryption,
+    ...(key === undefined ? {} : { encryptTo: [key.recipient] }),
+    ...(shellKeyId !== '' && !isThere ? { credentialsEnv: true } : {}),
   };
-  // Without new credentials or encryption flags, leave an existing store unchanged.
-  const stored =
-    isThere && Object.keys(access).length === 0 && flags.encryptTo === undefined && flags.encryption !== false
-      ? exitCode.done
-      : await runStoreAdd({ name, url, flags: storeFlags, ...common });
-  const known = { target: backupPath.schedules, schema: schedulesReply };
-  const { schedules } = await askAnyAgent(reach, known, signal);
-  const isScheduled = schedules.some((schedule) => schedule.name === name);
-  // Keep an existing schedule's retention: our defaults could delete the user's older backups.
+  const definesStore = !isThere || !isEmpty(storeFlags);
+  const stored = definesStore
+    ? await runStoreAdd({ ...parts, name, url, flags: { ...storeFlags, replace: isThere } })
+    : exitCode.done;
+  if (isThere && shellKeyId !== '' && !hasShellCredentials(before, environment))
+    terminal.note(
+      `Store ${name} keeps its credentials. To replace them with this shell's: ${quotedCommand`kubectl etcd store add ${name} ${url} --overwrite --credentials-env`}`,
+    );
+
+  // Set the schedule. Keep an existing one's retention: our defaults could delete the user's older backups.
+  const scheduleBefore = await loadSchedule();
+  const isScheduled = scheduleBefore !== undefined;
   const rules = isScheduled ? {} : keep;
   const time = isScheduled && flags.every === undefined ? {} : { cron: intervalToCron(flags.every ?? usualTime) };
-  const scheduled = await runScheduleSet({ name, flags: { ...time, store: name, ...rules }, ...common });
-  if (key !== undefined)
-    terminal.note(
-      `Backups are encrypted. Only the key in ${key.path}${key.isNew ? ', which is new,' : ''} can decrypt them: keep a copy outside this machine and this cluster.`,
-    );
-  const hasBackup =
-    isScheduled && newestVerifiedRestorePoint((await fetchBackupStates(reach, signal)).states) !== undefined;
-  const backedUp = hasBackup ? exitCode.done : await firstBackup({ flags: {}, ...common });
-  return Math.max(stored, scheduled, backedUp) === exitCode.done ? exitCode.done : exitCode.degraded;
+  const scheduled = await runScheduleSet({ ...parts, name, flags: { ...time, store: name, ...rules } });
+
+  // Take a backup, unless one has already shown that these settings work.
+  const [store, schedule] = await Promise.all([loadStore(), loadSchedule()]);
+  const isProven =
+    scheduleBefore?.store === name &&
+    isDeepStrictEqual(settingsOf(before), settingsOf(store)) &&
+    newestVerifiedRestorePoint((await fetchBackupStates(reach, signal)).states) !== undefined;
+  const backedUp = isProven ? exitCode.done : await firstBackup(parts);
+
+  // Name the key that the schedule really uses.
+  let opened: ExitCode = exitCode.done;
+  if ((definesStore || !isProven) && store !== undefined && schedule !== undefined) {
+    const { encryptTo: recipients } = chooseEncoding(schedule, store);
+    const newKeyPath = key?.isNew === true ? key.path : undefined;
+    opened = await checkAndReportKey({ store, schedule: name, recipients, directory, newKeyPath, parts });
+    if (key !== undefined && !recipients.includes(key.recipient))
+      terminal.note(
+        `Snapshots that you save to store ${name} by hand are encrypted to the key in ${key.path}, which was not checked.`,
+      );
+  }
+  return Math.max(stored, scheduled, backedUp, opened) === exitCode.done ? exitCode.done : exitCode.degraded;
+}
+
+function isEmpty(flags: object): boolean {
+  return Object.keys(flags).length === 0;
+}
+
+function hasShellCredentials({ credentials }: StoreDefinition, environment: NodeJS.ProcessEnv): boolean {
+  return (
+    credentials?.kind === 's3' &&
+    credentials.accessKeyId === environment['AWS_ACCESS_KEY_ID'] &&
+    credentials.secretAccessKey === environment['AWS_SECRET_ACCESS_KEY']
+  );
+}
+
+/** A definition without the fields that change each time it is sent. */
+function settingsOf(store: StoreDefinition | undefined): object {
+  return { ...store, version: 0, by: '', at: '' };
 }
 
 /** A failure is only a warning, because the agents are installed and the schedule will try again. */

@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { hasSameRecipients } from '../../../core/backup/encoding.ts';
 import { putManifest, deleteFailedUpload } from '../../../core/backup/publish.ts';
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
 import { ensureReadme } from '../../../core/backup/readme.ts';
@@ -11,6 +12,9 @@ import { SizeAndSha256Hasher, observeChunks } from '../../../core/seal/seal.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
+import { chooseEncodingFor, recipientsIn } from '../../backups/destination.ts';
+import { loadSigningCredentials } from '../../backups/save/signer.ts';
+import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../backups/seal-flags.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -22,6 +26,13 @@ import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/reach-store.ts';
 import type { StoreFiles } from '../../stores/reached-store.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';
+import { copyEncrypted, encryptedName } from './encrypt-copy.ts';
+
+export interface CopyFlags extends Omit<BackupEncodingFlagValues, 'compress'> {
+  readonly store?: string;
+  readonly node?: string;
+  readonly output?: string;
+}
 
 /** A snapshot to copy, in its stored form. */
 interface Source {
@@ -35,15 +46,17 @@ interface Source {
   readonly bundle: ((signal: AbortSignal) => AsyncIterable<Buffer>) | undefined;
 }
 
-/** `snapshot copy`: copies a snapshot unchanged between stores through this machine. The manifest is written last. */
+/**
+ * `snapshot copy`: copies a snapshot between stores through this machine, unchanged unless it has to be encrypted. The
+ * manifest is written last.
+ */
 export async function runSnapshotCopy(
-  options: CommandInput<
-    ClusterAccessFlags & { readonly store?: string; readonly node?: string; readonly output?: string }
-  > & { readonly given: string; readonly to: string | undefined },
+  options: CommandInput<ClusterAccessFlags & CopyFlags> & { readonly given: string; readonly to: string | undefined },
 ): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const wish = await parseBackupEncodingFlags(flags);
   const parts = { flags, context, open: once(options.open) };
   const begunMs = performance.now();
   using progress = new Progress(terminal, 'connecting to the stores');
@@ -53,24 +66,50 @@ export async function runSnapshotCopy(
   const title = node === undefined ? target.title : `${target.title} on ${node}`;
   await using opened = new AsyncDisposableStack();
   const { needs, ...source } = await sourceOf(options.given, { store: flags.store, parts, opened });
-  for (const each of [...needs, source]) {
-    if (each !== source && (await hasManifest(to, each.name, signal))) continue;
+  const all = [...needs, source];
+  const isPlain = ({ manifest }: Source) => recipientsIn(manifest).length === 0;
+  const chosen = all.some(isPlain) ? await chooseEncodingFor(target, { wish, parts, stores }) : undefined;
+  const seal = chosen?.encryptTo.length === 0 ? undefined : chosen;
+  if (seal !== undefined && !all.every(isPlain)) throw partlyEncrypted(source.name);
+  const signerOf = once(() => loadSigningCredentials(parts));
+  const trustOf = once(() => createSignatureChecker(parts));
+  let copied: Pick<Source, 'name' | 'manifest' | 'sizeBytes'> = source;
+  for (const each of all) {
+    const newName = seal === undefined ? each.name : encryptedName(each.name, seal);
+    if (each !== source && (await hasManifest(to, newName, signal))) continue;
     await checkBeforeCopy(each, { context, progress });
     progress.state(`copying ${each.name} to ${title}`);
-    await copySnapshotToStore(to, each, {
+    const how = {
       signal,
-      onBytes: (doneBytes) => progress.bytes(doneBytes, each.sizeBytes),
+      onBytes: (doneBytes: number) => progress.bytes(doneBytes, each.sizeBytes),
       onVerify: () => progress.wait('checking that the store has it'),
-    });
+    };
+    if (seal === undefined) {
+      await copySnapshotToStore(to, each, how);
+      continue;
+    }
+    refuseOtherNames(each.name, each.manifest);
+    const signer = (await trustOf()).of(each.manifest).verdict === 'good' ? await signerOf() : undefined;
+    const put = await copyEncrypted(to, each, { ...how, seal, signer });
+    if (each === source) copied = { ...put, sizeBytes: put.storedBytes };
   }
   progress.end();
-  const { name, manifest, sizeBytes = 0 } = source;
+  const { name, manifest, sizeBytes = 0 } = copied;
   if (format === 'json' || format === 'yaml')
     terminal.print(formatValue({ store: to.url, onNode: node, name, manifest }, format));
   else if (format === 'name') terminal.print(formatNames('snapshot', [name]));
   else
     terminal.print(
-      `Copied ${name} to ${title}   ${formatSize(sizeBytes)}, checked   ${formatDuration(performance.now() - begunMs)}\n`,
+      `Copied ${name} to ${title}   ${formatSize(sizeBytes)}, ${copied === source ? '' : 'encrypted, '}checked   ${formatDuration(performance.now() - begunMs)}\n`,
+    );
+  if (source.manifest.signature !== undefined && manifest.signature === undefined)
+    terminal.note(
+      `warning: the encrypted copy is not signed, because only an administrator of the installation that signed ${source.name} can sign it again. Reading the copy needs --allow-unsigned`,
+    );
+  const expected = wish.encryptTo ?? target.definition?.encryptTo ?? [];
+  if (!isPlain(source) && expected.length > 0 && !hasSameRecipients(recipientsIn(manifest), expected))
+    terminal.note(
+      `warning: ${name} stays encrypted to ${recipientsIn(manifest).join(', ')}, not to ${expected.join(', ')}. To change the key of a snapshot, use snapshot import with --identity`,
     );
   return exitCode.done;
 }
@@ -193,6 +232,16 @@ async function* checked(
   const hash = new SizeAndSha256Hasher();
   yield* observeChunks(bytes, (piece) => hash.update(piece));
   if (hash.finish().sha256 !== sha256) throw snapshotModifiedFailure(name, 'its content does not match its manifest');
+}
+
+/** Older agents left such chains. Their encrypted files name the unencrypted ones, which would get new names. */
+function partlyEncrypted(name: string): Failure {
+  return refusalFailure({
+    reason: 'store-is-encrypted',
+    what: `${name} cannot be copied to a store that encrypts`,
+    why: 'only some of the backups that it builds on are encrypted',
+    next: 'join them into one encrypted snapshot with snapshot import, or copy them as they are with --no-encryption',
+  });
 }
 
 function withoutManifest(name: string): Failure {

@@ -56,7 +56,7 @@ export const add = defineCommand({
   },
   exits: {
     done: 'added on all nodes',
-    degraded: 'added, but an agent is not updated yet; the output names it',
+    degraded: 'added, but an agent is not updated yet, or a schedule does not use the new key; the output names it',
     refused: 'refused, because the name is taken or snapshots would no longer be encrypted',
   },
   run: async (given: CommandHandlerInput<StoreFlags<AddFlags>>, name: string, url: string) =>

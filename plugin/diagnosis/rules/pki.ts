@@ -1,5 +1,6 @@
 /** Checks that the schedules save everything needed to rebuild on new machines. */
 import { listBackupRuns, newestScheduleRecords } from '../../../core/backup/assess.ts';
+import { isEncrypted } from '../../../core/backup/encoding.ts';
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { reachableNodes } from '../../cluster/facts.ts';
@@ -77,11 +78,10 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
  * the store.
  */
 function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Inspection): boolean | undefined {
-  if (encryptTo !== undefined) return encryptTo.length > 0;
   const known = nodes.flatMap(({ stores = [] }) => stores.filter(({ name }) => name === store));
   // A node that was down may have an outdated definition.
   const [newest] = known.toSorted((one, other) => other.version - one.version);
-  if (newest === undefined) return undefined;
-  const recipients = newest['encryptTo'];
-  return Array.isArray(recipients) && recipients.length > 0;
+  if (newest === undefined && encryptTo === undefined) return undefined;
+  const recipients = newest?.['encryptTo'];
+  return isEncrypted({ encryptTo }, { encryptTo: Array.isArray(recipients) ? recipients.map(String) : [] });
 }

@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
 import { parseRetentionFlags, formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
-import { preserveEncryption, scheduleSpecFromFlags } from '../../../../plugin/backups/schedule/run-set.ts';
+import { enterStore, scheduleSpecFromFlags } from '../../../../plugin/backups/schedule/run-set.ts';
 import { describeScheduleChanges, frequentCronWarning } from '../../../../plugin/backups/schedule/show-change.ts';
 import { parseTimeoutFlag } from '../../../../plugin/commands/install/timeout-flag.ts';
 import { parseLifetime } from '../../../../plugin/deliver/enroll/life-flag.ts';
@@ -129,16 +129,20 @@ describe('a schedule', () => {
 
   test('stays encrypted when moved to another store, unless told otherwise', async () => {
     const stores = [
-      { name: 'sealed', encryptTo: ['age1before'] },
-      { name: 'open' },
-      { name: 'other', encryptTo: ['age1other'] },
+      { name: 'sealed', url: 's3://sealed', encryptTo: ['age1before'] },
+      { name: 'open', url: 's3://open' },
+      { name: 'other', url: 's3://other', encryptTo: ['age1other'] },
     ];
     const before = await scheduleSpecFromFlags('main', { ...base, store: 'sealed' });
     const moved = async (flags: { readonly store: string; readonly encryption?: boolean }) =>
-      preserveEncryption(await scheduleSpecFromFlags('main', flags, before), { before, stores }).encryptTo;
+      enterStore(await scheduleSpecFromFlags('main', flags, before), { schedules: [before], stores }).encryptTo;
     expect(await moved({ store: 'open' })).toEqual(['age1before']);
     expect(await moved({ store: 'other' })).toBeUndefined();
     expect(await moved({ store: 'open', encryption: false })).toEqual([]);
+    const second = await scheduleSpecFromFlags('second', { ...base, store: 'open' });
+    expect(enterStore(second, { stores, schedules: [before] }).encryptTo).toBeUndefined();
+    const pinned = { ...before, store: 'open', encryptTo: ['age1own'] };
+    expect(enterStore(second, { stores, schedules: [pinned] }).encryptTo).toEqual(['age1own']);
   });
 
   test('gets a warning if it runs dozens of times an hour', async () => {

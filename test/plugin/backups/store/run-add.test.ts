@@ -17,20 +17,12 @@ const before: StoreDefinition = {
 const without = { ...before, encryptTo: [] };
 
 test.each<
-  [
-    what: string,
-    before: StoreDefinition | undefined,
-    BackupEncodingSpec,
-    none: boolean,
-    expected: BackupEncodingSpec,
-    notes: RegExp[],
-  ]
+  [what: string, before: StoreDefinition | undefined, BackupEncodingSpec, expected: BackupEncodingSpec, notes: RegExp[]]
 >([
   [
     "keeps the store's encryption and compression if no flag changes them",
     before,
     {},
-    false,
     { encryptTo: ['age1old'], compress: 'gzip' },
     [/Encryption is unchanged: age1old/, /Compression is unchanged: gzip/],
   ],
@@ -38,15 +30,13 @@ test.each<
     "replaces the store's encryption recipient",
     before,
     { encryptTo: ['age1new'], compress: 'zstd' },
-    false,
     { encryptTo: ['age1new'], compress: 'zstd' },
-    [],
+    [/keep the old key/],
   ],
   [
     'warns when encryption is turned off',
     before,
-    { compress: 'none' },
-    true,
+    { compress: 'none', encryptTo: [] },
     { encryptTo: [], compress: 'none' },
     [/warning: .*not encrypted/],
   ],
@@ -54,25 +44,41 @@ test.each<
     'adds no note if the store was never encrypted',
     without,
     { compress: 'zstd' },
-    false,
     { encryptTo: [], compress: 'zstd' },
     [],
   ],
-  ['sets no encryption or compression for a new store without flags', undefined, {}, false, {}, []],
-])('store add %s', (_what, known, asked, withoutEncryption, expected, notes) => {
-  const found = inheritEncodingSettings(asked, { before: known, withoutEncryption });
+  ['sets no encryption or compression for a new store without flags', undefined, {}, {}, []],
+])('store add %s', (_what, known, asked, expected, notes) => {
+  const found = inheritEncodingSettings(asked, { before: known, others: [] });
   expect(found.seal).toEqual(expected);
   expect(found.notes).toHaveLength(notes.length);
   found.notes.forEach((note, index) => expect(note).toMatch(notes[index] ?? ''));
 });
 
+test('a second name for an encrypting store gets its key', () => {
+  const others = [{ title: 'store main', encryptTo: ['age1old'] }];
+  expect(inheritEncodingSettings({}, { before: undefined, others })).toEqual({
+    seal: { encryptTo: ['age1old'] },
+    notes: [expect.stringContaining('key of store main')],
+  });
+});
+
 test('keeps the endpoint when the credentials are replaced', () => {
   const credentials = (accessKeyId: string) => ({ kind: 's3', accessKeyId, secretAccessKey: 'x' }) as const;
   const known = { credentials: credentials('old'), options: { endpoint: 'https://minio:9000', region: 'eu' } };
-  expect(inheritStoreAccess({ credentials: credentials('new'), options: { region: 'us' } }, known)).toEqual({
+  expect(inheritStoreAccess({ credentials: credentials('new'), options: { region: 'us' }, notes: [] }, known)).toEqual({
+    notes: [],
     credentials: credentials('new'),
     options: { endpoint: 'https://minio:9000', region: 'us' },
   });
-  expect(inheritStoreAccess({ credentials: undefined, options: {} }, known)).toEqual(known);
-  expect(inheritStoreAccess({ credentials: undefined, options: {} }, undefined).credentials).toBeUndefined();
+  expect(inheritStoreAccess({ credentials: undefined, options: {}, notes: [] }, known)).toMatchObject(known);
+  expect(inheritStoreAccess({ credentials: undefined, options: {}, notes: [] }, undefined).credentials).toBeUndefined();
+});
+
+test.each([
+  ['known_hosts', true, ['pinned']],
+  ['--host-key', false, ['other']],
+])('with host keys from %s', (_from, hasOwnHostKeys, expected) => {
+  const access = { credentials: undefined, options: { hostKeys: ['other'] }, notes: [], hasOwnHostKeys };
+  expect(inheritStoreAccess(access, { options: { hostKeys: ['pinned'] } }).options.hostKeys).toEqual(expected);
 });

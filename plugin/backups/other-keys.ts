@@ -1,0 +1,63 @@
+/** Warnings about backups that a store's key won't open. Pure. */
+import {
+  chooseEncoding,
+  hasSameRecipients,
+  isEncrypted,
+  type EncodingDefinitions,
+} from '../../core/backup/encoding.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import { storesAt } from '../../core/store/same-place.ts';
+
+type Store = EncodingDefinitions['stores'][number];
+
+/** One warning for each schedule, and each other store at the same place, that doesn't use the key of `store`. */
+export function otherKeyWarnings(store: Store, { stores, schedules }: EncodingDefinitions): string[] {
+  const recipients = store.encryptTo ?? [];
+  const warning = (title: string, own: readonly string[], command: string) =>
+    hasSameRecipients(own, recipients)
+      ? []
+      : [
+          `warning: ${title} ${own.length === 0 ? 'does not encrypt' : `keeps its own key, ${own.join(', ')}`}, unlike store ${store.name}. To change that: ${command} ${flagsFor(recipients)}`,
+        ];
+  const aliases = storesAt(store, stores).filter(({ name }) => name !== store.name);
+  const usersOf = ({ name }: Store) => schedules.filter((schedule) => schedule.store === name);
+  return [
+    ...aliases.flatMap((alias) => {
+      const users = usersOf(alias).map(({ name }) => `schedule ${name}`);
+      const title = `store ${alias.name} (the same place${users.length === 0 ? '' : `, used by ${users.join(', ')}`})`;
+      const command = quotedCommand`kubectl etcd store add ${alias.name} ${alias.url} --overwrite`;
+      return warning(title, alias.encryptTo ?? [], command);
+    }),
+    ...[store, ...aliases]
+      .flatMap(usersOf)
+      .flatMap((schedule) =>
+        warning(
+          `schedule ${schedule.name}`,
+          chooseEncoding(schedule, store).encryptTo,
+          quotedCommand`kubectl etcd schedule set ${schedule.name}`,
+        ),
+      ),
+  ];
+}
+
+/**
+ * What to say if a schedule doesn't use its store's key.
+ * @param isChosenNow the user has just given the schedule its key, so the store's may be the outdated one.
+ */
+export function differentKeyNotes(
+  schedule: EncodingDefinitions['schedules'][number],
+  store: Store,
+  isChosenNow: boolean,
+): string[] {
+  if (!isEncrypted({}, store)) return [];
+  const warnings = otherKeyWarnings(store, { stores: [], schedules: [schedule] });
+  if (!isChosenNow || warnings.length === 0) return warnings;
+  const command = quotedCommand`kubectl etcd store add ${store.name} ${store.url} --overwrite`;
+  return [
+    `Other snapshots in store ${store.name} are still encrypted to the store's key. To change that too: ${command} ${flagsFor(schedule.encryptTo ?? [])}`,
+  ];
+}
+
+function flagsFor(recipients: readonly string[]): string {
+  return recipients.length === 0 ? '--no-encryption' : recipients.map((each) => `--encrypt-to ${each}`).join(' ');
+}

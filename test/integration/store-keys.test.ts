@@ -1,0 +1,119 @@
+/** Tests that every way into an encrypting store uses its key, with a real etcd and its agent (@sequence). */
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
+import { mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { generateAgeIdentity } from '../../core/seal/new-identity.ts';
+import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { until } from '../lab/command.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
+
+jest.setTimeout(120_000);
+
+let work: string;
+let cluster: LocalCluster;
+let first: string;
+let second: string;
+const yearly = ['--cron', '0 0 1 1 *'];
+
+const plugin = (...argv: string[]) =>
+  runPlugin(argv, { environment: { ...cluster.environment, HOME: work }, cwd: work });
+const done = async (...argv: string[]) => expectCode(await plugin(...argv), 0);
+const url = (folder: string) => `node://${work}/${folder}`;
+
+/** Runs a command that writes a snapshot, and returns the snapshot's recipients. */
+async function recipientsAfter(...argv: string[]): Promise<readonly string[]> {
+  const result = JSON.parse((await done(...argv, '-o', 'json')).stdout) as SnapshotManifest & {
+    manifest?: SnapshotManifest;
+  };
+  return (result.manifest ?? result).stored?.encryptTo ?? [];
+}
+
+async function newKey(file: string): Promise<string> {
+  const { text, recipient } = await generateAgeIdentity();
+  writeFileSync(join(work, file), text, { mode: 0o600 });
+  return recipient;
+}
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/ksk-');
+  const etcdDirectory = await directoryOfEtcd();
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true });
+  [first, second] = [await newKey('first.txt'), await newKey('second.txt')];
+  await done('store', 'add', 'main', url('main'), '--encrypt-to', first);
+  await done('snapshot', 'save', 'plain.db');
+});
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+test("save and import use the store's key, however the store is spelled", async () => {
+  expect(await recipientsAfter('snapshot', 'import', 'plain.db', `${url('main')}/`)).toEqual([first]);
+  rmSync(join(work, 'main'), { recursive: true });
+  expect(await recipientsAfter('snapshot', 'save', './main/')).toEqual([first]);
+  expect(await recipientsAfter('snapshot', 'save', url('main'))).toEqual([first]);
+});
+
+test('copy encrypts an unencrypted snapshot and keeps it signed, unless a flag says otherwise', async () => {
+  await done('snapshot', 'save', url('open'));
+  await done('store', 'add', 'copies', url('copies'), '--encrypt-to', first);
+  const copy = ['snapshot', 'copy', 'latest', '--store', url('open'), 'copies'];
+  expect(await recipientsAfter(...copy)).toEqual([first]);
+  await done('snapshot', 'verify', 'latest', '--store', 'copies', '--identity', 'first.txt');
+  expect(await recipientsAfter(...copy, '--no-encryption')).toEqual([]);
+});
+
+test('a change of key names the schedule that keeps the old one, and its advice works', async () => {
+  await done('store', 'add', 'moved', url('moved'));
+  await done('schedule', 'set', 'nightly', ...yearly, '--store', 'main');
+  expect((await done('schedule', 'set', 'nightly', '--store', 'moved')).stderr).toContain(first);
+  expect(await recipientsAfter('snapshot', 'save', 'moved')).toEqual([first]);
+  const { stderr } = expectCode(
+    await plugin('store', 'add', 'moved', url('moved'), '--overwrite', '--encrypt-to', second),
+    3,
+  );
+  const advice = /kubectl etcd (schedule set nightly .*)/.exec(stderr)?.[1] ?? '';
+  await done(...advice.split(' '));
+  expect(await recipientsAfter('schedule', 'run', 'nightly')).toEqual([second]);
+});
+
+testAll('copy encrypts a chain of increments', async () => {
+  await done('store', 'add', 'chain', url('chain'));
+  await done('schedule', 'set', 'often', ...yearly, '--store', 'chain', '--increments', '10s', '--jitter', '0');
+  await done('schedule', 'run', 'often');
+  const increments = () => readdirSync(join(work, 'chain')).filter((name) => /\.inc.*json$/.test(name));
+  const hasTwo = async () => {
+    const body = JSON.stringify({ key: 'a2V5', value: 'dmFsdWU=' });
+    await (await fetch(`${cluster.member('n1').clientUrl}/v3/kv/put`, { method: 'POST', body })).text();
+    return increments().length > 1 || increments().join();
+  };
+  await until('there are two increments', hasTwo, { timeoutMs: 100_000 });
+  await done('schedule', 'set', 'often', '--no-increments');
+  await done('snapshot', 'copy', 'latest', '--store', 'chain', url('sealed-chain'), '--encrypt-to', first);
+  const files = readdirSync(join(work, 'sealed-chain'));
+  expect(files.filter((name) => !/\.age(\.json)?$/.test(name))).toEqual(['README.txt']);
+  const verified = await done(
+    'snapshot',
+    'verify',
+    'latest',
+    '--store',
+    url('sealed-chain'),
+    '--identity',
+    'first.txt',
+  );
+  expect(verified.stdout).toContain('.inc.');
+});
+
+test("without an agent, the access file has the key, and the store's content prevents plain text", async () => {
+  await cluster.stop();
+  rmSync(join(work, 'main'), { recursive: true });
+  expect(await recipientsAfter('snapshot', 'import', 'plain.db', './main')).toEqual([first]);
+  symlinkSync(join(work, 'moved'), join(work, 'mounted'));
+  const refused = expectCode(await plugin('snapshot', 'import', 'plain.db', './mounted'), 5);
+  expect(refused.stderr).toContain('holds encrypted backups');
+  expect(await recipientsAfter('snapshot', 'import', 'plain.db', './mounted', '--no-encryption')).toEqual([]);
+});
