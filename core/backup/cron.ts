@@ -8,17 +8,33 @@ export interface CronSpec {
   readonly timeZone?: string | undefined;
 }
 
+interface Parsed {
+  readonly cron: Cron;
+  /** The last results, which are requested every few seconds but change only when a scheduled time passes. */
+  known: readonly Around[];
+}
+
+/** Parsing and each search take milliseconds, and every reply about an agent's backups needs both. */
+const parsedSpecs = new Map<string, Parsed>();
+const mostParsedSpecs = 100;
+const mostKnown = 4;
+
 /**
  * The times (ticks) of a cron expression, identical on every node. When daylight saving time starts, skipped ticks fire
  * right after the change; when it ends, fixed times fire only once.
  */
 export class CronSchedule {
-  readonly #cron: Cron;
-  /** Caches the last result, which is requested every few seconds but changes only when a scheduled time passes. */
-  #known: Around = { last: undefined, next: undefined };
+  readonly #parsed: Parsed;
 
   /** @throws {Failure} `bad-cron`, exit code 2. */
   constructor({ cron, timeZone = 'UTC' }: CronSpec) {
+    const key = JSON.stringify([cron, timeZone]);
+    this.#parsed = parsedSpecs.get(key) ?? { cron: CronSchedule.#parse(cron, timeZone), known: [] };
+    if (parsedSpecs.size >= mostParsedSpecs) parsedSpecs.clear();
+    parsedSpecs.set(key, this.#parsed);
+  }
+
+  static #parse(cron: string, timeZone: string): Cron {
     const bad = (why: string, cause?: unknown) =>
       wrongUsageFailure({
         reason: 'bad-cron',
@@ -31,8 +47,9 @@ export class CronSchedule {
     if (cron.includes('?')) throw bad('? is not supported here');
     try {
       const domAndDow = bothDaysMustMatch(cron);
-      this.#cron = new Cron(cron.trim(), { mode: '5-part', timezone: timeZone, paused: true, domAndDow });
-      if (this.#cron.nextRun(new Date(0)) === null) throw new Error('this time never occurs');
+      const parsed = new Cron(cron.trim(), { mode: '5-part', timezone: timeZone, paused: true, domAndDow });
+      if (parsed.nextRun(new Date(0)) === null) throw new Error('this time never occurs');
+      return parsed;
     } catch (thrown) {
       throw bad(messageOf(thrown).replace(/^\w+: /, ''), thrown);
     }
@@ -40,20 +57,23 @@ export class CronSchedule {
 
   /** The last tick at or before this time, and the first tick after it. Either may be undefined. */
   around(timeMs: number): Around {
-    const { last = Infinity, next = -Infinity } = this.#known;
-    if (last <= timeMs && timeMs < next) return this.#known;
+    const { cron, known } = this.#parsed;
+    const found = known.find(({ last = Infinity, next = -Infinity }) => last <= timeMs && timeMs < next);
+    if (found !== undefined) return found;
     // The library excludes the given time, and works in whole seconds.
     const before = new Date((Math.floor(timeMs / 1000) + 1) * 1000);
-    return (this.#known = {
-      last: this.#cron.previousRuns(1, before)[0]?.getTime(),
-      next: this.#cron.nextRun(new Date(timeMs))?.getTime(),
-    });
+    const around = {
+      last: cron.previousRuns(1, before)[0]?.getTime(),
+      next: cron.nextRun(new Date(timeMs))?.getTime(),
+    };
+    this.#parsed.known = [around, ...known.slice(0, mostKnown - 1)];
+    return around;
   }
 
   /** The largest number of upcoming ticks within any one hour. */
   mostInAnHour(timeMs: number): number {
     // Even at 60 ticks per hour, 130 ticks cover at least one full hour.
-    const times = this.#cron.nextRuns(130, new Date(timeMs)).map((time) => time.getTime());
+    const times = this.#parsed.cron.nextRuns(130, new Date(timeMs)).map((time) => time.getTime());
     return Math.max(0, ...times.map((from) => times.filter((time) => time >= from && time < from + hourMs).length));
   }
 }
