@@ -1,10 +1,10 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
 import { messageOf } from '../../../core/failure.ts';
 import { clocksMayDifferMs } from '../../../core/snapshot/taken-at.ts';
 import type { BackupService } from '../backups.ts';
+import { sleepFor } from '../schedule/pause-until.ts';
 import { backupNodeOrder } from '../turn.ts';
 import { fetchClusterView } from '../view-cluster.ts';
 
@@ -28,13 +28,15 @@ export class BackupChainMonitor {
   readonly #backups: BackupService;
   readonly #schedule: ScheduleRecord;
   readonly #takeFull: TakeFullBackup;
+  readonly #sleep: typeof sleepFor;
   #woken = new AbortController();
   /**
    * The number of full backups attempted since the chain was last healthy, and the earliest time for the next attempt.
    */
   #tried = { times: 0, againAtMs: 0 };
 
-  constructor(backups: BackupService, schedule: ScheduleRecord, takeFull: TakeFullBackup) {
+  constructor(backups: BackupService, schedule: ScheduleRecord, takeFull: TakeFullBackup, sleep = sleepFor) {
+    this.#sleep = sleep;
     this.#backups = backups;
     this.#schedule = schedule;
     this.#takeFull = takeFull;
@@ -54,7 +56,7 @@ export class BackupChainMonitor {
         return checksEveryMs;
       });
       const either = AbortSignal.any([signal, this.#woken.signal]);
-      await sleep(waitMs, undefined, { signal: either, ref: false }).catch(() => undefined);
+      await this.#sleep(waitMs, either).catch(() => undefined);
     }
   }
 
@@ -69,7 +71,7 @@ export class BackupChainMonitor {
     const { node, parts } = this.#backups;
     const turn = backupNodeOrder(this.#schedule.name, 0, parts.installation.nodes()).indexOf(node);
     if (turn < 0) return checksEveryMs;
-    await sleep(turn * turnMs, undefined, { signal, ref: false });
+    await this.#sleep(turn * turnMs, signal);
     await this.#takeFull(async () => {
       const why = (await this.#mayTake(signal)) ? await this.#whyFull(signal) : undefined;
       if (why === undefined) return false;

@@ -20,11 +20,14 @@ const triesAgainAfterMs = 120_000;
  */
 export class Notifier {
   readonly #backups: BackupService;
+  readonly #send: typeof sendNotification;
   /** The schedules that had webhooks when they last ran. If the last one is removed or suspended, they are told. */
   #watched: readonly ScheduleRecord[] = [];
 
-  constructor(backups: BackupService) {
+  /** @param send lets tests receive the messages. */
+  constructor(backups: BackupService, send = sendNotification) {
     this.#backups = backups;
+    this.#send = send;
   }
 
   /** Runs until `signal`. Never fails. */
@@ -95,7 +98,7 @@ export class Notifier {
       at,
       problems: news.problems,
     };
-    const { isTold, why } = await sendNotification(notify, message, parts);
+    const { isTold, why } = await this.#send(notify, message, parts);
     await told.set(name, {
       ...(isTold
         ? { event: news.event, at, count: count + 1, problems: [...news.problems] }

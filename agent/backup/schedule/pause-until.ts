@@ -1,12 +1,22 @@
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setTimeout } from 'node:timers/promises';
 
 const clockCheckMs = 10_000;
+
+/** Waits for a duration, without keeping the process alive. @throws once `signal` aborts. */
+export function sleepFor(delayMs: number, signal: AbortSignal): Promise<void> {
+  return setTimeout(delayMs, undefined, { signal, ref: false });
+}
 
 /**
  * Waits until the wall clock reaches `timeMs`. A plain timer ignores clock changes, so with one, a node that booted
  * with the wrong time or was suspended would take its next backup hours late.
  */
-export async function pauseUntil(timeMs: number, signal: AbortSignal, stepMs = clockCheckMs): Promise<void> {
-  do await sleep(Math.min(stepMs, Math.max(1, timeMs - Date.now())), undefined, { signal, ref: false });
+export async function pauseUntil(
+  timeMs: number,
+  signal: AbortSignal,
+  stepMs = clockCheckMs,
+  sleep = sleepFor,
+): Promise<void> {
+  do await sleep(Math.min(stepMs, Math.max(1, timeMs - Date.now())), signal);
   while (Date.now() < timeMs);
 }

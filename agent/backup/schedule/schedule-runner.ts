@@ -8,7 +8,7 @@ import { takeIncrementalBackup } from '../chain/take-increment.ts';
 import { cleanUpAfterBackup } from '../clean-up.ts';
 import { nextSchedulerAction, type TaskAttempt, type LocalTaskState, type ScheduledTask } from './decide.ts';
 import { inspectScheduledRun, runInspectionTimeoutMs, type ObservedBackupState } from './inspect-tick.ts';
-import { pauseUntil } from './pause-until.ts';
+import { pauseUntil, sleepFor } from './pause-until.ts';
 import { recordFailedAttempt, recordPeerRun } from './record-attempt.ts';
 import { scheduledTaskOf, type TaskKind } from './task.ts';
 import { backupTimeoutSignal } from './time-limit.ts';
@@ -32,10 +32,12 @@ export class ScheduleRunner {
     { readonly record: string; readonly stop: AbortController; readonly keeper: BackupChainMonitor }
   >();
   readonly #pause: typeof pauseUntil;
+  readonly #sleep: typeof sleepFor;
   readonly #turns = new SerialQueue();
 
-  /** @param pause lets tests speed up time. */
-  constructor(backups: BackupService, beside: ScheduledTaskHandlers, pause = pauseUntil) {
+  /** `pause` and `sleep` let tests speed up time. */
+  constructor(backups: BackupService, beside: ScheduledTaskHandlers, pause = pauseUntil, sleep = sleepFor) {
+    this.#sleep = sleep;
     this.#backups = backups;
     this.#beside = beside;
     this.#pause = pause;
@@ -74,8 +76,11 @@ export class ScheduleRunner {
       if (this.#running.has(schedule.name)) continue;
       const stop = new AbortController();
       const either = AbortSignal.any([signal, stop.signal]);
-      const keeper = new BackupChainMonitor(this.#backups, schedule, (isWanted) =>
-        this.#takeFull(schedule, isWanted, either),
+      const keeper = new BackupChainMonitor(
+        this.#backups,
+        schedule,
+        (isWanted) => this.#takeFull(schedule, isWanted, either),
+        this.#sleep,
       );
       this.#running.set(schedule.name, { record: JSON.stringify(schedule), stop, keeper });
       void keeper.keep(either);

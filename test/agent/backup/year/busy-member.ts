@@ -1,6 +1,5 @@
-/** Stands in for an etcd that makes one write a second. Its backups hold a few bytes instead of a database. */
-import { createHash } from 'node:crypto';
-import { Readable } from 'node:stream';
+/** Stands in for an etcd that makes one write a second. Its backups hold a few bytes that say whose data they are. */
+import { createHash, hash } from 'node:crypto';
 import type { IncrementalBackupBase } from '../../../../agent/etcd/increment.ts';
 import type { SnapshotStream } from '../../../../agent/etcd/snapshot.ts';
 import { signManifest } from '../../../../core/seal/sign.ts';
@@ -8,32 +7,109 @@ import { manifestPath, serializeManifest, type SnapshotManifest } from '../../..
 import { formatBackupFileName } from '../../../../core/snapshot/store-names.ts';
 import { manifestOf } from '../stored-backups.ts';
 import type { CountingBucket } from './counting-bucket.ts';
+import { minuteMs } from './simulated-time.ts';
 
-const content = Buffer.alloc(512);
-const checksum = createHash('sha256').update(content).digest();
-const file = Buffer.concat([content, checksum]);
-const sha256 = createHash('sha256').update(file).digest('hex');
-const earlierWriter = '0123456789ab';
+/** Every backup contains this text. */
+export const secret = 'the password of the database';
+export const etcdVersion = '3.5.16';
+/** API servers compact every five minutes, so etcd has between five and ten minutes of history. */
+const historyRevisions = (8 * minuteMs) / 1000;
 const revisionAt = (timeMs: number) => Math.floor(timeMs / 1000);
 
-/** A full snapshot, or an increment if `before` is given. */
-export function openBackup(node: string, before?: IncrementalBackupBase | string): Promise<SnapshotStream> {
-  const revision = revisionAt(Date.now());
-  const summary = { revision, consistentIndex: revision, term: 2 };
-  const increment =
-    typeof before === 'object'
-      ? { from: before.manifest.revision, after: { name: before.name, sha256, time: before.manifest.time } }
-      : { from: revision, anew: before };
-  const member = { node, etcdClusterId: 'cdf8', memberId: '8e9e', etcdVersion: '3.5.16', members: [] };
-  const stream = {
-    source: { ...member, dbSizeBytes: file.length, confirmedRevision: revision },
-    bytes: Readable.from([file]),
-    end: () => ({ lengthBytes: file.length, sha256: checksum.toString('hex') }),
-    verdict: () => ({ summary }),
-    ...(before !== undefined && { increment: { facts: { increment }, summary, sizeBytes: file.length } }),
-  };
-  return Promise.resolve(stream as unknown as SnapshotStream);
+/** What a backup holds. */
+export interface Content {
+  readonly data: EtcdData;
+  readonly revision: number;
+  /** The true time of its last write. */
+  readonly writtenMs: number;
+  /** An increment holds the writes after this revision. */
+  readonly from?: number | undefined;
 }
+
+/** One line of writes. A clone, a restore and a reset each begin a new line. */
+export class EtcdData {
+  readonly id: string;
+  readonly uid: string;
+  readonly etcdClusterId: string;
+  /** The data that this line began with. */
+  readonly parent: Content | undefined;
+  readonly #first: { readonly timeMs: number; readonly revision: number; readonly raftIndex: number };
+
+  constructor(
+    facts: Pick<EtcdData, 'id' | 'uid' | 'etcdClusterId'> & { readonly parent?: Content },
+    first = { timeMs: 0, revision: 0, raftIndex: 0 },
+  ) {
+    ({ id: this.id, uid: this.uid, etcdClusterId: this.etcdClusterId, parent: this.parent } = facts);
+    this.#first = first;
+  }
+
+  at(writtenMs: number): Content {
+    return { data: this, writtenMs, revision: this.#first.revision + revisionAt(writtenMs - this.#first.timeMs) };
+  }
+
+  raftIndexOf(revision: number): number {
+    return this.#first.raftIndex + revision - this.#first.revision;
+  }
+
+  /** The line that made the write with this revision. */
+  authorOf(revision: number): EtcdData {
+    return this.parent !== undefined && revision <= this.parent.revision ? this.parent.data.authorOf(revision) : this;
+  }
+
+  /** Whether this line has every write that the content has. */
+  includes({ data, revision }: Content): boolean {
+    return this.authorOf(revision) === data.authorOf(revision);
+  }
+}
+
+/** The bytes of a backup: like etcd's, they end with their checksum. */
+export function fileOf({ data, revision, from }: Content): Buffer {
+  const content = Buffer.alloc(512);
+  content.write(JSON.stringify({ secret, data: data.id, revision, from }));
+  return Buffer.concat([content, createHash('sha256').update(content).digest()]);
+}
+
+/** A full snapshot, or an increment if `before` is given. */
+export function openBackup(
+  { node, isConfirmed, now }: { readonly node: string; readonly isConfirmed: boolean; readonly now: Content },
+  before?: IncrementalBackupBase | string,
+): { readonly content: Content; readonly stream: SnapshotStream } {
+  const { data, revision } = now;
+  const increment = before === undefined ? undefined : incrementAfter(before, now);
+  const content = { ...now, from: increment?.from };
+  const bytes = fileOf(content);
+  const summary = { revision, consistentIndex: data.raftIndexOf(revision), term: 2 };
+  const fingerprint = { lastRecord: fingerprintOf(data, revision) };
+  const member = { node, etcdClusterId: data.etcdClusterId, memberId: '8e9e', etcdVersion, members: [] };
+  const stream = {
+    source: { ...member, dbSizeBytes: bytes.length, confirmedRevision: isConfirmed ? revision : undefined },
+    bytes: [bytes],
+    end: () => ({ lengthBytes: bytes.length, sha256: bytes.subarray(-32).toString('hex') }),
+    verdict: () => ({ summary }),
+    fingerprint: () => fingerprint,
+    ...(increment && { increment: { facts: { increment, ...fingerprint }, summary, sizeBytes: bytes.length } }),
+  };
+  return { content, stream: stream as unknown as SnapshotStream };
+}
+
+/** Decides as agent/etcd/increment.ts does with a real database. */
+function incrementAfter(before: IncrementalBackupBase | string, { data, revision }: Content) {
+  if (typeof before === 'string') return { from: revision, anew: before };
+  const { revision: from, lastRecord = fingerprintOf(data, from), cluster, sha256, time } = before.manifest;
+  const isSame = cluster.etcdClusterId === data.etcdClusterId && lastRecord === fingerprintOf(data, from);
+  if (!isSame || from > revision) return { from: revision, anew: 'etcd was restored' };
+  if (revision - from > historyRevisions) return { from: revision, anew: 'etcd has compacted its history' };
+  return { from, after: { name: before.name, sha256, time } };
+}
+
+function fingerprintOf(data: EtcdData, revision: number): string {
+  return hash('sha256', `${data.authorOf(revision).id} ${revision}`).slice(0, 4);
+}
+
+export const firstData = new EtcdData({ id: 'prod', uid: 'uid-1', etcdClusterId: 'cdf8' });
+const file = fileOf(firstData.at(0));
+const sha256 = hash('sha256', file);
+const earlierWriter = '0123456789ab';
 
 /** The writer of the backups that `putBackup` stores, with the number of its last backup until that time. */
 export function writersUntil(timeMs: number): Record<string, number> {

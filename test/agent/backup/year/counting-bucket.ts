@@ -1,21 +1,49 @@
 /** A store in memory that is listed like S3, in sorted pages of 1,000, and that counts its requests. */
-import { buffer } from 'node:stream/consumers';
 import { fileExistsRefusal, fileMissingFailure } from '../../../../core/store/store-failure.ts';
 import type { NameRange, Store, StoredFile } from '../../../../core/store/store.ts';
+import type { SimulatedTime } from './simulated-time.ts';
 
 export type Requests = Record<'list' | 'read' | 'stat' | 'write' | 'delete', number>;
 
-interface StoredObject extends StoredFile {
+export interface StoredObject extends StoredFile {
   /** A function, so that a year of manifests needn't be signed and held in advance. */
   readonly content: () => Buffer;
 }
 
+/** Sees one client's requests. */
+export interface BucketGate {
+  /** Throws to refuse a request. `object` is the one that would be written or deleted. */
+  readonly admit?: (kind: keyof Requests, object?: StoredObject) => void;
+  /** Called just before an object is written or deleted. */
+  readonly onChange?: (kind: 'write' | 'delete', object: StoredObject) => void;
+}
+
 const pageSize = 1_000;
+const writeMs = 20;
 
 export class CountingBucket {
   #requests = noRequests();
   /** Sorted by name. */
   readonly #objects: StoredObject[] = [];
+
+  readonly #time: SimulatedTime;
+
+  constructor(time: SimulatedTime) {
+    this.#time = time;
+  }
+
+  get objects(): readonly StoredObject[] {
+    return this.#objects;
+  }
+
+  get sizeBytes(): number {
+    return this.#objects.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
+  }
+
+  find(name: string): StoredObject | undefined {
+    const object = this.#objects[this.#indexOf(name)];
+    return object?.name === name ? object : undefined;
+  }
 
   get names(): readonly string[] {
     return this.#objects.map(({ name }) => name);
@@ -40,45 +68,52 @@ export class CountingBucket {
     if (this.#objects[index]?.name === name) this.#objects.splice(index, 1);
   }
 
-  /** @param url differs for each simulated process, because manifests are cached by URL. */
-  open(url: string): Store {
-    const count = (kind: keyof Requests) => Promise.resolve((this.#requests[kind] += 1));
-    const find = (name: string) => [this.#objects[this.#indexOf(name)]].find((object) => object?.name === name);
+  /** @param url manifests are cached by URL, so clients that share one also share their cache. */
+  open(url: string, { admit, onChange }: BucketGate = {}): Store {
+    const request = async (kind: keyof Requests, object?: StoredObject) => {
+      this.#requests[kind] += 1;
+      await Promise.resolve();
+      admit?.(kind, object);
+    };
     const get = async (kind: keyof Requests, name: string) => {
-      await count(kind);
-      const object = find(name);
+      await request(kind);
+      const object = this.find(name);
       if (object === undefined) throw fileMissingFailure(url, name);
       return object;
     };
     return {
       url,
       locality: 'shared',
-      list: () => this.#list({ from: '', before: '~' }),
-      listRange: (range) => this.#list(range),
+      list: () => this.#list({ from: '', before: '~' }, request),
+      listRange: (range) => this.#list(range, request),
       stat: (name) => get('stat', name),
       async *read(name) {
         yield (await get('read', name)).content();
       },
       write: async (name, bytes) => {
-        await count('write');
-        const content = await buffer(bytes);
-        if (find(name) !== undefined) throw fileExistsRefusal(url, name);
-        this.put({ name, sizeBytes: content.length, modifiedAt: new Date(), content: () => content });
+        const content = Buffer.concat(await Array.fromAsync(bytes, (piece) => Buffer.from(piece)));
+        const modifiedAt = new Date((this.#time.nowMs += writeMs));
+        const object = { name, sizeBytes: content.length, modifiedAt, content: () => content };
+        await request('write', object);
+        if (this.find(name) !== undefined) throw fileExistsRefusal(url, name);
+        onChange?.('write', object);
+        this.put(object);
         return { sizeBytes: content.length, exclusive: 'by-store', checkedByStore: true };
       },
       delete: async (name) => {
-        await count('delete');
+        await request('delete', this.find(name));
+        const object = this.find(name);
+        if (object !== undefined) onChange?.('delete', object);
         this.remove(name);
       },
-      sweep: () => count('list').then(() => 0),
+      sweep: () => request('list').then(() => 0),
       close: () => Promise.resolve(),
     };
   }
 
-  // oxlint-disable-next-line typescript/require-await
-  async *#list({ from, before }: NameRange): AsyncGenerator<StoredFile> {
+  async *#list({ from, before }: NameRange, request: (kind: 'list') => Promise<void>): AsyncGenerator<StoredFile> {
     for (let next: string | undefined = from; next !== undefined && next < before;) {
-      this.#requests.list += 1;
+      await request('list');
       const index = this.#indexOf(next);
       const page = this.#objects.slice(index, index + pageSize);
       next = this.#objects[index + pageSize]?.name;

@@ -1,206 +1,260 @@
 /**
- * Three agents that take hourly backups, with an increment every five minutes. Their scheduling, checks, retention,
- * signatures and records are the real code. The clock, the store, etcd and the network between them are simulated.
+ * A cluster's three agents. Their scheduling, checks, retention, signatures, encryption, records and notifications are
+ * the real code. The clocks, the store, etcd and the network between the agents are simulated.
  */
-import { existsSync } from 'node:fs';
-import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
+import { existsSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setImmediate } from 'node:timers/promises';
-import { jest } from '@jest/globals';
-import { emptyHistory, type BackupHistory } from '../../../../core/snapshot/lineage.ts';
 import { BackupService, type BackupDependencies } from '../../../../agent/backup/backups.ts';
+import type { DataReplacement } from '../../../../agent/backup/history.ts';
+import { Notifier } from '../../../../agent/backup/notify/notifier.ts';
+import { backupRoutes } from '../../../../agent/backup/routes.ts';
+import { pauseUntil } from '../../../../agent/backup/schedule/pause-until.ts';
 import { ScheduleRunner } from '../../../../agent/backup/schedule/schedule-runner.ts';
+import type { IncrementalBackupBase } from '../../../../agent/etcd/increment.ts';
 import {
   createCertificateAuthority,
   generatePemKeyPair,
   issueCertificate,
 } from '../../../../core/access/certificates.ts';
-import type { SnapshotOwner } from '../../../../core/retention/own.ts';
-import type { RetentionRules } from '../../../../core/retention/rules.ts';
-import { openBackup, putBackup, writersUntil } from './busy-member.ts';
-import { CountingBucket } from './counting-bucket.ts';
+import type { BackupState } from '../../../../core/backup/node-state.ts';
+import { backupPath } from '../../../../core/backup/paths.ts';
+import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
+import { Failure } from '../../../../core/failure.ts';
+import type { StoreDefinition } from '../../../../core/store/definition.ts';
+import type { Store } from '../../../../core/store/store.ts';
+import { etcdVersion, openBackup, type Content, type EtcdData } from './busy-member.ts';
+import { dayMs, minuteMs, onMachine, startMs, type MachineClock, type SimulatedTime } from './simulated-time.ts';
 
-export const hourMs = 3_600_000;
-export const dayMs = 24 * hourMs;
-const incrementMs = 5 * 60_000;
-const nodes = ['cp1', 'cp2', 'cp3'];
-let processes = 0;
+/** What `install`, `store add` and `schedule set` have told the agents. */
+export interface Settings {
+  readonly cluster: { readonly name: string; readonly uid: string };
+  readonly store: StoreDefinition;
+  readonly schedule: ScheduleRecord;
+}
 
-export class ScheduledAgents implements AsyncDisposable {
-  readonly bucket = new CountingBucket();
-  readonly log: string[] = [];
-  readonly identity = { name: 'prod', uid: 'uid-1' };
-  agents: readonly BackupService[] = [];
-  readonly #directory: string;
-  readonly #keep: RetentionRules;
-  readonly #register: unknown;
-  readonly #credentials: { authority: string; certificate: string; key: string };
-  readonly #paused = new Set<{ readonly untilMs: number; readonly resume: () => void }>();
-  #nowMs = Date.parse('2027-01-01T00:00:00Z');
-  #stop = new AbortController();
-  /** Has the backups of the skipped times. */
-  #history = emptyHistory;
+export interface Machine extends MachineClock {
+  readonly name: string;
+  readonly stateDirectory: string;
+  /** Behind the cluster's settings while the machine can't be reached. */
+  settings: Settings;
+  operation?: DataReplacement | undefined;
+  /** Its agent can't reach the other agents. */
+  isIsolated?: boolean;
+  /** Since when its etcd member can't reach the others. */
+  cutOffAtMs?: number | undefined;
+  /** Undefined while the machine is off. */
+  agent?: RunningAgent | undefined;
+}
 
-  static async create(keep: RetentionRules): Promise<ScheduledAgents> {
-    // Every record is synced to disk, which would take most of the time.
-    return new ScheduledAgents(await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'year-')), keep);
+interface RunningAgent {
+  readonly backups: BackupService;
+  readonly notifier: Notifier;
+  readonly routes: ReturnType<typeof backupRoutes>;
+  readonly stop: AbortController;
+  readonly listeners: readonly (() => void)[];
+}
+
+export interface Surroundings {
+  readonly time: SimulatedTime;
+  readonly directory: string;
+  /** Called once for each start of an agent. */
+  readonly connect: (machine: Machine, cluster: ScheduledAgents) => Store;
+  readonly say: (line: string, from: string) => void;
+  readonly onRead?: (content: Content) => void;
+  readonly onNotice?: (message: { readonly text: string }, cluster: ScheduledAgents) => void;
+}
+
+export type Credentials = ReturnType<typeof newCredentials>;
+
+/** A CA and a certificate that stay valid however far a clock jumps. */
+export function newCredentials(clusterName: string) {
+  const nowMs = startMs - 1_000 * dayMs;
+  const authority = createCertificateAuthority({ clusterName, nowMs });
+  const { key, publicKey } = generatePemKeyPair();
+  const lifeMs = 3_000 * dayMs;
+  const { certificate } = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp1', nowMs, lifeMs });
+  return { authority: authority.certificate, certificate, key };
+}
+
+/** Every record is synced to disk, which would take most of the time on a real one. */
+export function newDirectory(): string {
+  return mkdtempSync(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'year-'));
+}
+
+const never = new AbortController().signal;
+
+export class ScheduledAgents {
+  /** The name in the story. A clone has another label, but the same cluster name. */
+  readonly label: string;
+  readonly credentials: Credentials;
+  settings: Settings;
+  data: EtcdData;
+  machines: readonly Machine[];
+  readonly #around: Surroundings;
+
+  constructor(around: Surroundings, facts: Pick<ScheduledAgents, 'label' | 'credentials' | 'settings' | 'data'>) {
+    this.#around = around;
+    ({ label: this.label, credentials: this.credentials, settings: this.settings, data: this.data } = facts);
+    this.machines = ['cp1', 'cp2', 'cp3'].map((name) => this.newMachine(name));
   }
 
-  private constructor(directory: string, keep: RetentionRules) {
-    this.#directory = directory;
-    this.#keep = keep;
-    jest.useFakeTimers({ now: this.#nowMs, doNotFake: ['nextTick', 'queueMicrotask', 'setImmediate', 'performance'] });
-    const authority = createCertificateAuthority({ clusterName: 'prod' });
-    const { key, publicKey } = generatePemKeyPair();
-    const { certificate } = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp1', lifeMs: 400 * dayMs });
-    this.#credentials = { authority: authority.certificate, certificate, key };
-    const made = { version: 1, by: 'test', at: new Date().toISOString() };
-    const timing = { cron: '0 * * * *', incrementMinutes: 5 };
-    const schedules = [{ ...made, ...timing, name: 'main', store: 'offsite', compress: 'none', keep }];
-    this.#register = { cluster: this.identity, revocations: [], stores: [], schedules };
+  get running(): readonly (readonly [Machine, RunningAgent])[] {
+    return this.machines.flatMap((machine) => (machine.agent === undefined ? [] : [[machine, machine.agent] as const]));
   }
 
-  get owner(): SnapshotOwner {
-    return {
-      cluster: this.identity,
-      authority: this.#credentials.authority,
-      revoked: new Set(),
-      history: this.#history,
-    };
+  newMachine(name: string): Machine {
+    const stateDirectory = mkdtempSync(join(this.#around.directory, name));
+    return { name, stateDirectory, settings: this.settings, aheadMs: 0 };
   }
 
-  /** Starts the agents, or restarts them. They keep only what is on their disks. */
-  async start(): Promise<void> {
-    await this.#halt();
-    this.#stop = new AbortController();
-    this.agents = nodes.map((node) => this.#agent(node));
-    const pause = (untilMs: number) => new Promise<void>((resume) => this.#paused.add({ untilMs, resume }));
-    for (const agent of this.agents) {
-      await agent.load();
-      await agent.history.merge(this.#history);
+  /** Starts the agents that are off. They have only what is on their disks. */
+  async start(prepare?: (backups: BackupService) => Promise<void>): Promise<void> {
+    const off = this.machines.filter(({ agent }) => agent === undefined);
+    for (const machine of off) {
+      const { backups } = (machine.agent = this.#newAgent(machine));
+      await onMachine(machine, backups.load);
+      await prepare?.(backups);
     }
-    for (const agent of this.agents) await new ScheduleRunner(agent, {}, pause).keep(this.#stop.signal);
-    await this.#untilPaused();
+    const { time } = this.#around;
+    // A keeper that has nothing to do checks the store every five minutes. One that has to wait asks every 15 seconds.
+    const sleep = (delayMs: number, signal: AbortSignal) =>
+      delayMs >= 5 * minuteMs
+        ? time.sleep(delayMs, signal, 'routine')
+        : time.sleep(delayMs === 15_000 ? 2 * minuteMs : delayMs, signal, 'timer');
+    const pause = (untilMs: number, signal: AbortSignal) =>
+      pauseUntil(untilMs, signal, Infinity, (delayMs) => time.sleep(delayMs, signal, 'clock'));
+    for (const [machine, { backups, stop }] of this.running.filter(([each]) => off.includes(each))) {
+      this.#countLoops(machine);
+      await onMachine(machine, () => new ScheduleRunner(backups, {}, pause, sleep).keep(stop.signal));
+      await time.idle();
+    }
+    await this.change({});
   }
 
-  /** Lets the agents run. Each of them also checks the store every five minutes. */
-  async run(forMs: number): Promise<void> {
-    for (const endMs = this.#nowMs + forMs; this.#nowMs < endMs;) {
-      const checkMs = (Math.floor(this.#nowMs / incrementMs) + 1) * incrementMs;
-      this.#setClock(Math.min(endMs, checkMs, ...[...this.#paused].map(({ untilMs }) => untilMs)));
-      if (this.#nowMs === checkMs) await this.check();
-      for (const loop of [...this.#paused].filter(({ untilMs }) => untilMs <= this.#nowMs)) {
-        this.#paused.delete(loop);
-        loop.resume();
-        await this.#untilPaused();
-      }
+  stop(machines = this.machines): void {
+    for (const machine of machines) {
+      machine.agent?.stop.abort();
+      machine.agent = undefined;
+      this.#around.time.loops.delete(machine);
     }
   }
 
-  /** Has each agent check the store, as `status` does. */
-  async check(): Promise<void> {
-    for (const { checks, schedules } of this.agents)
-      for (const each of schedules) await checks.check(each, this.#stop.signal);
-  }
-
-  /**
-   * Stops the agents, moves the clock forward, and fills the store with the backups of that time. With retention
-   * rules, backups older than two days are thinned to one a day, and the agents delete the rest when they run.
-   */
-  async skip(forMs: number): Promise<void> {
-    await this.#halt();
-    const fromMs = this.#nowMs;
-    const keptMs = Object.keys(this.#keep).length === 0 ? Infinity : 2 * dayMs;
-    this.#setClock(fromMs + forMs);
-    this.#history = { ...emptyHistory, writers: writersUntil(this.#nowMs) };
-    for (let timeMs = fromMs + incrementMs; timeMs <= this.#nowMs; timeMs += incrementMs) {
-      const isRecent = this.#nowMs - timeMs <= keptMs;
-      if (timeMs % (isRecent ? hourMs : dayMs) === 0) putBackup(this.bucket, { timeMs }, this.#credentials);
-      if (isRecent) putBackup(this.bucket, { timeMs, previousMs: timeMs - incrementMs }, this.#credentials);
+  /** Changes the settings, and passes them to each agent that can be reached. */
+  async change(changes: Partial<Settings>): Promise<void> {
+    if (Object.keys(changes).length > 0) this.settings = { ...this.settings, ...changes };
+    const told = this.running.filter(([{ isIsolated, settings }]) => isIsolated !== true && settings !== this.settings);
+    for (const [machine] of told) machine.settings = this.settings;
+    for (const [machine, { listeners }] of told) {
+      this.#countLoops(machine);
+      for (const listener of listeners) onMachine(machine, listener);
+      await this.#around.time.idle();
     }
   }
 
-  /** The size of the largest state directory, without the run history, whose limit records.test.ts covers. */
-  async diskBytes(): Promise<number> {
-    const sizeOf = async (node: string) => {
-      const names = await readdir(join(this.#directory, node), { recursive: true });
-      const files = await Promise.all(
-        names.filter((name) => !name.endsWith('runs.jsonl')).map((name) => stat(join(this.#directory, node, name))),
-      );
-      return files.reduce((sum, file) => sum + (file.isFile() ? file.size : 0), 0);
-    };
-    return Math.max(...(await Promise.all(nodes.map(sizeOf))));
+  /** Ends a restore or a rebuild on every node. */
+  async finish(operation: DataReplacement): Promise<void> {
+    for (const machine of this.machines) machine.operation = operation;
+    for (const [machine, { backups }] of this.running) await onMachine(machine, () => backups.afterOperation());
+    await this.#around.time.idle();
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.#halt();
-    jest.useRealTimers();
-    await rm(this.#directory, { recursive: true, force: true });
+  /** Has each agent check the store, and returns their states, as `status` does. */
+  async states(): Promise<BackupState[]> {
+    const states: BackupState[] = [];
+    for (const [machine, { backups, routes }] of this.running) {
+      for (const schedule of backups.schedules)
+        await onMachine(machine, () => backups.checks.check(schedule, never)).catch(() => undefined);
+      states.push((await onMachine(machine, () => answer(routes, { path: backupPath.state }))) as BackupState);
+    }
+    return states;
   }
 
-  #setClock(timeMs: number): void {
-    jest.advanceTimersByTime(timeMs - this.#nowMs);
-    this.#nowMs = timeMs;
+  async notify(): Promise<void> {
+    for (const [machine, { notifier }] of this.running) await onMachine(machine, () => notifier.inspect(never));
   }
 
-  async #halt(): Promise<void> {
-    await this.check();
-    this.#stop.abort();
-    this.#paused.clear();
-    this.agents = [];
+  #countLoops(machine: Machine): void {
+    this.#around.time.loops.set(machine, machine.settings.schedule.incrementMinutes === undefined ? 2 : 3);
   }
 
-  /** Waits until each agent's two loops, for backups and for increments, are waiting for the clock. */
-  async #untilPaused(): Promise<void> {
-    do await setImmediate();
-    while (this.#paused.size < 2 * nodes.length);
+  #hasQuorum({ cutOffAtMs }: Machine): boolean {
+    return cutOffAtMs === undefined && this.running.length >= 2;
   }
 
-  #agent(node: string): BackupService {
-    const store = this.bucket.open(`memory://${(processes += 1)}`);
+  #newAgent(machine: Machine): RunningAgent {
+    const { time, connect, say, onRead, onNotice } = this.#around;
+    const { name: node, stateDirectory } = machine;
+    const listeners: (() => void)[] = [];
     const parts = {
       node,
       hostRoot: '/',
-      stateDirectory: join(this.#directory, node),
-      say: (line: string) => this.log.push(line),
+      stateDirectory,
+      say: (line: string) => say(line, `${this.label}/${node}`),
       etcd: { endpoint: () => Promise.resolve(undefined) },
       operations: {},
       installation: {
-        register: () => this.#register,
-        credentials: () => this.#credentials,
-        nodes: () => nodes,
-        onChange: () => undefined,
-        askEach: () => Promise.resolve(new Map()),
-        askOthers: async ({ body }: { readonly body?: Buffer }) => {
-          const others = this.agents.filter((other) => other.node !== node);
-          if (body === undefined) return others.map(replyOf);
-          for (const { history } of others) await history.merge(JSON.parse(body.toString()) as BackupHistory);
-          return others.map((other) => ({ node: other.node, reply: other.history.current }));
+        register: () => {
+          const { cluster, store, schedule } = machine.settings;
+          return { cluster, revocations: [], stores: [store], schedules: [schedule] };
         },
+        credentials: () => this.credentials,
+        nodes: () => this.machines.map(({ name }) => name),
+        onChange: (listener: () => void) => listeners.push(listener),
+        askEach: () => Promise.resolve(new Map()),
+        askOthers: (request: PeerRequest) =>
+          Promise.all(
+            this.running
+              .filter(([other]) => other !== machine && other.isIsolated !== true && machine.isIsolated !== true)
+              .map(async ([other, { routes }]) => ({
+                node: other.name,
+                reply: await onMachine(other, () => answer(routes, request)),
+              })),
+          ),
       },
     };
-    const agent = new BackupService(parts as unknown as BackupDependencies);
-    const handle = { label: 'offsite', definition: {}, store, [Symbol.asyncDispose]: () => store.close() };
-    Object.assign(agent.stores, { open: () => Promise.resolve(handle) });
-    return Object.assign(agent, {
-      openSnapshot: () => openBackup(node),
-      openIncrement: (...[, , before]: Parameters<BackupService['openIncrement']>) => openBackup(node, before),
-      role: () => Promise.resolve('follower'),
-      member: () => Promise.resolve(undefined),
-      lastDataReplacement: () => Promise.resolve(undefined),
-      isConfirmed: () => Promise.resolve(true),
+    const backups = new BackupService(parts as unknown as BackupDependencies);
+    const store = connect(machine, this);
+    const handle = { label: machine.settings.store.name, store, [Symbol.asyncDispose]: () => store.close() };
+    Object.assign(backups.stores, { open: () => Promise.resolve({ ...handle, definition: machine.settings.store }) });
+    const now = () => this.data.at(machine.cutOffAtMs ?? time.nowMs);
+    const open = (before?: IncrementalBackupBase | string) => {
+      const isConfirmed = this.#hasQuorum(machine);
+      if (before !== undefined && !isConfirmed)
+        return Promise.reject(new Failure({ reason: 'snapshot-behind', what: 'the member may be missing writes' }));
+      const { content, stream } = openBackup({ node, isConfirmed, now: now() }, before);
+      onRead?.(content);
+      return Promise.resolve(stream);
+    };
+    Object.assign(backups, {
+      openSnapshot: () => open(),
+      openIncrement: (...[, , before]: Parameters<BackupService['openIncrement']>) => open(before),
+      role: () => Promise.resolve(this.#hasQuorum(machine) ? 'follower' : 'no leader'),
+      member: () => {
+        const { etcdClusterId, uid: clusterUid } = this.data;
+        return Promise.resolve({ etcdVersion, etcdClusterId, clusterUid, revision: now().revision });
+      },
+      lastDataReplacement: () => Promise.resolve(machine.operation),
+      isConfirmed: () => Promise.resolve(this.#hasQuorum(machine)),
       held: () => Promise.resolve(undefined),
       openOperation: () => Promise.resolve(undefined),
     });
+    const notifier = new Notifier(backups, (_, message) => {
+      onNotice?.(message, this);
+      return Promise.resolve({ isTold: true, why: '' });
+    });
+    return { backups, notifier, routes: backupRoutes(backups), stop: new AbortController(), listeners };
   }
 }
 
-/** The part of an agent's state that the others act on. */
-function replyOf({ node, records, underWay, history }: BackupService) {
-  const runs = records.all.slice(-20);
-  return {
-    node,
-    reply: { role: 'follower', runs, increments: runs, underWay: underWay.all, reading: [], history: history.current },
-  };
+interface PeerRequest {
+  readonly path: string;
+  readonly body?: Buffer;
+}
+
+async function answer(routes: RunningAgent['routes'], { path, body }: PeerRequest): Promise<unknown> {
+  const [target = '', query] = path.split('?');
+  const asked = { query: new URLSearchParams(query), json: () => JSON.parse(String(body)) as unknown };
+  const reply = await routes[body === undefined ? target : `PUT ${target}`]?.(asked as never);
+  return (reply as { readonly json: unknown }).json;
 }

@@ -5,13 +5,14 @@ import { describe, expect, test } from '@jest/globals';
 import { findBackupToDrill } from '../../../../agent/backup/drill/newest.ts';
 import type { RetentionRules } from '../../../../core/retention/rules.ts';
 import { testAll } from '../../../local/tier.ts';
-import { dayMs, hourMs, ScheduledAgents } from './scheduled-agents.ts';
+import { GrowingStore } from './growing-store.ts';
+import { dayMs, hourMs } from './simulated-time.ts';
 
 /** The rules that `install` sets. */
 const usualRules = { last: 3, hourly: 24, daily: 7, weekly: 4 };
 
 /** Restarts the agents, runs them, and checks that they took every backup without complaint. */
-async function measure(cluster: ScheduledAgents, hours: number) {
+async function measure(cluster: GrowingStore, hours: number) {
   const before = new Set(cluster.bucket.names);
   cluster.bucket.takeRequests();
   await cluster.start();
@@ -27,7 +28,7 @@ async function measure(cluster: ScheduledAgents, hours: number) {
 
 describe('a store that keeps growing', () => {
   test('takes the same requests after a month as after a day, including a restart', async () => {
-    await using cluster = await ScheduledAgents.create({});
+    await using cluster = new GrowingStore({});
     await cluster.skip(dayMs);
     const early = await measure(cluster, 1);
     await cluster.skip(30 * dayMs);
@@ -38,7 +39,7 @@ describe('a store that keeps growing', () => {
   }, 120_000);
 
   test('a check notices missing files, and goes back as far as the newest usable chain', async () => {
-    await using cluster = await ScheduledAgents.create({});
+    await using cluster = new GrowingStore({});
     await cluster.skip(dayMs + hourMs / 2);
     await cluster.start();
     const checked = async () => {
@@ -61,7 +62,7 @@ describe('a store that keeps growing', () => {
   });
 
   test('a drill reads only the newest manifests, unless their chain goes further back', async () => {
-    await using cluster = await ScheduledAgents.create({});
+    await using cluster = new GrowingStore({});
     await cluster.skip(2 * dayMs + hourMs / 2);
     const store = cluster.bucket.open('memory://drill');
     const choose = () => findBackupToDrill(store, { own: cluster.owner, node: 'cp1' }, new AbortController().signal);
@@ -74,7 +75,7 @@ describe('a store that keeps growing', () => {
   });
 
   test('a new node finds the backups from before the cluster was renamed', async () => {
-    await using cluster = await ScheduledAgents.create({});
+    await using cluster = new GrowingStore({});
     await cluster.skip(2 * hourMs);
     cluster.identity.name = 'renamed';
     await cluster.start();
@@ -101,7 +102,7 @@ describe.each<[string, RetentionRules]>([
   testAll(
     'costs as much at the end as at the start',
     async () => {
-      await using cluster = await ScheduledAgents.create(rules);
+      await using cluster = new GrowingStore(rules);
       const after = async (days: number) => {
         await cluster.skip(days * dayMs);
         const heapBefore = await heapBytes();

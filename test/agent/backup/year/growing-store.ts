@@ -1,0 +1,116 @@
+/** Agents that take hourly backups, with an increment every five minutes, into a store that can be filled at once. */
+import { readdir, rm, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { BackupService } from '../../../../agent/backup/backups.ts';
+import type { SnapshotOwner } from '../../../../core/retention/own.ts';
+import type { RetentionRules } from '../../../../core/retention/rules.ts';
+import { emptyHistory } from '../../../../core/snapshot/lineage.ts';
+import { firstData, putBackup, writersUntil } from './busy-member.ts';
+import { CountingBucket } from './counting-bucket.ts';
+import { newCredentials, newDirectory, ScheduledAgents } from './scheduled-agents.ts';
+import { dayMs, hourMs, minuteMs, SimulatedTime } from './simulated-time.ts';
+
+const incrementMs = 5 * minuteMs;
+let processes = 0;
+
+export class GrowingStore implements AsyncDisposable {
+  readonly #time = new SimulatedTime();
+  readonly #directory = newDirectory();
+  readonly bucket = new CountingBucket(this.#time);
+  readonly log: string[] = [];
+  readonly identity = { name: 'prod', uid: firstData.uid };
+  readonly #cluster: ScheduledAgents;
+  /** Has the backups of the skipped times. */
+  #history = emptyHistory;
+
+  constructor(keep: RetentionRules) {
+    const made = { version: 1, by: 'test', at: new Date().toISOString() };
+    const around = {
+      time: this.#time,
+      directory: this.#directory,
+      // Real agents don't share their cache of manifests.
+      connect: () => this.bucket.open(`memory://${(processes += 1)}`),
+      say: (line: string) => this.log.push(line),
+    };
+    this.#cluster = new ScheduledAgents(around, {
+      label: 'prod',
+      credentials: newCredentials('prod'),
+      data: firstData,
+      settings: {
+        cluster: this.identity,
+        store: { ...made, name: 'offsite', url: 'memory://', options: {}, compress: 'none' },
+        schedule: { ...made, name: 'main', store: 'offsite', cron: '0 * * * *', incrementMinutes: 5, keep },
+      },
+    });
+  }
+
+  get agents(): readonly BackupService[] {
+    return this.#cluster.running.map(([, { backups }]) => backups);
+  }
+
+  get owner(): SnapshotOwner {
+    const { authority } = this.#cluster.credentials;
+    return { cluster: this.identity, authority, revoked: new Set(), history: this.#history };
+  }
+
+  /** Starts the agents, or restarts them. */
+  async start(): Promise<void> {
+    await this.#halt();
+    await this.#cluster.start(({ history }) => history.merge(this.#history));
+  }
+
+  /** Lets the agents run. Each of them also checks the store every five minutes. */
+  async run(forMs: number): Promise<void> {
+    const time = this.#time;
+    for (const endMs = time.nowMs + forMs; time.nowMs < endMs;) {
+      const checkMs = (Math.floor(time.nowMs / incrementMs) + 1) * incrementMs;
+      await time.runUntil(Math.min(endMs, checkMs));
+      if (checkMs <= endMs) await this.check();
+    }
+  }
+
+  async check(): Promise<void> {
+    await this.#cluster.states();
+  }
+
+  /**
+   * Stops the agents, moves the clock forward, and fills the store with the backups of that time. With retention
+   * rules, backups older than two days are thinned to one a day, and the agents delete the rest when they run.
+   */
+  async skip(forMs: number): Promise<void> {
+    await this.#halt();
+    const { settings, credentials } = this.#cluster;
+    const fromMs = Math.floor(this.#time.nowMs / incrementMs) * incrementMs;
+    const keptMs = Object.keys(settings.schedule.keep).length === 0 ? Infinity : 2 * dayMs;
+    const nowMs = (this.#time.nowMs = fromMs + forMs);
+    this.#history = { ...emptyHistory, writers: writersUntil(nowMs) };
+    for (let timeMs = fromMs + incrementMs; timeMs <= nowMs; timeMs += incrementMs) {
+      const isRecent = nowMs - timeMs <= keptMs;
+      if (timeMs % (isRecent ? hourMs : dayMs) === 0) putBackup(this.bucket, { timeMs }, credentials);
+      if (isRecent) putBackup(this.bucket, { timeMs, previousMs: timeMs - incrementMs }, credentials);
+    }
+  }
+
+  /** The size of the largest state directory, without the run history, whose limit records.test.ts covers. */
+  async diskBytes(): Promise<number> {
+    const sizeOf = async (directory: string) => {
+      const names = await readdir(directory, { recursive: true });
+      const files = await Promise.all(
+        names.filter((name) => !name.endsWith('runs.jsonl')).map((name) => stat(join(directory, name))),
+      );
+      return files.reduce((sum, file) => sum + (file.isFile() ? file.size : 0), 0);
+    };
+    return Math.max(...(await Promise.all(this.#cluster.machines.map((each) => sizeOf(each.stateDirectory)))));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#halt();
+    this.#time[Symbol.dispose]();
+    await rm(this.#directory, { recursive: true, force: true });
+  }
+
+  async #halt(): Promise<void> {
+    await this.check();
+    this.#cluster.stop();
+  }
+}

@@ -1,0 +1,99 @@
+/** The truth about the store: who wrote each backup, when, and what it holds. Nothing here asks the product. */
+import { hash } from 'node:crypto';
+import type { RetentionRules } from '../../../../core/retention/rules.ts';
+import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import { fileOf, type Content } from './busy-member.ts';
+import type { CountingBucket, StoredObject } from './counting-bucket.ts';
+import type { ScheduledAgents } from './scheduled-agents.ts';
+import { dayMs } from './simulated-time.ts';
+
+export interface Backup {
+  readonly name: string;
+  /** The file and the manifest. */
+  readonly objects: readonly StoredObject[];
+  readonly content: Content;
+  readonly writer: ScheduledAgents;
+  /** The true time. */
+  readonly takenMs: number;
+  readonly tick: string | undefined;
+}
+
+export class Ledger {
+  /** Oldest first. Includes the deleted ones. */
+  readonly backups: Backup[] = [];
+  /** The backups that each cluster wrote or descends from, oldest first. */
+  readonly #histories = new Map<ScheduledAgents, Backup[]>();
+  readonly #contents = new Map<string, Content>();
+  readonly #bucket: CountingBucket;
+
+  constructor(bucket: CountingBucket) {
+    this.#bucket = bucket;
+  }
+
+  onRead(content: Content): void {
+    this.#contents.set(hash('sha256', fileOf(content)), content);
+  }
+
+  /** @returns the backup, if the object is the manifest that completes it. */
+  onWrite(object: StoredObject, writer: ScheduledAgents): Backup | undefined {
+    if (!object.name.endsWith('.json')) return undefined;
+    const name = object.name.slice(0, -'.json'.length);
+    const { sha256, schedule } = JSON.parse(object.content().toString()) as SnapshotManifest;
+    const [file, content] = [this.#bucket.find(name), this.#contents.get(sha256)];
+    if (file === undefined || content === undefined) throw new Error(`${name} was not read from etcd`);
+    const takenMs = file.modifiedAt.getTime();
+    const backup = { name, objects: [file, object], content, writer, takenMs, tick: schedule?.tick };
+    this.backups.push(backup);
+    this.#histories.set(writer, [...this.historyOf(writer), backup]);
+    return backup;
+  }
+
+  historyOf(cluster: ScheduledAgents): readonly Backup[] {
+    return this.#histories.get(cluster) ?? [];
+  }
+
+  beginHistory(cluster: ScheduledAgents, inherited: readonly Backup[]): void {
+    this.#histories.set(cluster, [...inherited]);
+  }
+
+  readonly isStored = ({ objects }: Backup): boolean =>
+    objects.every((object) => this.#bucket.find(object.name) === object);
+
+  /** The stored backups of a cluster's history that the rules keep, as docs/backups.md defines them. */
+  kept(cluster: ScheduledAgents, rules: RetentionRules): ReadonlySet<Backup> {
+    const stored = this.historyOf(cluster).filter(this.isStored);
+    if (Object.keys(rules).length === 0) return new Set(stored);
+    const full = stored.filter(({ content }) => content.from === undefined).toReversed();
+    const newestOfEach = (count: number | undefined, periodOf: (timeMs: number) => unknown) =>
+      [...Map.groupBy(full, ({ takenMs }) => periodOf(takenMs)).values()]
+        .slice(0, count ?? 0)
+        .flatMap(([newest]) => newest ?? []);
+    const prefix = (length: number) => (timeMs: number) => new Date(timeMs).toISOString().slice(0, length);
+    const newestMs = full[0]?.takenMs ?? 0;
+    let sumBytes = 0;
+    const kept = new Set([
+      ...full.slice(0, rules.last ?? 1),
+      ...newestOfEach(rules.hourly, prefix(13)),
+      ...newestOfEach(rules.daily, prefix(10)),
+      // 1 January 1970 was a Thursday.
+      ...newestOfEach(rules.weekly, (timeMs) => Math.floor((timeMs / dayMs + 3) / 7)),
+      ...newestOfEach(rules.monthly, prefix(7)),
+      ...full.filter(({ takenMs }) => newestMs - takenMs < (rules.withinSeconds ?? 0) * 1000),
+      ...full.filter(({ objects: [file] }) => (sumBytes += file?.sizeBytes ?? 0) <= (rules.totalBytes ?? 0)),
+    ]);
+    // An increment stays for two days, if it leads on from a full backup that stays.
+    let last: Content | undefined;
+    for (const backup of stored) {
+      const { content, takenMs } = backup;
+      const isContinued = last !== undefined && continues(last, content);
+      if (isContinued && newestMs - takenMs < 2 * dayMs) kept.add(backup);
+      if (isContinued || content.from === undefined) last = kept.has(backup) ? content : undefined;
+    }
+    return kept;
+  }
+}
+
+/** Whether an increment can be applied to that data. */
+export function continues(before: Content, { data, from, revision }: Content): boolean {
+  return from !== undefined && from <= before.revision && before.revision <= revision && data.includes(before);
+}

@@ -1,0 +1,65 @@
+/** Plays one seed: draws a schedule and its events, and returns what the judge has found. */
+import { once } from '../../../../core/once.ts';
+import { generateAgeIdentity } from '../../../../core/seal/new-identity.ts';
+import { Chance } from '../../../simulation/chance.ts';
+import { drawRules, eventKinds, type Event } from './events.ts';
+import { periodsMs, type Violation } from './judge.ts';
+import { newCredentials } from './scheduled-agents.ts';
+import { minuteMs } from './simulated-time.ts';
+import { World, type Keys } from './world.ts';
+
+export interface Outcome {
+  readonly violations: readonly Violation[];
+  readonly counts: ReadonlyMap<string, number>;
+  readonly story: readonly string[];
+}
+
+const stepCount = 12;
+
+const makeKeys = once(async (): Promise<Keys> => ({
+  production: newCredentials('prod'),
+  staging: newCredentials('staging'),
+  age: await Promise.all([1, 2, 3].map(generateAgeIdentity)),
+}));
+
+/** Stops at the first step that breaks a rule. */
+export async function play(seed: number): Promise<Outcome> {
+  const keys = await makeKeys();
+  const chance = new Chance(seed);
+  const [cron, periodMs] = chance.one(Object.entries(periodsMs));
+  // Increments cost as much as backups, so their seeds last hours instead of months.
+  const hasIncrements = periodMs <= 30 * minuteMs;
+  const keep = drawRules(chance, periodMs, hasIncrements);
+  const key = chance.oneIn(3) ? undefined : keys.age[0];
+  const schedule = { cron, keep, ...(hasIncrements && { incrementMinutes: 5 }) };
+  using world = new World(keys, { ...schedule, key });
+  const { judge, tell } = world;
+  tell(`seed ${seed}: ${JSON.stringify(schedule)}, ${key === undefined ? 'not encrypted' : 'encrypted to key 0'}`);
+  const unitMs = hasIncrements ? 10 * minuteMs : periodMs;
+  const happen = async ({ text, act }: Event) => {
+    tell(text);
+    await act();
+    await world.afterEvent();
+  };
+  await world.production.start();
+  await world.pass(4.3 * unitMs);
+  const lasting = new Map<string | undefined, Event>();
+  for (let step = 0; (step < stepCount || lasting.size > 0) && judge.violations.length === 0; step += 1) {
+    for (const event of lasting.values()) if (event.repeats === true) await happen(event);
+    if (step >= stepCount || chance.below(3) < lasting.size) {
+      const [group, { end }] = chance.one([...lasting]);
+      lasting.delete(group);
+      if (end !== undefined) await happen(end);
+    } else
+      for (let event: Event | undefined; event === undefined;) {
+        const [name, { group, draw }] = chance.one(Object.entries(eventKinds));
+        event = lasting.has(group) ? undefined : draw(world, chance);
+        if (event === undefined) continue;
+        if (event.end !== undefined) lasting.set(group, event);
+        judge.count(`event: ${name}`);
+        await happen(event);
+      }
+    await world.pass(Math.round(minuteMs + unitMs * chance.one([0, 0.1, 1, 1, 2, 6]) * (0.5 + chance.next())));
+  }
+  return { violations: judge.violations, counts: judge.counts, story: world.story };
+}
