@@ -178,7 +178,7 @@ function overdue({ name, dueAt, missing, failures }: ScheduleAssessment): Found 
         ? `the increments of schedule ${name} are overdue`
         : `the backup for schedule ${name} is overdue`,
     evidence: [`it was due at ${dueAt}`, ...failures.map(failedOn)],
-    next: [...curesFor(name, failures), ...(missing === 'backup' ? [runNow(name)] : [])],
+    next: [...cures(failures), ...(missing === 'backup' ? [runNow(name)] : [])],
   };
 }
 
@@ -199,7 +199,7 @@ function failing({ name, failures, lastSuccess }: ScheduleAssessment, { states, 
     what: `backups for schedule ${name} are failing`,
     evidence: failures.map(failedOn),
     // Increments are retried within minutes, and become overdue if that doesn't help.
-    next: [...curesFor(name, failures), ...(isFull ? [runNow(name)] : [])],
+    next: [...cures(failures), ...(isFull ? [runNow(name)] : [])],
     isSettling: sinceMs === Infinity || (nodes.length < states.length && nowMs - sinceMs < settlesWithinMs),
   };
 }
@@ -303,12 +303,6 @@ function failedDrill({ name, store, lastDrill }: ScheduleAssessment): Found | un
 }
 
 type Failed = Pick<RunRecord, 'node' | 'failure'>;
-
-function curesFor(schedule: string, failures: readonly Failed[]): Advice[] {
-  const isFull = failures.some(({ failure }) => failure?.reason === 'store-full');
-  const fewer = `or keep fewer backups: tighten the retention rules of schedule ${schedule}, which its next attempt applies`;
-  return [...cures(failures), ...(isFull ? [fewer] : [])];
-}
 
 /** The advice that came with the failures. */
 function cures(failures: readonly Failed[]): string[] {

@@ -28,7 +28,7 @@ export function storeFullFailure(url: string, why: string, cause?: unknown): Fai
     reason: 'store-full',
     what: `${url} is full`,
     why,
-    next: 'the partial upload is deleted; use another store, or free up space there: kubectl etcd snapshot prune',
+    next: 'the partial upload is deleted; a schedule now applies its retention rules, so tighter ones make room; or use another store, or free up space there: kubectl etcd snapshot prune',
     cause,
   });
 }
