@@ -9,7 +9,8 @@ export function sleepFor(delayMs: number, signal: AbortSignal): Promise<void> {
 
 /**
  * Waits until the wall clock reaches `timeMs`. A plain timer ignores clock changes, so with one, a node that booted
- * with the wrong time or was suspended would take its next backup hours late.
+ * with the wrong time or was suspended would take its next backup hours late. Also ends if the clock is set back to before the start,
+ * because `timeMs` could then be a year away.
  */
 export async function pauseUntil(
   timeMs: number,
@@ -17,6 +18,7 @@ export async function pauseUntil(
   stepMs = clockCheckMs,
   sleep = sleepFor,
 ): Promise<void> {
+  const fromMs = Date.now();
   do await sleep(Math.min(stepMs, Math.max(1, timeMs - Date.now())), signal);
-  while (Date.now() < timeMs);
+  while (Date.now() < timeMs && Date.now() >= fromMs);
 }

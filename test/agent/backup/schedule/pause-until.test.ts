@@ -19,3 +19,11 @@ test('waiting for a wall-clock time ends when the clock jumps to that time or th
   expect(ended).toEqual(['pause']);
   await expect(pauseUntil(startMs + 2 * hourMs, AbortSignal.abort(), 1)).rejects.toThrow(/aborted/);
 });
+
+test('waiting ends when the clock is set back', async () => {
+  const startMs = Date.now();
+  const clock = jest.spyOn(Date, 'now').mockReturnValue(startMs);
+  const pause = pauseUntil(startMs + hourMs, AbortSignal.timeout(10_000), 1);
+  clock.mockReturnValue(startMs - hourMs);
+  await expect(pause).resolves.toBeUndefined();
+});
