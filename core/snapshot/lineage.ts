@@ -162,19 +162,44 @@ export interface DatedBackup<Entry> {
   readonly orderMs: number;
 }
 
-/** Sorts the backups of one history, newest first. Backups without a number are placed by their time. */
+interface Placed {
+  readonly lineage: BackupLineage;
+  /** The latest time that this backup or one of its predecessors claims. */
+  readonly latestMs: number;
+  readonly orderMs: number;
+}
+
+/** Of each writer, the last backup that this one descends from. */
+function placedBefore(lineage: BackupLineage, byWriter: ReadonlyMap<string, readonly Placed[]>): Placed[] {
+  // A full list of ancestors may have left out earlier writers.
+  const named = Object.keys(lineage.ancestors);
+  return (named.length < mostWritersInManifest ? named : [...byWriter.keys()]).flatMap(
+    (writer) => byWriter.get(writer)?.findLast((each) => descendsFrom(lineage, each.lineage)) ?? [],
+  );
+}
+
+/**
+ * Sorts the backups of one history, newest first. Each comes after those that it descends from. Otherwise its time
+ * decides: agents that can't reach each other count separately, and earlier versions don't count at all.
+ */
 export function sortByHistory<Entry extends Backup>(entries: readonly Entry[]): DatedBackup<Entry>[] {
   const positionOf = ({ manifest }: Entry) => manifest.lineage?.position ?? 0;
-  let [latestMs, orderMs] = [-Infinity, -Infinity];
+  const placed = new Map<string, Placed[]>();
   return entries
     .map((entry) => ({ entry, saidMs: snapshotTimestampMs(entry.manifest, entry.modifiedAt) }))
     .sort((one, other) => positionOf(one.entry) - positionOf(other.entry) || one.saidMs - other.saidMs)
     .map(({ entry, saidMs }) => {
-      if (entry.manifest.lineage === undefined) return { entry, timeMs: saidMs, orderMs: saidMs };
+      const { lineage } = entry.manifest;
+      if (lineage === undefined) return { entry, timeMs: saidMs, orderMs: saidMs };
+      const before = placedBefore(lineage, placed);
+      const latestMs = Math.max(...before.map((each) => each.latestMs));
       // A backup that seems older than its predecessors comes from a clock that is behind. Use the store's clock.
       const isBehind = saidMs < latestMs - clocksMayDifferMs;
       const timeMs = isBehind ? Math.max(saidMs, new Date(entry.modifiedAt).getTime()) : saidMs;
-      [latestMs, orderMs] = [Math.max(latestMs, saidMs), Math.max(orderMs + 1, timeMs)];
+      const orderMs = Math.max(timeMs, ...before.map((each) => each.orderMs + 1));
+      const ofWriter = placed.get(lineage.writer) ?? [];
+      ofWriter.push({ lineage, latestMs: Math.max(latestMs, saidMs), orderMs });
+      placed.set(lineage.writer, ofWriter);
       return { entry, timeMs, orderMs };
     })
     .sort(

@@ -93,3 +93,11 @@ test.each<[what: string, time: string, schedule: boolean, expected: boolean]>([
   const manifest = manifestOf('x', { time: at, ...(isScheduled && { schedule: { name: 'main', tick: at } }) });
   expect(isInHistory(manifest, { ...emptyHistory, adopted: { cp1: '2027-01-01T00:00:00.000Z' } })).toBe(expected);
 });
+
+test("backups of agents that couldn't reach each other are ordered by time, not by how many each side took", () => {
+  const one = new WritingCluster();
+  const shared = one.backUp('shared', 0);
+  const other = one.clone();
+  const store = [shared, one.backUp('a', 1), one.backUp('b', 2), one.backUp('c', 3), other.backUp('newest', 4)];
+  expect(sortByHistory(store).map(({ entry }) => entry)).toEqual(store.toReversed());
+});
