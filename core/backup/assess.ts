@@ -105,7 +105,7 @@ function judged(
   const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
   const restorable = restorePointStatusOf(schedule, states);
   const { backupMs, incrementMs, missing = null } = dueTimesOf(schedule, restorable, nowMs);
-  const fromTheStart = { ...schedule, since: new Date(0).toISOString() };
+  const fromTheStart = { ...schedule, at: new Date(0).toISOString(), since: undefined };
   const dueMs = missing === 'increment' ? incrementMs : backupMs;
   const mine = states.flatMap(({ node, schedules }) =>
     schedules.filter((each) => each.schedule.name === name).map((each) => ({ node, ...each })),
@@ -129,7 +129,7 @@ function judged(
     dueAt: dueMs === undefined ? null : new Date(dueMs).toISOString(),
     overdue: missing !== null,
     recent:
-      !paused && restorable.newest !== undefined && dueTimesOf(fromTheStart, restorable, nowMs).missing !== 'backup',
+      !paused && restorable.newest !== undefined && dueTimesOf(fromTheStart, restorable, nowMs).missing === undefined,
     missing,
     restorable: restorable.newest ?? null,
     broken: restorable.broken,

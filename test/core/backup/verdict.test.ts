@@ -112,6 +112,18 @@ test.each<[what: string, states: BackupState[], verdict: string]>([
     'pending',
   ],
   [
+    'a schedule was just changed, and its increments had stopped',
+    [
+      state({
+        schedules: checked().map((each) => ({
+          ...each,
+          schedule: { ...schedule, incrementMinutes: 1, since: schedule.at, at: ago(0) },
+        })),
+      }),
+    ],
+    'pending',
+  ],
+  [
     'deletions work again',
     [state({ runs: [run(5, { kind: 'prune' }), run(19, { kind: 'prune', result: 'failed', failure }), run(20)] })],
     'restorable',
