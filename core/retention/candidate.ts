@@ -6,6 +6,8 @@ export interface RetentionCandidate {
   readonly timeMs: number;
   /** Its place in the cluster's history, if that is known: see `sortByHistory`. */
   readonly orderMs?: number | undefined;
+  /** When the store says it was taken, if that is later than `timeMs` by more than clocks may differ. */
+  readonly storeTimeMs?: number | undefined;
   readonly storedBytes: number;
   /** The increments that build on it: their size in the store, and when the last one was taken. */
   readonly increments?: { readonly storedBytes: number; readonly endMs: number } | undefined;

@@ -7,6 +7,7 @@ import { isQuorumConfirmed } from '../snapshot/confirmed.ts';
 import { BackupChains } from '../snapshot/increment/chain.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { sortByHistory, withAncestorsOf, type DatedBackup } from '../snapshot/lineage.ts';
+import { isInFuture } from '../snapshot/taken-at.ts';
 import type { RetentionCandidate } from './candidate.ts';
 import {
   selectRetained,
@@ -218,11 +219,14 @@ function candidateOf<Entry extends CatalogSnapshot>({
   orderMs,
 }: DatedBackup<Entry>): CatalogCandidate<Entry> {
   const { name, sizeBytes, manifest } = entry;
+  const storedMs = new Date(entry.modifiedAt).getTime();
+  const isStoredLater = isInFuture(storedMs, Date.parse(manifest.verified?.at ?? manifest.time));
   return {
     name,
     entry,
     timeMs,
     orderMs: manifest.lineage && orderMs,
+    storeTimeMs: manifest.lineage && isStoredLater ? storedMs : undefined,
     storedBytes: sizeBytes,
     cluster: manifest.cluster,
     verified: manifest.verified !== undefined,

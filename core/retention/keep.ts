@@ -40,10 +40,18 @@ export function selectRetained<Snapshot extends RetentionCandidate>(
   const wants = (name: string, because: string) => reasons.set(name, [...(reasons.get(name) ?? []), because]);
 
   const given = configuredRules(rules);
-  // Limit "now", because a clock that runs ahead would expire everything at once. And if backups have stopped, the last
-  // ones matter even more.
-  const nowMs = Math.min(context.nowMs, (own[0]?.timeMs ?? Infinity) + mostAheadMs);
-  for (const rule of given) for (const { name, because } of rule(own, nowMs)) wants(name, because);
+  const keptAmong = (dated: readonly RetentionCandidate[]) => {
+    // Limit "now", because a clock that runs ahead would expire everything at once. And if backups have stopped, the
+    // last ones matter even more.
+    const nowMs = Math.min(context.nowMs, (dated[0]?.timeMs ?? Infinity) + mostAheadMs);
+    return given.flatMap((rule) => rule(dated, nowMs));
+  };
+  for (const { name, because } of keptAmong(own)) wants(name, because);
+  // If the store's time is later, either the node's clock was behind or the file was copied. Keep enough for both.
+  for (const { name, because } of own.some(({ storeTimeMs }) => storeTimeMs !== undefined)
+    ? keptAmong(own.map(datedByStore))
+    : [])
+    if (!reasons.has(name)) wants(name, `${because}, by the store's clock`);
   for (const { name, cluster } of newestFirst) {
     if (!isSameCluster(cluster, context.cluster)) wants(name, `from another cluster, ${cluster.name}`);
     else if (given.length === 0) wants(name, 'no rules are set');
@@ -68,6 +76,12 @@ export function selectRetained<Snapshot extends RetentionCandidate>(
       because === undefined ? [{ snapshot, because: ['no rule keeps it'] }] : [],
     ),
   };
+}
+
+function datedByStore(snapshot: RetentionCandidate): RetentionCandidate {
+  const { timeMs, storeTimeMs = timeMs, increments } = snapshot;
+  const endMs = Math.max(storeTimeMs, (increments?.endMs ?? 0) + storeTimeMs - timeMs);
+  return { ...snapshot, timeMs: storeTimeMs, increments: increments && { ...increments, endMs } };
 }
 
 /**

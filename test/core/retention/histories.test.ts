@@ -68,3 +68,10 @@ test('a scheduled time that comes twice, because the clock was set back, has no 
   ];
   expect(await deletedBy(cluster, store, { daily: 3 })).toEqual([]);
 });
+
+test("backups don't expire when a clock is corrected that was behind for all of them", async () => {
+  const cluster = new WritingCluster();
+  const store = [0, 48, 72].map((hour) => cluster.backUp(`${hour}`, hour, { clockHours: -720 }));
+  store.push(cluster.backUp('corrected', 96));
+  expect(await deletedBy(cluster, store, { withinSeconds: 3 * 86_400 })).toEqual(['0']);
+});
