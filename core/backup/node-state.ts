@@ -86,6 +86,10 @@ export const backupChainStatus = v.object({
   outdated: v.optional(v.object({ why: v.string(), since: isoTimeString })),
   /** A recent backup that another copy of this cluster has written under the schedule's name. */
   otherWriter: v.optional(v.object({ name: v.string(), node: v.string() })),
+  /** Recent backups that aren't in this node's history, but name a node that it can't ask. The last of each writer. */
+  unclaimed: v.optional(
+    v.array(v.object({ name: v.string(), node: v.string(), writer: v.string(), number: nonNegativeInt })),
+  ),
 });
 export type BackupChainStatus = v.InferOutput<typeof backupChainStatus>;
 

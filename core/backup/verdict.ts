@@ -4,9 +4,10 @@
  */
 import type { Advice } from '../advice.ts';
 import { formatFailureSummary } from '../failure.ts';
+import { historyOf } from '../snapshot/lineage.ts';
 import { clocksMayDifferMs, isInFuture } from '../snapshot/taken-at.ts';
 import { assessSchedules, newestVerifiedRestorePoint, type ScheduleAssessment } from './assess.ts';
-import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
+import type { BackupChainStatus, BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { currentChecks } from './restorable.ts';
 
 /** Scripts, alerts and `doctor`'s rules use these names, so they never change. */
@@ -224,11 +225,10 @@ function inStore({ name, store, broken, failures }: ScheduleAssessment, { states
   );
   const isNew = (since: string) => nowMs - Date.parse(since) < settlesWithinMs;
   const unread = own.flatMap(({ node, checkFailure }) => (checkFailure === undefined ? [] : { node, ...checkFailure }));
-  const checks = currentChecks(
-    own
-      .flatMap(({ check, checkFailure }) => (checkFailure ? [] : (check ?? [])))
-      .filter((check) => check.store === store),
-  );
+  const all = own
+    .flatMap(({ check, checkFailure }) => (checkFailure ? [] : (check ?? [])))
+    .filter((check) => check.store === store);
+  const checks = currentChecks(all);
   const found: Found[] = [];
   // The failures of backups have already named the cause.
   if (checks.length === 0 && unread.length > 0 && failures.length === 0)
@@ -250,21 +250,48 @@ function inStore({ name, store, broken, failures }: ScheduleAssessment, { states
       next: [runNow(name)],
       isSettling: isNew(outdated.since),
     });
-  const copy = checks.find(({ otherWriter }) => otherWriter !== undefined)?.otherWriter;
+  return [...found, ...otherWriter({ name, store }, all, states)];
+}
+
+/** Uses every node's check: agents that can't reach each other have different histories. */
+function otherWriter(
+  { name, store }: Pick<ScheduleAssessment, 'name' | 'store'>,
+  checks: readonly BackupChainStatus[],
+  states: readonly BackupState[],
+): Found[] {
+  const onCopy = { when: 'on the copy', args: ['schedule', 'set', name, '--suspend'] };
+  const copy = checks.find((check) => check.otherWriter !== undefined)?.otherWriter;
   if (copy !== undefined)
-    found.push({
+    return [
+      {
+        kind: 'backup-other-writer',
+        what: `another copy of this cluster, such as a clone or a rehearsal, writes backups to store ${store}`,
+        evidence: [
+          `this cluster's agents did not write ${copy.name}, which has their signature and names the node ${copy.node}`,
+          "this cluster neither restores nor deletes the copy's backups",
+        ],
+        next: [onCopy, { note: "to see the copy's backups", args: ['snapshot', 'list', store] }],
+      },
+    ];
+  const writers = historyOf(states)?.writers ?? {};
+  const unknown = checks
+    .flatMap(({ unclaimed = [] }) => unclaimed)
+    .find(({ writer, number }) => number > (writers[writer] ?? 0));
+  if (unknown === undefined) return [];
+  return [
+    {
       kind: 'backup-other-writer',
-      what: `another copy of this cluster, such as a clone or a rehearsal, writes backups to store ${store}`,
+      nodes: [unknown.node],
+      what: `it is unknown who wrote a recent backup in store ${store}`,
       evidence: [
-        `this cluster's agents did not write ${copy.name}, which has their signature and names the node ${copy.node}`,
-        "this cluster neither restores nor deletes the copy's backups",
+        `${unknown.name} is from ${unknown.node}, which the other agents cannot reach, or from a copy of this cluster`,
       ],
       next: [
-        { when: 'on the copy', args: ['schedule', 'set', name, '--suspend'] },
-        { note: "to see the copy's backups", args: ['snapshot', 'list', store] },
+        { note: `to see whether ${unknown.node} answers`, args: ['status'] },
+        { ...onCopy, when: 'if there is a copy, on the copy' },
       ],
-    });
-  return found;
+    },
+  ];
 }
 
 function holdsLess({ name, store, holdsLess: less }: ScheduleAssessment): Found | undefined {

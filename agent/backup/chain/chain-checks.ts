@@ -160,7 +160,7 @@ export class BackupChainChecker {
     const others = judged.copies.length === 0 ? [] : await this.#backups.peers(signal);
     if (judged.copies.some(({ manifest }) => isInHistory(manifest, this.#backups.history.current)))
       judged = await judge();
-    const copy = this.#ofOtherWriter(judged.copies, others);
+    const otherWriters = this.#ofOtherWriters(judged.copies, others);
     const why = await this.#whyOutdated(judged, schedule);
     const before = this.#last.get(schedule.name);
     const gone = await this.#findGone(store, schedule, signal);
@@ -178,7 +178,7 @@ export class BackupChainChecker {
         storedBytes: schedule.keep.totalBytes === undefined ? undefined : judged.storedBytes,
         gone: gone.length === 0 ? undefined : gone,
         outdated: why === undefined ? undefined : { why, since: before?.outdated?.since ?? at },
-        otherWriter: copy && { name: copy.name, node: copy.manifest.node },
+        ...otherWriters,
       }),
     };
     this.#last.set(schedule.name, check);
@@ -193,18 +193,31 @@ export class BackupChainChecker {
   }
 
   /**
-   * The newest backup that shows another copy of the cluster at work. It is unknown who wrote a backup from a node that
-   * doesn't answer. And a rebuild from an older backup leaves the newer ones behind.
+   * The backups that show another copy of the cluster at work. If one names a node that doesn't answer, only that
+   * node's history can tell who wrote it. A rebuild from an older backup leaves the newer ones behind: they don't count.
    */
-  #ofOtherWriter(copies: readonly StoredSnapshot[], others: readonly PeerBackupState[]): StoredSnapshot | undefined {
+  #ofOtherWriters(
+    copies: readonly StoredSnapshot[],
+    others: readonly PeerBackupState[],
+  ): Pick<BackupChainStatus, 'otherWriter' | 'unclaimed'> {
     const { node, parts, history } = this.#backups;
     const answered = new Set([node, ...others.map((other) => other.node)]);
     const silent = parts.installation.nodes().filter((each) => !answered.has(each));
     const rebuiltMs = Date.parse(history.current.rebuilt?.at ?? '');
-    return copies.find(
-      ({ manifest, modifiedAt }) =>
-        !silent.includes(manifest.node) && !(snapshotTimestampMs(manifest, modifiedAt) < rebuiltMs),
+    const recent = copies.filter(
+      ({ manifest, modifiedAt }) => !(snapshotTimestampMs(manifest, modifiedAt) < rebuiltMs),
     );
+    const copy = recent.find(({ manifest }) => !silent.includes(manifest.node));
+    const numbered = recent.flatMap(({ name, manifest: { node, lineage } }) =>
+      lineage !== undefined && silent.includes(node)
+        ? { name, node, writer: lineage.writer, number: lineage.number }
+        : [],
+    );
+    const unclaimed = [...Map.groupBy(numbered, ({ writer }) => writer).values()].flatMap(([newest]) => newest ?? []);
+    return {
+      otherWriter: copy && { name: copy.name, node: copy.manifest.node },
+      unclaimed: unclaimed.length === 0 ? undefined : unclaimed,
+    };
   }
 
   async #whyOutdated(judged: BackupChainAssessment, { name }: ScheduleRecord): Promise<string | undefined> {

@@ -5,6 +5,7 @@ import { buildMetricsRegistry } from '../../../agent/metrics/gauges.ts';
 import type { BackupChainStatus, BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { judgeBackups, type BackupProblemKind } from '../../../core/backup/verdict.ts';
+import { emptyHistory } from '../../../core/snapshot/lineage.ts';
 import { formatScheduleStatus } from '../../../plugin/commands/schedule/status-lines.ts';
 import { diagnose } from '../../../plugin/diagnosis/diagnose.ts';
 import { summarizeBackups } from '../../../plugin/status/backups.ts';
@@ -23,6 +24,7 @@ const schedule: ScheduleRecord = {
   at: ago(600),
 };
 const failure = { reason: 'store-forbidden', what: 'no permission' };
+const unclaimed = [{ name: 'x.db', node: 'cp3', writer: '0123456789ab', number: 9 }];
 const month = 30 * 24 * 60;
 
 function run(minutes: number, more: Partial<RunRecord> = {}): RunRecord {
@@ -55,6 +57,7 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     'backup-holds-less',
   ],
   ['another writer', { schedules: checked({ otherWriter: { name: 'x.db', node: 'cp1' } }) }, 'backup-other-writer'],
+  ['a backup that no agent in reach has written', { schedules: checked({ unclaimed }) }, 'backup-other-writer'],
   ['an outdated backup', { schedules: checked({ outdated: { why: 'restored', since: ago(10) } }) }, 'backup-outdated'],
   [
     'a failure behind a record from the future',
@@ -132,6 +135,19 @@ test.each<[what: string, states: BackupState[], verdict: string]>([
     'only one node cannot read the store',
     [state(), state({ node: 'cp2', schedules: [{ schedule, checkFailure: { since: ago(10), failure } }] })],
     'restorable',
+  ],
+  [
+    'a node that its peers cannot reach has written the backup that they do not know',
+    [
+      state({ schedules: checked({ unclaimed }) }),
+      state({ node: 'cp3', history: { ...emptyHistory, writers: { '0123456789ab': 9 } } }),
+    ],
+    'restorable',
+  ],
+  [
+    'only a node that did not check last has noticed another writer',
+    [state({ schedules: checked({ at: ago(1), otherWriter: { name: 'x.db', node: 'cp1' } }) }), state({ node: 'cp2' })],
+    'at-risk',
   ],
   ['only one member has another cluster', [state(), state({ node: 'cp2', otherClusterUid: 'uid-2' })], 'restorable'],
 ])('the verdict if %s', (_what, states, verdict) => {
