@@ -29,9 +29,10 @@ export function findSharedBackups(backups: {
   const { own, copies, history } = backups;
   // Count from the newest backup, whose time the store has confirmed, because this machine's clock may be ahead.
   const nowMs = own[0]?.timeMs ?? 0;
-  const alive = copies.filter(
-    (copy) => nowMs - snapshotTimestampMs(copy.manifest, copy.modifiedAt) < copyIsGoneAfterMs,
-  );
+  // The copy's clock may be behind, so the store's time counts too.
+  const writtenMs = ({ manifest, modifiedAt }: Stored) =>
+    Math.max(snapshotTimestampMs(manifest, modifiedAt), new Date(modifiedAt).getTime());
+  const alive = copies.filter((copy) => nowMs - writtenMs(copy) < copyIsGoneAfterMs);
   const heads = findHeads(alive);
   const { rebuilt } = history;
   const isJustRebuilt = rebuilt !== undefined && nowMs - Date.parse(rebuilt.at) < inheritedForMs;

@@ -75,3 +75,11 @@ test("backups don't expire when a clock is corrected that was behind for all of 
   store.push(cluster.backUp('corrected', 96));
   expect(await deletedBy(cluster, store, { withinSeconds: 3 * 86_400 })).toEqual(['0']);
 });
+
+test('a copy whose clock is months behind still protects the backups that it shares', async () => {
+  const original = new WritingCluster();
+  const shared = original.backUp('shared', 0);
+  const clone = original.clone();
+  const store = [shared, original.backUp('original', 1, { clockHours: -2_000 }), clone.backUp('clone', 2)];
+  expect(await deletedBy(clone, store, { last: 1 })).toEqual([]);
+});
