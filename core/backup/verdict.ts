@@ -76,7 +76,7 @@ export function judgeBackups(
     .map((schedule) => ({ ...schedule, failures: schedule.failures.filter((run) => !isMended(run)) }));
   const active = schedules.filter(({ paused }) => !paused);
   const problems = [
-    ...(active.length === 0 ? [noSchedule(schedules)] : [...otherCluster(states), ...wrongClocks(states, nowMs)]),
+    ...(active.length === 0 ? [noSchedule(schedules, only)] : [...otherCluster(states), ...wrongClocks(states, nowMs)]),
     ...schedules.flatMap((schedule) => problemsOf(schedule, { states, nowMs })),
   ];
   const isProven = active.some(({ recent }) => recent);
@@ -105,8 +105,9 @@ function withoutFuture(state: BackupState, nowMs: number): BackupState {
   };
 }
 
-function noSchedule([suspended]: readonly ScheduleAssessment[]): BackupProblem {
-  const facts = { kind: 'no-backup-schedule', schedule: null, nodes: [], what: 'no schedule takes backups' } as const;
+function noSchedule([suspended]: readonly ScheduleAssessment[], only: string | undefined): BackupProblem {
+  const what = only === undefined ? 'no schedule takes backups' : `schedule ${only} takes no backups`;
+  const facts = { kind: 'no-backup-schedule', schedule: null, nodes: [], what } as const;
   if (suspended === undefined)
     return {
       ...facts,

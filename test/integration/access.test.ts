@@ -62,7 +62,10 @@ describe('direct access to the nodes', () => {
   test('runs status, snapshot save and logs', async () => {
     const status = await plugin(['status']);
     expect(status).toMatchObject({ code: 0, stderr: onlyWaits });
-    expect(status.stdout.split('\n')[0]).toBe('CLUSTER local   MEMBERS 3 of 3 healthy   QUORUM 2, may lose 1');
+    // status leaves out the backups if the agents take more than a second to report them.
+    expect(status.stdout.split('\n')[0]).toMatch(
+      /^CLUSTER local {3}MEMBERS 3 of 3 healthy {3}QUORUM 2, may lose 1( {3}NO BACKUP SCHEDULE)?$/,
+    );
     const { access } = JSON.parse((await plugin(['status', '-o', 'json'])).stdout) as { access: unknown };
     expect(access).toMatchObject({ file: { holder: 'tester@local', path: cluster.accessFile }, notEnrolled: [] });
     expectCode(await plugin(['snapshot', 'save', 's.db']), 0);

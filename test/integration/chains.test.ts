@@ -23,6 +23,7 @@ import type { RunRecord } from '../../core/backup/node-state.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { readSchedules, type ScheduleSpec } from '../../core/backup/schedule.ts';
 import { storeReply } from '../../core/backup/store-messages.ts';
+import type { BackupProblemKind, BackupVerdict } from '../../core/backup/verdict.ts';
 import { FieldDecrypter } from '../../core/seal/sealed-field.ts';
 import { KeyIndex } from '../../core/snapshot/increment/key-index.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
@@ -110,9 +111,14 @@ async function listed(store: string): Promise<Record<string, ListedSnapshot>> {
   return Object.fromEntries(snapshots.map((each) => [each.name, each]));
 }
 
-async function statusOf(name: string, code: number): Promise<unknown> {
-  const { stdout } = expectCode(await plugin('schedule', 'status', name, '-o', 'json'), code);
-  return (JSON.parse(stdout) as { schedules: unknown[] }).schedules[0];
+/** Checks the exit code too, and the problems besides that the schedule may be suspended. */
+async function statusOf(name: string, ...expected: BackupProblemKind[]): Promise<unknown> {
+  const ran = await plugin('schedule', 'status', name, '-o', 'json');
+  const { problems, schedules } = JSON.parse(ran.stdout) as Pick<BackupVerdict, 'problems' | 'schedules'>;
+  const kinds = [...(schedules[0]?.paused === true ? ['no-backup-schedule'] : []), ...expected];
+  expect(problems.map(({ kind }) => kind)).toEqual(kinds);
+  expectCode(ran, kinds.length === 0 ? 0 : 3);
+  return schedules[0];
 }
 
 async function newKey(file: string): Promise<string> {
@@ -160,10 +166,13 @@ afterAll(async () => {
 
 test('every command reports a chain with a missing increment as broken, until the agent starts a new chain', async () => {
   const { one, two, three } = await chain('missing');
-  expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
+  expect(await statusOf('missing')).toMatchObject({ restorable: { name: three }, broken: [] });
   for (const file of [two, `${two}.json`]) rmSync(join(work, 'missing', file));
 
-  expect(await statusOf('missing', 3)).toMatchObject({ restorable: { name: one }, broken: [{ file: two }] });
+  expect(await statusOf('missing', 'backup-chain-broken')).toMatchObject({
+    restorable: { name: one },
+    broken: [{ file: two }],
+  });
   const { backups: shown } = JSON.parse((await plugin('status', '-o', 'json')).stdout) as { backups: unknown };
   expect(shown).toMatchObject({ newestVerified: { name: one }, broken: [{ schedule: 'missing', file: two }] });
   expect(await listed('missing')).toMatchObject({
@@ -173,7 +182,7 @@ test('every command reports a chain with a missing increment as broken, until th
   expect(manifestOf('missing', await increment('missing')).increment?.anew).toContain(two);
 
   const { name } = await nextFull('missing');
-  expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name }, broken: [] });
+  expect(await statusOf('missing')).toMatchObject({ restorable: { name }, broken: [] });
 });
 
 testAll('detects an overwritten increment without a drill, and accepts it again once it is repaired', async () => {
@@ -190,7 +199,7 @@ testAll('detects an overwritten increment without a drill, and accepts it again 
   expect(verified.stderr).toContain(`the preceding backup ${two} is unusable: it is damaged`);
 
   writeFileSync(file, good);
-  expect(await statusOf('changed', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
+  expect(await statusOf('changed')).toMatchObject({ restorable: { name: three }, broken: [] });
 });
 
 test('verify reports silent corruption and names the newest unaffected backup, and a drill marks the chain broken', async () => {
@@ -202,7 +211,10 @@ test('verify reports silent corruption and names the newest unaffected backup, a
   expect(stderr).toContain(`does not need this file: ${one}`);
 
   expect((await plugin('drill', 'latest', '--store', 'rotten')).code).not.toBe(0);
-  expect(await statusOf('rotten', 3)).toMatchObject({ restorable: { name: one }, broken: [{ file: two }] });
+  expect(await statusOf('rotten', 'backup-chain-broken')).toMatchObject({
+    restorable: { name: one },
+    broken: [{ file: two }],
+  });
 
   const early = expectCode(await plugin('snapshot', 'keys', 'latest@2020-01-01T00:00Z', '--store', 'rotten'), 5);
   expect(early.stderr).toContain('no snapshot from 2020-01-01T00:00:00.000Z or earlier');
@@ -214,7 +226,10 @@ testAll("an agent's own drill finds the damaged increment, and the next incremen
   damage(join(work, 'drilled', full), { isSilent: true });
   const drill = await drills.ofStore({ store: { name: 'drilled' }, snapshot: 'latest' }, ended.signal, () => undefined);
   expect(drill).toMatchObject({ result: 'failed', drilled: { time: manifestOf('drilled', three).time } });
-  expect(await statusOf('drilled', 3)).toMatchObject({ restorable: null, broken: [{ file: full }] });
+  expect(await statusOf('drilled', 'backup-chain-broken', 'drill-failed')).toMatchObject({
+    restorable: null,
+    broken: [{ file: full }],
+  });
   expect(manifestOf('drilled', await increment('drilled')).increment?.after).toBeUndefined();
   await nextFull('drilled');
   done(await plugin('snapshot', 'verify', await increment('drilled'), '--store', 'drilled'));
@@ -247,7 +262,7 @@ testAll('names the damaged file when the fallback backup is encrypted to an earl
   const name = fullBackups('rekeyed').at(-1)?.name ?? '';
   await increment('rekeyed');
   damage(join(work, 'rekeyed', name), { isSilent: false });
-  expect(await statusOf('rekeyed', 3)).toMatchObject({ broken: [{ file: name }] });
+  expect(await statusOf('rekeyed', 'backup-chain-broken')).toMatchObject({ broken: [{ file: name }] });
   const { stderr } = await plugin('snapshot', 'verify', 'latest', '--store', 'rekeyed', '--identity', 'b.txt');
   expect(stderr).toMatch(new RegExp(`cannot decrypt[^]*${name} cannot be used: it is damaged`));
 });
@@ -260,10 +275,10 @@ testAll("doesn't list a backup as kept if its file is missing, and lets it be de
   const { full } = await chain('gone');
   execFileSync(etcdctl, [...endpoint, 'del', '/many/', '--prefix']);
   done(await plugin('schedule', 'run', 'gone'));
-  expect(await statusOf('gone', 3)).toMatchObject({ lastSuccess: { holdsLess: { than: full } } });
+  expect(await statusOf('gone', 'backup-holds-less')).toMatchObject({ lastSuccess: { holdsLess: { than: full } } });
 
   rmSync(join(work, 'gone', full));
-  expect(await statusOf('gone', 0)).not.toHaveProperty('lastSuccess.holdsLess');
+  expect(await statusOf('gone')).not.toHaveProperty('lastSuccess.holdsLess');
   done(await plugin('snapshot', 'delete', 'gone', full, '--yes', '--cluster-name', 'local'));
   expect(Object.keys(await listed('gone'))).not.toContain(full);
 });
@@ -292,6 +307,7 @@ test('increments push out older backups at the size limit, and a chain that alon
   const large = await increment('sized');
   expect(Object.keys(await listed('sized'))).toEqual([large, fullBackups('sized')[1]?.name]);
   const warning = 'more than the size limit of';
-  expect(done(await plugin('schedule', 'status', 'sized')).stdout).toContain(warning);
+  await statusOf('sized');
+  expect((await plugin('schedule', 'status', 'sized')).stdout).toContain(warning);
   expect(done(await plugin('snapshot', 'prune', 'sized', '--max-size', '200KiB')).stderr).toContain(warning);
 });

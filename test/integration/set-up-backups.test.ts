@@ -181,7 +181,9 @@ test('notifies a webhook once about failing backups, and reports a webhook that 
   await until('status says that it was not heard', async () => refused.test(await status()) || status(), {
     timeoutMs: 60_000,
   });
-  expect(heard[0]?.text).toMatch(/^local: backups of schedule main fail on n1: .*kubectl etcd schedule status main$/);
+  expect(heard[0]?.text).toMatch(
+    /^local: backups for schedule main are failing: n1: .*kubectl etcd schedule status main$/,
+  );
   server.close();
 }, 120_000);
 

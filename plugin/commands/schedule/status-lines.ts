@@ -66,7 +66,8 @@ function answerOf({ verdict, problems, schedules }: BackupVerdict): string {
   const of = `of ${schedules.length} schedules`;
   if (verdict === 'restorable') return `${schedules.filter(({ paused }) => !paused).length} ${of} on time`;
   if (verdict === 'pending') return 'The first scheduled backup is not due yet';
-  if (problems.some(({ kind }) => kind === 'no-backup-schedule')) return 'NO SCHEDULE takes backups';
+  if (problems.some(({ kind }) => kind === 'no-backup-schedule'))
+    return schedules.length === 0 ? 'NO SCHEDULE takes backups' : `${schedules.length} ${of} SUSPENDED`;
   for (const [kind, state] of Object.entries(states)) {
     const count = problems.filter((problem) => problem.kind === kind).length;
     if (count > 0) return `${count} ${of} ${state.toUpperCase()}`;
