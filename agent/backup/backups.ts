@@ -5,6 +5,7 @@ import type { RunRecord } from '../../core/backup/node-state.ts';
 import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { otherClusterAdvice } from '../../core/backup/verdict.ts';
+import { whyOutsideCluster } from '../../core/cluster-view/outside.ts';
 import { messageOf, refusalFailure, wrongUsageFailure, type Failure } from '../../core/failure.ts';
 import { once } from '../../core/once.ts';
 import { stagedManifestsFolder } from '../../core/operation/paths.ts';
@@ -14,7 +15,7 @@ import type { SnapshotOwner } from '../../core/retention/own.ts';
 import { isQuorumConfirmed } from '../../core/snapshot/confirmed.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { InstallationClient } from '../access/installation.ts';
-import { openIncrementalBackupStream } from '../etcd/increment.ts';
+import { continuesBackup, openIncrementalBackupStream } from '../etcd/increment.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { openSnapshot } from '../etcd/snapshot.ts';
 import { PersistentCache } from '../host/fs/persistent-cache.ts';
@@ -31,6 +32,7 @@ import { readMemberFacts, type MemberFacts } from './read-member.ts';
 import { BackupRunHistory } from './records.ts';
 import { SentNotifications } from './sent-notifications.ts';
 import { takeBackup, type TakeBackupOptions } from './take.ts';
+import { fetchClusterView } from './view-cluster.ts';
 
 export interface BackupDependencies {
   readonly node: string;
@@ -109,7 +111,7 @@ export class BackupService {
     const { plan } = (await this.parts.operations.store.lastDataReplacement()) ?? {};
     if (plan === undefined) return undefined;
     const [revision] = allSteps(plan).flatMap(({ does }) => (does.kind === 'build' ? does.revision : []));
-    return { operation: plan.id, ...(revision === undefined ? {} : { revision }) };
+    return { operation: plan.id, at: plan.createdAt, ...(revision === undefined ? {} : { revision }) };
   }
 
   /** What tells this cluster's backups from all others. Call `load` first. */
@@ -133,6 +135,21 @@ export class BackupService {
 
   member(etcd = this.parts.etcd): Promise<MemberFacts | undefined> {
     return readMemberFacts(etcd);
+  }
+
+  /** Whether this node's member has the very writes that a backup ends with. False if that can't be checked. */
+  async hasDataOf(manifest: SnapshotManifest, signal: AbortSignal): Promise<boolean> {
+    try {
+      return await continuesBackup(await this.parts.etcd.endpoint(), this.node, manifest, signal);
+    } catch {
+      signal.throwIfAborted();
+      return false;
+    }
+  }
+
+  /** Whether this node's member may not belong to the cluster. */
+  async isOutside(signal: AbortSignal): Promise<boolean> {
+    return whyOutsideCluster(await fetchClusterView(this.parts, signal), this.node) !== undefined;
   }
 
   /** The cluster's identity, as used in file names and manifests. */

@@ -76,7 +76,9 @@ export async function cleanUpAfterBackup(
     if (warning !== undefined) backups.parts.say(`schedule ${schedule.name}: ${warning}`);
     // A success is worth a record if it ends a failure, even if there was nothing to delete.
     const runs = [...backups.records.all, ...others.flatMap(({ state }) => state.runs)];
-    if (remove.length === 0 && refused === undefined && failedPruneIn(runs, schedule.name) === undefined) return;
+    const isShared = store.locality !== 'node';
+    const endsFailure = failedPruneIn(isShared ? runs : backups.records.all, schedule.name, isShared) !== undefined;
+    if (remove.length === 0 && refused === undefined && !endsFailure) return;
     const removed = remove.map(({ snapshot }) => snapshot.name);
     const outcome =
       refused === undefined

@@ -134,7 +134,14 @@ export class BackupHistoryKeeper {
         // Tell the others first. If this node dies after writing the manifest, they must know that the backup is ours.
         await this.#exchange(signal);
         const ancestors = { ...recentAncestors(this.#history), [writer]: number };
-        return { timeline, writer, number, position, ...(after === undefined ? {} : { after }), ancestors };
+        return {
+          timeline,
+          writer,
+          number,
+          position,
+          ...omitUndefined({ after, rebuiltAt: this.#history.rebuilt?.at }),
+          ancestors,
+        };
       },
       published: async (name, { lineage, schedule }) => {
         const head = { ...series, name, number: lineage?.number ?? 0, ...(schedule && { tick: schedule.tick }) };

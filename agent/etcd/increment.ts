@@ -84,6 +84,24 @@ export async function openIncrementalBackupStream(
   };
 }
 
+/**
+ * Whether the member's data continues a backup. That can be shown only until etcd compacts the backup's revision.
+ * @throws {Failure} `etcd-silent`.
+ */
+export async function continuesBackup(
+  own: MemberEndpoint,
+  node: string,
+  manifest: SnapshotManifest,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const source = await describeSnapshotSource(own, node);
+  if (source.etcdClusterId !== manifest.cluster.etcdClusterId) return false;
+  await using live = await openLiveDatabase(own, source.dbSizeBytes, signal);
+  if (live === undefined) return false;
+  const database = await openDatabase(live.source());
+  return (await whyNotAfter(database, await summarizeDatabase(database), manifest)) === undefined;
+}
+
 function linkTo({ name, manifest: { sha256, time } }: IncrementalBackupBase) {
   return { name, sha256, time };
 }

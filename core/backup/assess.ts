@@ -78,10 +78,14 @@ export function newestScheduleRecords(states: readonly BackupState[]): ScheduleR
   return [...byName.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
 }
 
-/** The schedule's last clean-up, if it failed. */
-export function failedPruneIn(runs: readonly RunRecord[], schedule: string): RunRecord | undefined {
-  const [last] = runs.filter((run) => run.kind === 'prune' && run.schedule === schedule).sort(newestFirst);
-  return last?.result === 'failed' ? last : undefined;
+/**
+ * The schedule's last clean-up, if it failed.
+ * @param isShared false if each node cleans up a store of its own.
+ */
+export function failedPruneIn(runs: readonly RunRecord[], schedule: string, isShared: boolean): RunRecord | undefined {
+  const prunes = runs.filter((run) => run.kind === 'prune' && run.schedule === schedule).sort(newestFirst);
+  const lastOfEach = [...Map.groupBy(prunes, ({ node }) => (isShared ? '' : node)).values()].map(([last]) => last);
+  return lastOfEach.find((run) => run?.result === 'failed');
 }
 
 function newestFirst(one: RunRecord, other: RunRecord): number {
@@ -119,7 +123,12 @@ function judged(
     lastSuccess,
     lastFailure,
     lastDrill,
-    failedPrune: failedPruneIn(own, name) ?? null,
+    failedPrune:
+      failedPruneIn(
+        own,
+        name,
+        mine.every(({ check }) => check?.isShared !== false),
+      ) ?? null,
     holdsLess: withoutStaleWarning(lastInStore, name, states)?.holdsLess ?? null,
     // Ignore failed increments once increments have been turned off.
     failures: [

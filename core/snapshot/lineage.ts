@@ -34,6 +34,8 @@ export const backupHistory = v.object({
     number: nonNegativeInt,
     /** The operation that started the timeline. */
     operation: v.optional(v.string()),
+    /** When the operation was planned. */
+    at: v.optional(v.string()),
     /** The revision of the snapshot that the operation restored. */
     revision: v.optional(nonNegativeInt),
   }),
@@ -119,8 +121,8 @@ export function isInHistory({ lineage, schedule, node, time }: SnapshotManifest,
 }
 
 /** Whether the cluster has been restored, recovered or rebuilt since the backup. */
-export function isOfEarlierTimeline({ lineage }: SnapshotManifest, { timeline }: BackupHistory): boolean {
-  return (lineage?.timeline ?? 1) < timeline.number;
+export function isOfEarlierTimeline({ lineage, time }: SnapshotManifest, { timeline }: BackupHistory): boolean {
+  return lineage === undefined ? Date.parse(time) < Date.parse(timeline.at ?? '') : lineage.timeline < timeline.number;
 }
 
 /** Whether `other` was in the history of `one`'s cluster when `one` was complete. */

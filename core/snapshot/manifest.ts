@@ -36,6 +36,8 @@ const backupLineage = v.object({
   position: nonNegativeInt,
   /** The previous backup of the same kind, schedule and store. */
   after: v.optional(v.string()),
+  /** When the cluster was last rebuilt. */
+  rebuiltAt: v.optional(v.string()),
   /** The history up to and including this backup. Has only the most recent writers. */
   ancestors: lastNumbers,
 });

@@ -115,9 +115,9 @@ async function newestBackup(reach: ClusterConnection, given: SalvageContext): Pr
   const parts = { ...given, open: () => Promise.resolve(reach) };
   const { flags, held, progress, context } = parts;
   progress.wait('looking for a backup to fill the gaps');
-  const [newest] = (await fetchNewestBackupPerStore(parts)).toSorted((one, other) =>
-    one.takenAt < other.takenAt ? 1 : -1,
-  );
+  const [newest] = (await fetchNewestBackupPerStore(parts))
+    .filter(({ stored }) => stored !== undefined)
+    .sort((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
   if (newest?.stored === undefined) return undefined;
   const { name, store } = newest.stored;
   const local = await catchFailure(resolveLocalSnapshot(name, { flags: { ...flags, store }, parts, progress }));

@@ -1,13 +1,15 @@
 /** Finds the newest backup in each store, so that `recover` can rank it along with the members. */
 import { Failure } from '../../core/failure.ts';
 import { quotedCommand } from '../../core/shell.ts';
-import { historyOf } from '../../core/snapshot/lineage.ts';
+import { findHeads } from '../../core/snapshot/lineage.ts';
+import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../core/store/definition.ts';
 import { fetchBackupStates } from '../cluster/backup-states.ts';
 import type { KnownSnapshot } from '../cluster/survivors/newer-snapshot.ts';
 import type { Catalog, ClusterSelector } from '../stores/catalog/catalog.ts';
-import { createLatestFoundPredicate, latestSnapshotOf } from '../stores/catalog/latest.ts';
-import { readCatalog } from '../stores/catalog/stored-snapshot.ts';
+import { mayContinue } from '../stores/catalog/doubts.ts';
+import { createLatestFoundPredicate, isFromCopy, latestSnapshotOf } from '../stores/catalog/latest.ts';
+import { readCatalog, withHistory } from '../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../stores/catalog/trust.ts';
 import { loadKnownStores } from '../stores/known-stores.ts';
 import { toResolvedStore, connectToStore, type StoreContext } from '../stores/reach-store.ts';
@@ -38,7 +40,7 @@ export async function fetchNewestBackupPerStore(parts: StoreContext): Promise<Kn
   const listed = new Map<string, KnownSnapshot[]>();
   await Promise.all(
     (known?.stores ?? []).map(async (store) => {
-      await newestIn(store, { cluster: { ...reach.cluster, history: historyOf(states) }, trust }, parts).then(
+      await newestIn(store, { cluster: withHistory(reach.cluster, states), trust }, parts).then(
         (newest) => listed.set(store.name, newest),
         (thrown: unknown) => warn(`store ${store.name}`, thrown),
       );
@@ -55,7 +57,7 @@ export async function fetchNewestBackupPerStore(parts: StoreContext): Promise<Kn
   return [...[...listed.values()].flat(), ...remembered];
 }
 
-/** The backup that `restore latest` would pick; empty if the store has none that can be restored. */
+/** The backups that `restore latest` would pick or offer; empty if the store has none that can be restored. */
 async function newestIn(
   store: StoreDefinition,
   wanted: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker },
@@ -75,34 +77,49 @@ async function newestIn(
     for (const [node, { message }] of catalog.unreached)
       parts.context.terminal.note(`warning: store ${store.name} on ${node} may have a newer backup: ${message}`);
     const entries = catalog.entries.filter(isOfMember);
-    const { name, manifest } = latestSnapshotOf(
-      { ...catalog, entries },
-      { ...wanted, terminal: { note: () => undefined } },
-    );
-    if (manifest === undefined) return [];
-    // Different nodes' directories can hold different backups under the same name.
-    const isAmbiguous = entries.filter(({ entry }) => entry.name === name).length > 1;
-    const stored = { name: isAmbiguous ? `latest@${manifest.time}` : name, store: store.name };
-    const command = quotedCommand`kubectl etcd restore ${stored.name} --store ${store.name}`;
-    return [
-      {
-        called: `${name} in ${store.name}`,
-        stored,
+    return newestBackupsIn({ ...catalog, entries }, wanted).map(({ name, manifest }) => {
+      // Different nodes' directories can hold different backups under the same name.
+      const isAmbiguous = entries.filter(({ entry }) => entry.name === name).length > 1;
+      const stored = { name: isAmbiguous ? `latest@${manifest.time}` : name, store: store.name };
+      const command = quotedCommand`kubectl etcd restore ${stored.name} --store ${store.name}`;
+      const isDoubtful = isFromCopy(manifest, wanted.cluster, wanted.trust);
+      const origin = isDoubtful ? ' (no agent that answers wrote it, so it may be from a clone)' : '';
+      return {
+        called: `${name} in ${store.name}${origin}`,
+        ...(isDoubtful ? {} : { stored }),
         clusterId: manifest.cluster.etcdClusterId,
         revision: manifest.revision,
         entry: { term: manifest.raftTerm, index: manifest.raftIndex },
         takenAt: manifest.time,
         restore: (manifest.stored?.encryptTo ?? []).length === 0 ? command : `${command} --identity FILE`,
-      },
-    ];
+      };
+    });
   } catch (thrown) {
-    if (thrown instanceof Failure && thrown.reason === 'no-verified-snapshot') return [];
     if (!late.aborted) throw thrown;
     throw new Failure({
       reason: 'store-unreachable',
       what: `the store did not list its backups within ${listsWithinMs / 1000} s`,
     });
   }
+}
+
+/** The head of the known history, and the backups that may continue it: a survivor may have missed the last ones. */
+export function newestBackupsIn(
+  catalog: Catalog,
+  wanted: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker },
+): { readonly name: string; readonly manifest: SnapshotManifest }[] {
+  let head: { readonly name: string; readonly manifest: SnapshotManifest } | undefined;
+  try {
+    const { name, manifest } = latestSnapshotOf(catalog, { ...wanted, terminal: { note: () => undefined } });
+    head = manifest && { name, manifest };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'no-verified-snapshot') throw thrown;
+  }
+  const unknown = catalog.entries
+    .flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry : []))
+    .filter(({ manifest }) => isFromCopy(manifest, wanted.cluster, wanted.trust))
+    .filter(({ manifest }) => mayContinue(manifest, head?.manifest, wanted.cluster));
+  return [...(head === undefined ? [] : [head]), ...findHeads(unknown)];
 }
 
 /** False for a snapshot saved from a member that had split off from the cluster. */

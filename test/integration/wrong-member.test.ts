@@ -20,6 +20,7 @@ import type { EtcdProcessSpec } from '../../agent/setups/process.ts';
 import { scheduleReply } from '../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { storeReply } from '../../core/backup/store-messages.ts';
+import { isInHistory } from '../../core/snapshot/lineage.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { ClusterConnection } from '../../plugin/connect/agent/reach.ts';
@@ -141,3 +142,28 @@ test('takes every scheduled backup, but never from a member that has formed its 
   const why = 'n1 has its own cluster; the main cluster is n2, n3';
   expect(refused()).toMatchObject({ reason: 'member-outside', why });
 }, 300_000);
+
+test("agents whose port is closed recognize each other's backups by their member's data", async () => {
+  jest.useRealTimers();
+  const [, writer, reader] = backups;
+  const [schedule] = writer?.schedules ?? [];
+  if (writer === undefined || reader === undefined || schedule === undefined) throw new Error('no schedule');
+  for (const { parts } of backups) Object.assign(parts.installation, { askOthers: () => Promise.resolve([]) });
+  execFileSync(join(await directoryOfEtcd(), 'etcdctl'), [
+    '--endpoints',
+    cluster.member('n2').clientUrl,
+    'put',
+    '/a',
+    'b',
+  ]);
+  const tick = new Date().toISOString();
+  const wish = { store: { name: 'nas' }, cluster: writer.cluster(), schedule: { name: schedule.name, tick } };
+  const { name = '' } = await writer.take(wish, ended.signal, () => undefined);
+  const manifest = parseManifest(readFileSync(join(work, 'backups', `${name}.json`), 'utf8'), name);
+  expect(isInHistory(manifest, reader.history.current)).toBe(false);
+
+  const ofClone = { ...manifest, lastRecord: manifest.lastRecord === '0000' ? '0001' : '0000' };
+  expect(await reader.hasDataOf(ofClone, ended.signal)).toBe(false);
+  const { links, copies } = await reader.checks.check(schedule, ended.signal);
+  expect([links.map((link) => link.name), copies]).toEqual([[name], []]);
+});

@@ -62,7 +62,14 @@ export class WritingCluster {
     const head = { store: 's3://b', schedule: 'main', isIncrement: false, name, number };
     this.history = mergeHistories(this.history, { ...emptyHistory, writers: { [writer]: number }, heads: [head] });
     const ancestors = recentAncestors(this.history);
-    const lineage = { timeline: this.history.timeline.number, writer, number, position: number, ancestors };
+    const lineage = {
+      timeline: this.history.timeline.number,
+      writer,
+      number,
+      position: number,
+      ancestors,
+      rebuiltAt: this.history.rebuilt?.at,
+    };
     const manifest = manifestOf(name, { time, schedule: { name: 'main', tick: time }, lineage, ...more });
     return { kind: 'snapshot', name, sizeBytes: 4, modifiedAt: isOnNode ? time : at(hour), manifest };
   }

@@ -15,7 +15,7 @@ import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from '../../../
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
-import { isInHistory, sortByHistory } from '../../../core/snapshot/lineage.ts';
+import { emptyHistory, isInHistory, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import {
   sanitizeClusterName,
@@ -55,6 +55,8 @@ interface CheckedBackups {
   readonly peers: (signal: AbortSignal) => Promise<readonly PeerBackupState[]>;
   readonly member: () => Promise<MemberFacts | undefined>;
   readonly isConfirmed: () => Promise<boolean>;
+  readonly isOutside: (signal: AbortSignal) => Promise<boolean>;
+  readonly hasDataOf: (manifest: SnapshotManifest, signal: AbortSignal) => Promise<boolean>;
 }
 
 interface Judged extends BackupChainAssessment {
@@ -87,6 +89,8 @@ export class BackupChainChecker {
    * objects that the catalog caches.
    */
   readonly #isOwn = new WeakMap<SnapshotManifest, { readonly own: string; readonly isOwn: boolean }>();
+  /** Backups of silent nodes that have been compared with this node's member. */
+  readonly #compared = new WeakSet<SnapshotManifest>();
   /** Files that were re-read, with the reason for each. */
   readonly #reread = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
   /** The other nodes' drills, as last reported. */
@@ -158,10 +162,13 @@ export class BackupChainChecker {
     let judged = await judge();
     // Another agent may have written these backups while it couldn't reach this one.
     const others = judged.copies.length === 0 ? [] : await this.#backups.peers(signal);
+    const answered = new Set([node, ...others.map((other) => other.node)]);
+    const silent = this.#backups.parts.installation.nodes().filter((each) => !answered.has(each));
+    await this.#adoptIfOfOurData(judged.copies, silent, signal);
     if (judged.copies.some(({ manifest }) => isInHistory(manifest, this.#backups.history.current)))
       judged = await judge();
-    const otherWriters = this.#ofOtherWriters(judged.copies, others);
-    const why = await this.#whyOutdated(judged, schedule);
+    const otherWriters = this.#ofOtherWriters(judged.copies, silent);
+    const why = await this.#whyOutdated(judged, schedule, signal);
     const before = this.#last.get(schedule.name);
     const gone = await this.#findGone(store, schedule, signal);
     const newest = judged.links.at(-1);
@@ -193,16 +200,32 @@ export class BackupChainChecker {
   }
 
   /**
+   * The agents' port may be closed while etcd's members still talk. A silent node's backup is ours if our member has
+   * the same writes, and so are all that it descends from.
+   */
+  async #adoptIfOfOurData(
+    copies: readonly StoredSnapshot[],
+    silent: readonly string[],
+    signal: AbortSignal,
+  ): Promise<void> {
+    for (const node of silent) {
+      const manifest = copies.find((copy) => copy.manifest.node === node)?.manifest;
+      if (manifest?.lineage === undefined || this.#compared.has(manifest)) continue;
+      if (await this.#backups.hasDataOf(manifest, signal))
+        await this.#backups.history.merge({ ...emptyHistory, writers: manifest.lineage.ancestors });
+      this.#compared.add(manifest);
+    }
+  }
+
+  /**
    * The backups that show another copy of the cluster at work. If one names a node that doesn't answer, only that
    * node's history can tell who wrote it. A rebuild from an older backup leaves the newer ones behind: they don't count.
    */
   #ofOtherWriters(
     copies: readonly StoredSnapshot[],
-    others: readonly PeerBackupState[],
+    silent: readonly string[],
   ): Pick<BackupChainStatus, 'otherWriter' | 'unclaimed'> {
-    const { node, parts, history } = this.#backups;
-    const answered = new Set([node, ...others.map((other) => other.node)]);
-    const silent = parts.installation.nodes().filter((each) => !answered.has(each));
+    const { history } = this.#backups;
     const rebuiltMs = Date.parse(history.current.rebuilt?.at ?? '');
     const recent = copies.filter(
       ({ manifest, modifiedAt }) => !(snapshotTimestampMs(manifest, modifiedAt) < rebuiltMs),
@@ -220,7 +243,11 @@ export class BackupChainChecker {
     };
   }
 
-  async #whyOutdated(judged: BackupChainAssessment, { name }: ScheduleRecord): Promise<string | undefined> {
+  async #whyOutdated(
+    judged: BackupChainAssessment,
+    { name }: ScheduleRecord,
+    signal: AbortSignal,
+  ): Promise<string | undefined> {
     const { records } = this.#backups;
     const own = this.#backups.owner();
     let member = await this.#backups.member();
@@ -230,7 +257,12 @@ export class BackupChainChecker {
     const hadBackups = records.all.some(
       (run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed',
     );
-    return whyOutdated(judged, { own, member, hadBackups, nowMs: Date.now() });
+    const present = { own, member, hadBackups, nowMs: Date.now() };
+    const [why, whateverTheMember] = [present, { ...present, member: undefined }].map((each) =>
+      whyOutdated(judged, each),
+    );
+    // A member that has left the cluster says nothing about it.
+    return why !== whateverTheMember && (await this.#backups.isOutside(signal)) ? whateverTheMember : why;
   }
 
   /** Judges the schedule's backups, going back only as far as the newest chain that can be restored. */

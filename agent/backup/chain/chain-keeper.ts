@@ -1,12 +1,10 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { whyOutsideCluster } from '../../../core/cluster-view/outside.ts';
 import { messageOf } from '../../../core/failure.ts';
 import { clocksMayDifferMs } from '../../../core/snapshot/taken-at.ts';
 import type { BackupService } from '../backups.ts';
 import { sleepFor } from '../schedule/pause-until.ts';
 import { backupNodeOrder } from '../turn.ts';
-import { fetchClusterView } from '../view-cluster.ts';
 
 const checksEveryMs = 5 * 60_000;
 /** How long each node waits for the previous node to start the backup. */
@@ -99,9 +97,9 @@ export class BackupChainMonitor {
    * node's member may be missing writes.
    */
   async #mayTake(signal: AbortSignal): Promise<boolean> {
-    const { node, parts, underWay } = this.#backups;
+    const { underWay } = this.#backups;
     if ((await this.#backups.held()) !== undefined || !(await this.#backups.isConfirmed())) return false;
-    if (whyOutsideCluster(await fetchClusterView(parts, signal), node) !== undefined) return false;
+    if (await this.#backups.isOutside(signal)) return false;
     const others = await this.#backups.peers(signal);
     return ![...underWay.all, ...others.flatMap(({ state }) => state.underWay)].some((run) => this.#isOwnBackup(run));
   }

@@ -27,8 +27,10 @@ export function whyOutdated(
     return `operation ${own.history.timeline.operation} has replaced etcd's data since the last full backup`;
   if (isInFuture(manifest.time, nowMs)) return `${name} is dated in the future`;
   if (member === undefined) return undefined;
-  if (isNewerMinor(manifest.etcdVersion, member.etcdVersion))
-    return `${name} was written by etcd ${minorOf(manifest.etcdVersion)}, but ${minorOf(member.etcdVersion)} runs here`;
+  // Increments don't count: during a rolling upgrade, each one from an upgraded member would cause a full backup.
+  const [full = newest] = links;
+  if (isNewerMinor(full.manifest.etcdVersion, member.etcdVersion))
+    return `${full.name} was written by etcd ${minorOf(full.manifest.etcdVersion)}, but ${minorOf(member.etcdVersion)} runs here`;
   // An etcd without this cluster's data has lost it. Its backup would only hide the good ones.
   if (member.clusterUid === undefined || member.clusterUid !== own.cluster.uid) return undefined;
   const wasRestored = member.etcdClusterId !== manifest.cluster.etcdClusterId || member.revision < manifest.revision;

@@ -39,8 +39,9 @@ export async function inspectScheduledRun(
     fetchClusterView(parts, within),
     backups.role(),
     kind === 'drill' || backups.isConfirmed(),
-    // The other agents say which backups are ours.
-    kind === 'drill' ? undefined : asked.then(() => storedOf(backups, { schedule, kind, tickMs }, within)),
+    kind === 'drill'
+      ? undefined
+      : asked.then((peers) => storedOf(backups, { schedule, kind, tickMs }, peers.length, within)),
   ]);
   const tick = new Date(tickMs).toISOString();
   const isThis = (each: Partial<Pick<RunRecord, 'kind' | 'schedule' | 'tick'>>) =>
@@ -77,7 +78,15 @@ export async function inspectScheduledRun(
   };
 }
 
-async function storedOf(backups: BackupService, { schedule, kind, tickMs }: Tick, signal: AbortSignal) {
+/** @param answers how many other agents have just said which backups are ours. */
+async function storedOf(
+  backups: BackupService,
+  { schedule, kind, tickMs }: Tick,
+  answers: number,
+  signal: AbortSignal,
+) {
+  // A check also recognizes the backups of the agents that haven't answered.
+  if (answers < backups.parts.installation.nodes().length - 1) await backups.checks.check(schedule, signal);
   await using opened = await backups.stores.open({ name: schedule.store }, signal);
   const own = backups.owner();
   const isIncrement = kind === 'increment';

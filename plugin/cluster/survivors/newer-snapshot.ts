@@ -19,7 +19,7 @@ export interface KnownSnapshot {
   /** The last raft entry applied in the snapshot, if known. */
   readonly entry?: { readonly term: number; readonly index: number };
   readonly takenAt: string;
-  /** Set for a backup in a store. */
+  /** Set for a backup in a store that is known to be this cluster's. Only such a backup may be used without asking. */
   readonly stored?: { readonly name: string; readonly store: string };
   /** The command that restores it. */
   readonly restore: string;

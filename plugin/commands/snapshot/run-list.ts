@@ -12,7 +12,7 @@ import { Progress } from '../../report/progress.ts';
 import { surveyOnNode } from '../../snapshot-source/choose/from-node.ts';
 import { listForeignBackups } from '../../snapshot-source/choose/list-foreign.ts';
 import type { Catalog, ClusterSelector } from '../../stores/catalog/catalog.ts';
-import { belongsToCluster, isFromCopy } from '../../stores/catalog/latest.ts';
+import { belongsToCluster, isFromCopy, withAncestorsIn } from '../../stores/catalog/latest.ts';
 import { createBackupChainLookup, type BackupChainLookup } from '../../stores/catalog/links.ts';
 import { renderSnapshotList, type ListedSnapshot } from '../../stores/catalog/listed.ts';
 import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
@@ -92,7 +92,8 @@ export function buildSnapshotListRows(
     ({ entry }) => entry.kind !== 'snapshot' || cluster === undefined || belongsToCluster(entry.manifest, cluster),
   );
   const linksOf = createBackupChainLookup(entries);
-  const listed = wanted.map((found) => listedOf(found, { cluster, trust, linksOf }));
+  const known = withAncestorsIn(entries, { cluster, trust });
+  const listed = wanted.map((found) => listedOf(found, { cluster: known, trust, linksOf }));
   return listed.sort(newestFirst);
 }
 

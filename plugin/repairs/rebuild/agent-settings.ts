@@ -21,7 +21,7 @@ import { catchFailure, Failure, formatFailureSummary } from '../../../core/failu
 import { checkSignature } from '../../../core/seal/sign.ts';
 import type { DecryptionKeys } from '../../../core/seal/unseal.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { areRelated, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import { storeDefinition, type StoreDefinition } from '../../../core/store/definition.ts';
 import { readVerifiedBundle } from '../../backups/find-bundle.ts';
 import type { NetworkAccessFile } from '../../connect/agent/access-file-format.ts';
@@ -127,16 +127,15 @@ function laterBackups(
   chosen: SnapshotManifest | undefined,
   entries: Catalog['entries'],
 ): Backup[] {
-  const backups = entries
-    .flatMap(({ store, entry }) =>
-      entry.kind === 'snapshot' && isSameCluster(entry.manifest.cluster, register)
-        ? { store, manifest: entry.manifest, timeMs: snapshotTimestampMs(entry.manifest, entry.modifiedAt) }
-        : [],
-    )
-    .sort((one, other) => other.timeMs - one.timeMs);
-  const listed = backups.find(({ manifest }) => manifest.time === chosen?.time);
-  const chosenMs = listed?.timeMs ?? (chosen === undefined ? 0 : Date.parse(chosen.time));
-  return backups.filter(({ timeMs }) => timeMs > chosenMs);
+  const own = entries
+    .flatMap(({ store, entry }) => (entry.kind === 'snapshot' ? { ...entry, store } : []))
+    .filter(({ manifest }) => isSameCluster(manifest.cluster, register))
+    // A clone's settings are not this cluster's.
+    .filter(({ manifest }) => chosen === undefined || areRelated(manifest, chosen));
+  const backups = sortByHistory(own);
+  const listed = backups.find(({ entry }) => entry.manifest.time === chosen?.time);
+  const chosenMs = listed?.orderMs ?? (chosen === undefined ? 0 : Date.parse(chosen.time));
+  return backups.filter(({ orderMs }) => orderMs > chosenMs).map(({ entry }) => entry);
 }
 
 function isSameCluster(

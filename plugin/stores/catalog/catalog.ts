@@ -27,6 +27,8 @@ export type ClusterSelector =
       readonly uid?: string | undefined;
       /** Undefined if no agent can say which backups the cluster wrote. */
       readonly history?: BackupHistory | undefined;
+      /** The nodes whose agents weren't heard. The history may lack their last backups. */
+      readonly silent?: readonly string[] | undefined;
     }
   | undefined;
 

@@ -1,8 +1,9 @@
 /** Finds the cases in which only a person can say which backup `latest` should be. Pure. */
 import { refusalFailure, type Failure } from '../../../core/failure.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
-import { descendsFrom, findHeads, isOfEarlierTimeline, type BackupHistory } from '../../../core/snapshot/lineage.ts';
+import { descendsFrom, findHeads, isOfEarlierTimeline } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { ClusterSelector } from './catalog.ts';
 
 interface Backup {
   readonly name: string;
@@ -33,7 +34,11 @@ export function assertOneCluster(backups: readonly Backup[]): void {
 export function assertOneHistory(backups: readonly Backup[], { isSigned }: { readonly isSigned: boolean }): void {
   // A member that was cut off may have written a backup that the others never heard of.
   const confirmed = backups.filter(({ manifest }) => isQuorumConfirmed(manifest));
-  const heads = findHeads(confirmed);
+  const all = findHeads(confirmed);
+  // A rebuild from an older backup leaves the newer ones behind. Those never ran beside the rebuilt cluster.
+  const isLeftBehind = ({ manifest }: Backup) =>
+    all.some((other) => Date.parse(manifest.time) < Date.parse(other.manifest.lineage?.rebuiltAt ?? ''));
+  const heads = all.filter((head) => !isLeftBehind(head));
   // Earlier versions number nothing. There, only the name tells a staging copy from its original.
   const numbered = new Set(confirmed.flatMap(({ manifest }) => (manifest.lineage ? manifest.cluster.name : [])));
   const unnumbered = [...Map.groupBy(confirmed, ({ manifest }) => manifest.cluster.name)].flatMap(([name, [newest]]) =>
@@ -61,13 +66,10 @@ export interface Doubt {
  */
 export function doubtAbout(
   links: readonly Backup[],
-  store: {
-    readonly own: readonly Backup[];
-    readonly copies: readonly Backup[];
-    readonly history: BackupHistory | undefined;
-  },
+  store: { readonly own: readonly Backup[]; readonly copies: readonly Backup[]; readonly cluster: ClusterSelector },
 ): Doubt | undefined {
-  const { own, copies, history } = store;
+  const { own, copies, cluster } = store;
+  const history = cluster?.history;
   const head = links.at(-1)?.manifest;
   if (head === undefined) return undefined;
   const less = links[0]?.manifest.holdsLess;
@@ -79,17 +81,24 @@ export function doubtAbout(
       why: `operation ${operation} has undone its last writes, by restoring revision ${revision}`,
       other: own.find(({ manifest }) => manifest.revision === revision),
     };
-  // A clone looks just like this. But so does this cluster's own future, if its machines were reverted to a snapshot.
-  const heir = copies.find(
-    ({ manifest: { cluster, lineage } }) =>
-      cluster.name === head.cluster.name &&
-      lineage !== undefined &&
-      head.lineage !== undefined &&
-      descendsFrom(lineage, head.lineage),
-  );
-  return (
-    heir && { why: `${heir.name} continues from it, but this cluster's agents did not write that backup`, other: heir }
-  );
+  const newer = copies.find(({ manifest }) => mayContinue(manifest, head, cluster));
+  return newer && { why: `${newer.name} is newer, but the agents that answer did not write it`, other: newer };
+}
+
+/**
+ * Whether a backup outside the known history may be a later one of this cluster after all. Its node may be down, while
+ * the others have missed the backup. Or the machines were reverted to an earlier state. A clone looks the same.
+ * @param head the last backup in the known history, if there is one.
+ */
+export function mayContinue(
+  other: SnapshotManifest,
+  head: SnapshotManifest | undefined,
+  cluster: ClusterSelector,
+): boolean {
+  if (other.lineage === undefined || other.cluster.name !== (head?.cluster ?? cluster)?.name) return false;
+  if (head?.lineage !== undefined && descendsFrom(other.lineage, head.lineage)) return true;
+  if (cluster?.silent?.includes(other.node) !== true) return false;
+  return head === undefined || (other.revision > head.revision && (other.time > head.time || !isQuorumConfirmed(head)));
 }
 
 export function whichLatestRefusal(head: Backup, { why, other }: Doubt): Failure {

@@ -4,7 +4,13 @@ import { isSameCluster } from '../../../core/retention/candidate.ts';
 import { writtenByCopy } from '../../../core/retention/own.ts';
 import { quotedCommand, userCommand } from '../../../core/shell.ts';
 import { isQuorumConfirmed, isSnapshotSuperseded } from '../../../core/snapshot/confirmed.ts';
-import { emptyHistory, isInHistory, isNewestOfListing, sortByHistory } from '../../../core/snapshot/lineage.ts';
+import {
+  emptyHistory,
+  isInHistory,
+  isNewestOfListing,
+  sortByHistory,
+  withAncestorsOf,
+} from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { sanitizeClusterName, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
 import { snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
@@ -43,7 +49,10 @@ export function latestSnapshotOf(
 ): StoredSnapshot {
   const { beforeMs = Infinity, isForRestore = false, terminal } = options;
   const snapshots = entries.flatMap(({ store, entry }) => (entry.kind === 'snapshot' ? [{ ...entry, store }] : []));
-  const { cluster, trust, ofCluster } = wantedAmong(snapshots, options);
+  const { cluster, trust, ofCluster } = wantedAmong(snapshots, {
+    ...options,
+    cluster: withAncestorsIn(entries, options),
+  });
   if (cluster === undefined) assertOneCluster(ofCluster);
   const reasons = new Map(ofCluster.map(({ manifest }) => [manifest, whyNotCounted(manifest, cluster, trust)]));
   const whyNot = ({ manifest }: StoredBackupChainFile) =>
@@ -83,7 +92,7 @@ export function latestSnapshotOf(
       continue;
     }
     const copies = own.filter((each) => whyNot(each) === writtenByCopy);
-    const doubt = doubtAbout(links, { own: counted, copies, history: cluster?.history });
+    const doubt = doubtAbout(links, { own: counted, copies, cluster });
     if (doubt !== undefined && isForRestore && beforeMs === Infinity) throw whichLatestRefusal(one, doubt);
     if (doubt !== undefined) terminal.note(`warning: ${one.name} may not be the backup that you want: ${doubt.why}`);
     for (const [node, { what }] of unreached) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
@@ -202,6 +211,20 @@ export function createLatestFoundPredicate(options: LatestOptions): (found: Cata
     const larger = links[0]?.manifest.holdsLess?.than;
     return larger === undefined || found.some((each) => each.entry.name === larger);
   };
+}
+
+/** Extends the cluster's history by the ancestors of its backups. A rebuilt cluster knows only the recent ones. */
+export function withAncestorsIn(
+  entries: Catalog['entries'],
+  { cluster, trust }: Pick<LatestOptions, 'cluster' | 'trust'>,
+): ClusterSelector {
+  if (cluster?.history?.rebuilt === undefined) return cluster;
+  const manifests = entries.flatMap(({ entry }) => (entry.kind === 'snapshot' ? entry.manifest : []));
+  let { history } = cluster;
+  for (const manifest of manifests.sort((one, other) => (other.lineage?.number ?? 0) - (one.lineage?.number ?? 0)))
+    if (belongsToCluster(manifest, cluster) && whyNotCounted(manifest, { ...cluster, history }, trust) === undefined)
+      history = withAncestorsOf(manifest, history);
+  return { ...cluster, history };
 }
 
 /** Whether the snapshot is from this cluster: by UID if both have one, else by name. */

@@ -1,4 +1,5 @@
 import { historyReply } from '../../../core/backup/messages.ts';
+import type { BackupState } from '../../../core/backup/node-state.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { catchFailure, Failure, refusalFailure, wrongUsageFailure } from '../../../core/failure.ts';
 import { historyOf } from '../../../core/snapshot/lineage.ts';
@@ -35,10 +36,20 @@ export async function tryGetClusterHistory(parts: StoreContext): Promise<Cluster
   const replies = await catchFailure(askEachAgent(reach, { target: backupPath.history, schema: historyReply }, signal));
   signal.throwIfAborted();
   if (replies instanceof Failure) return cluster;
-  return {
-    ...cluster,
-    history: historyOf([...replies.values()].flatMap((reply) => (reply instanceof Failure ? [] : reply))),
-  };
+  return withHistory(
+    cluster,
+    [...replies].flatMap(([node, reply]) => (reply instanceof Failure ? [] : { node, ...reply })),
+  );
+}
+
+/** Adds what the agents that have answered know about the cluster's backups. */
+export function withHistory(
+  cluster: NonNullable<ClusterSelector>,
+  replies: readonly Pick<BackupState, 'node' | 'history'>[],
+): ClusterSelector {
+  const history = historyOf(replies);
+  const silent = Object.keys(history?.adopted ?? {}).filter((node) => !replies.some((reply) => reply.node === node));
+  return { ...cluster, history, silent };
 }
 
 /**

@@ -153,3 +153,10 @@ test.each<[what: string, states: BackupState[], verdict: string]>([
 ])('the verdict if %s', (_what, states, verdict) => {
   expect(judgeBackups(states, nowMs).verdict).toBe(verdict);
 });
+
+test("one node's clean-up does not hide that another cannot delete from its own folder", () => {
+  const schedules = checked({ isShared: false });
+  const failing = state({ schedules, runs: [run(19, { kind: 'prune', result: 'failed', failure }), run(20)] });
+  const working = state({ node: 'cp2', schedules, runs: [run(5, { kind: 'prune', node: 'cp2' })] });
+  expect(judgeBackups([failing, working], nowMs).problems).toMatchObject([{ kind: 'backup-retention-failed' }]);
+});

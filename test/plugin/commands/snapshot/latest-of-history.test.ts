@@ -3,6 +3,7 @@ import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { BackupHistory } from '../../../../core/snapshot/lineage.ts';
 import { assertKeepsNewestVerified } from '../../../../plugin/commands/snapshot/run-delete.ts';
+import { newestBackupsIn } from '../../../../plugin/snapshot-source/stored-backups.ts';
 import type { LatestOptions } from '../../../../plugin/stores/catalog/latest.ts';
 import { findStoredSnapshot } from '../../../../plugin/stores/catalog/stored-snapshot.ts';
 import type { SignatureChecker } from '../../../../plugin/stores/catalog/trust.ts';
@@ -21,12 +22,13 @@ const unchecked: SignatureChecker = { isKnown: false, of: () => ({ verdict: 'unc
 async function latest(
   backups: readonly NumberedBackup[],
   history: BackupHistory | 'no cluster',
-  how: Partial<Omit<LatestOptions, 'cluster'>> & { readonly uid?: string } = {},
+  how: Partial<Omit<LatestOptions, 'cluster'>> & { readonly uid?: string; readonly silent?: readonly string[] } = {},
 ): Promise<string[]> {
   const listed = backups.toSorted((one, other) => (one.modifiedAt < other.modifiedAt ? 1 : -1));
   const stores = { all: [{ ...store, list: () => each(listed) }], isDefined: true } as unknown as StoreConnections;
   const notes: string[] = [];
-  const cluster = history === 'no cluster' ? undefined : { ...prod, uid: how.uid ?? prod.uid, history };
+  const cluster =
+    history === 'no cluster' ? undefined : { ...prod, uid: how.uid ?? prod.uid, history, silent: how.silent };
   try {
     const { name } = await findStoredSnapshot(stores, 'latest', {
       trust: cluster === undefined ? unchecked : trust,
@@ -64,7 +66,7 @@ test('the user chooses if unknown backups continue from the last one, as after r
   const before = cluster.backUp('before', 0);
   const reverted = cluster.clone();
   const backups = [before, cluster.backUp('after', 1)];
-  expect(await latest(backups, reverted.history)).toEqual(['which-latest', containing('after continues from it')]);
+  expect(await latest(backups, reverted.history)).toEqual(['which-latest', containing('after is newer')]);
   expect(await latest(backups, 'no cluster')).toEqual(['after']);
 });
 
@@ -136,4 +138,51 @@ test("a clone's backups can be deleted, and don't stand in for the cluster's own
   const isCopy = ({ stored }: NumberedBackup['manifest']) => stored?.name === 'theirs';
   expect(() => assertKeepsNewestVerified(catalogOf(ours, theirs), [theirs], isCopy)).not.toThrow();
   expect(() => assertKeepsNewestVerified(catalogOf(ours, theirs), [ours], isCopy)).toThrow('ours is the newest');
+});
+
+test('a survivor that has missed the last backups does not pass its own off as the latest', async () => {
+  const cluster = new WritingCluster();
+  const known = cluster.backUp('known', 0, { revision: 50 });
+  const survivor = cluster.clone();
+  const missed = cluster.backUp('missed', 1, { revision: 70, node: 'cp2' });
+  const stale = survivor.backUp('stale', 2, { revision: 55, confirmed: { unconfirmed: 'no leader' } });
+  const [{ history }, silent] = [survivor, ['cp2']];
+  expect(await latest([known, missed, stale], history, { silent })).toEqual([
+    'which-latest',
+    containing('missed is newer'),
+  ]);
+  const forRecover = (backups: readonly NumberedBackup[], how: { readonly silent: string[] }) =>
+    newestBackupsIn(catalogOf(...backups.map((entry) => ({ store, entry }))), {
+      cluster: { ...prod, history, ...how },
+      trust,
+    }).map(({ name }) => name);
+  expect(forRecover([known, missed, stale], { silent })).toEqual(['stale', 'missed']);
+  expect(forRecover([missed], { silent })).toEqual(['missed']);
+  // If cp2 answers and doesn't know the backup, it is a clone's.
+  expect(forRecover([known, missed, stale], { silent: [] })).toEqual(['stale']);
+});
+
+test('a snapshot that the plugin has saved after a restore is not undone by it', async () => {
+  const saved = new WritingCluster().backUp('saved', 5, { revision: 70, lineage: undefined, schedule: undefined });
+  const restoredAt = (at: string) => ({ ...new WritingCluster().history, timeline: { number: 2, revision: 50, at } });
+  expect(await latest([saved], restoredAt('2027-01-01T04:00:00Z'))).toEqual(['saved']);
+  expect((await latest([saved], restoredAt('2027-01-01T06:00:00Z')))[0]).toBe('which-latest');
+});
+
+test('the backups that a rebuild has left behind are no second history, unless their cluster went on', async () => {
+  const original = new WritingCluster();
+  const [good, bad] = [original.backUp('good', 0), original.backUp('bad', 1)];
+  const backups = [good, bad, WritingCluster.rebuiltFrom(good, 2).backUp('rebuilt', 3)];
+  expect(await latest(backups, 'no cluster')).toEqual(['rebuilt']);
+  expect((await latest([...backups, original.backUp('went on', 2.5)], 'no cluster'))[0]).toBe('whose-latest');
+});
+
+test('a rebuilt cluster finds backups from more restarts ago than a manifest holds', async () => {
+  const original = new WritingCluster();
+  const backups = Array.from({ length: 61 }, (_, hour) => {
+    original.restart();
+    return original.backUp(`${hour}`, hour);
+  }).filter((_, hour) => hour % 20 === 0);
+  const { history } = WritingCluster.rebuiltFrom(backups.at(-1) as NumberedBackup, 61);
+  expect(await latest(backups, history, { beforeMs: Date.parse('2027-01-01T01:00:00Z') })).toEqual(['0']);
 });
