@@ -95,11 +95,11 @@ export function openBackup(
 /** Decides as agent/etcd/increment.ts does with a real database. */
 function incrementAfter(before: IncrementalBackupBase | string, { data, revision }: Content) {
   if (typeof before === 'string') return { from: revision, anew: before };
-  const { revision: from, lastRecord = fingerprintOf(data, from), cluster, sha256, time } = before.manifest;
+  const { revision: from, lastRecord = fingerprintOf(data, from), cluster, sha256, time, lineage } = before.manifest;
   const isSame = cluster.etcdClusterId === data.etcdClusterId && lastRecord === fingerprintOf(data, from);
   if (!isSame || from > revision) return { from: revision, anew: 'etcd was restored' };
   if (revision - from > historyRevisions) return { from: revision, anew: 'etcd has compacted its history' };
-  return { from, after: { name: before.name, sha256, time } };
+  return { from, after: { name: before.name, sha256, time, ...(lineage && { number: lineage.number }) } };
 }
 
 function fingerprintOf(data: EtcdData, revision: number): string {

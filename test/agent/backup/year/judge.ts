@@ -186,6 +186,11 @@ export class Judge {
       return wrong(`it has writes that the cluster lacks, from ${last?.content.data.id}`);
     const expiresMs = last.content.writtenMs + limitsOf(cluster).promisedMs;
     if (time.nowMs <= expiresMs) return { name, expiresMs };
+    const { agent, aheadMs } = last.by;
+    if (time.nowMs <= expiresMs + aheadMs && !cluster.machines.some((machine) => machine.agent === agent)) {
+      this.count('excused: a fast clock took it early, and that agent has stopped since');
+      return { name, expiresMs: expiresMs + aheadMs };
+    }
     return wrong(`it is ${Math.round((time.nowMs - expiresMs) / minuteMs)} minutes older than promised`);
   }
 

@@ -4,8 +4,8 @@ import type { RetentionRules } from '../../../../core/retention/rules.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import { fileOf, type Content } from './busy-member.ts';
 import type { CountingBucket, StoredObject } from './counting-bucket.ts';
-import type { ScheduledAgents } from './scheduled-agents.ts';
-import { dayMs } from './simulated-time.ts';
+import type { Machine, ScheduledAgents } from './scheduled-agents.ts';
+import { dayMs, hourMs, type SimulatedTime } from './simulated-time.ts';
 
 export interface Backup {
   readonly name: string;
@@ -13,6 +13,8 @@ export interface Backup {
   readonly objects: readonly StoredObject[];
   readonly content: Content;
   readonly writer: ScheduledAgents;
+  /** The agent that took it, and how far its clock was ahead. */
+  readonly by: Pick<Machine, 'agent' | 'aheadMs'>;
   /** The true time. */
   readonly takenMs: number;
   readonly tick: string | undefined;
@@ -25,8 +27,10 @@ export class Ledger {
   readonly #histories = new Map<ScheduledAgents, Backup[]>();
   readonly #contents = new Map<string, Content>();
   readonly #bucket: CountingBucket;
+  readonly #time: SimulatedTime;
 
-  constructor(bucket: CountingBucket) {
+  constructor(bucket: CountingBucket, time: SimulatedTime) {
+    this.#time = time;
     this.#bucket = bucket;
   }
 
@@ -35,14 +39,22 @@ export class Ledger {
   }
 
   /** @returns the backup, if the object is the manifest that completes it. */
-  onWrite(object: StoredObject, writer: ScheduledAgents): Backup | undefined {
+  onWrite(object: StoredObject, writer: ScheduledAgents, { agent, aheadMs }: Machine): Backup | undefined {
     if (!object.name.endsWith('.json')) return undefined;
     const name = object.name.slice(0, -'.json'.length);
     const { sha256, schedule } = JSON.parse(object.content().toString()) as SnapshotManifest;
     const [file, content] = [this.#bucket.find(name), this.#contents.get(sha256)];
     if (file === undefined || content === undefined) throw new Error(`${name} was not read from etcd`);
     const takenMs = file.modifiedAt.getTime();
-    const backup = { name, objects: [file, object], content, writer, takenMs, tick: schedule?.tick };
+    const backup = {
+      name,
+      objects: [file, object],
+      content,
+      writer,
+      by: { agent, aheadMs },
+      takenMs,
+      tick: schedule?.tick,
+    };
     this.backups.push(backup);
     this.#histories.set(writer, [...this.historyOf(writer), backup]);
     return backup;
@@ -70,6 +82,7 @@ export class Ledger {
         .flatMap(([newest]) => newest ?? []);
     const prefix = (length: number) => (timeMs: number) => new Date(timeMs).toISOString().slice(0, length);
     const newestMs = full[0]?.takenMs ?? 0;
+    const countedFromMs = Math.min(this.#time.nowMs, newestMs + hourMs);
     let sumBytes = 0;
     const kept = new Set([
       ...full.slice(0, rules.last ?? 1),
@@ -78,7 +91,7 @@ export class Ledger {
       // 1 January 1970 was a Thursday.
       ...newestOfEach(rules.weekly, (timeMs) => Math.floor((timeMs / dayMs + 3) / 7)),
       ...newestOfEach(rules.monthly, prefix(7)),
-      ...full.filter(({ takenMs }) => newestMs - takenMs < (rules.withinSeconds ?? 0) * 1000),
+      ...full.filter(({ takenMs }) => countedFromMs - takenMs < (rules.withinSeconds ?? 0) * 1000),
       ...full.filter(({ objects: [file] }) => (sumBytes += file?.sizeBytes ?? 0) <= (rules.totalBytes ?? 0)),
     ]);
     // An increment stays for two days, if it leads on from a full backup that stays.

@@ -30,11 +30,15 @@ export async function play(seed: number): Promise<Outcome> {
   // Increments cost as much as backups, so their seeds last hours instead of months.
   const hasIncrements = periodMs <= 30 * minuteMs;
   const keep = drawRules(chance, periodMs, hasIncrements);
-  const key = chance.oneIn(3) ? undefined : keys.age[0];
+  const [key, keyIsOn] = [chance.one(keys.age), chance.one(['store', 'schedule', 'nothing'])];
   const schedule = { cron, keep, ...(hasIncrements && { incrementMinutes: 5 }) };
-  using world = new World(keys, { ...schedule, key });
+  using world = new World(keys, {
+    ...schedule,
+    ...(keyIsOn === 'schedule' && { encryptTo: [key.recipient] }),
+    storeKey: keyIsOn === 'store' ? key : undefined,
+  });
   const { judge, tell } = world;
-  tell(`seed ${seed}: ${JSON.stringify(schedule)}, ${key === undefined ? 'not encrypted' : 'encrypted to key 0'}`);
+  tell(`seed ${seed}: ${JSON.stringify(schedule)}; key ${keys.age.indexOf(key)} is set on ${keyIsOn}`);
   const unitMs = hasIncrements ? 10 * minuteMs : periodMs;
   const happen = async ({ text, act }: Event) => {
     tell(text);

@@ -143,7 +143,10 @@ export class ScheduledAgents {
   /** Changes the settings, and passes them to each agent that can be reached. */
   async change(changes: Partial<Settings>): Promise<void> {
     if (Object.keys(changes).length > 0) this.settings = { ...this.settings, ...changes };
-    const told = this.running.filter(([{ isIsolated, settings }]) => isIsolated !== true && settings !== this.settings);
+    const connected = this.running.filter(([{ isIsolated }]) => isIsolated !== true);
+    // The command reaches one agent even if no two of them can reach each other.
+    const reached = connected.length > 0 ? connected : this.running.slice(0, 1);
+    const told = reached.filter(([{ settings }]) => settings !== this.settings);
     for (const [machine] of told) machine.settings = this.settings;
     for (const [machine, { listeners }] of told) {
       this.#countLoops(machine);

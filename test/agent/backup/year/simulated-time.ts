@@ -21,6 +21,7 @@ interface Alarm {
 const real = {
   stackTraceLimit: Error.stackTraceLimit,
   Date,
+  performance,
   setTimeout,
   timeout: AbortSignal.timeout.bind(AbortSignal),
 };
@@ -47,6 +48,7 @@ export class SimulatedTime implements Disposable {
     // No request hangs here, so time limits never expire.
     Object.assign(globalThis, {
       Date: Object.assign(SimulatedDate, { prototype, parse, UTC, now }),
+      performance: { now: () => this.nowMs - startMs },
       setTimeout: () => ({ unref: () => undefined }),
     });
     // Stack traces of expected failures would take much of the time.
@@ -55,7 +57,7 @@ export class SimulatedTime implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    Object.assign(globalThis, { Date: real.Date, setTimeout: real.setTimeout });
+    Object.assign(globalThis, { Date: real.Date, performance: real.performance, setTimeout: real.setTimeout });
     AbortSignal.timeout = real.timeout;
     Error.stackTraceLimit = real.stackTraceLimit;
   }

@@ -34,7 +34,8 @@ export interface FirstSchedule {
   readonly cron: string;
   readonly incrementMinutes?: number;
   readonly keep: RetentionRules;
-  readonly key: AgeKey | undefined;
+  readonly encryptTo?: string[];
+  readonly storeKey: AgeKey | undefined;
 }
 
 interface BucketFaults {
@@ -56,7 +57,7 @@ let worlds = 0;
 export class World implements Disposable {
   readonly time = new SimulatedTime();
   readonly bucket = new CountingBucket(this.time);
-  readonly ledger = new Ledger(this.bucket);
+  readonly ledger = new Ledger(this.bucket, this.time);
   readonly judge: Judge = new Judge(this);
   readonly faults: BucketFaults = { accessKeyId: 'first' };
   /** Differs between seeds, because manifests are cached by URL. */
@@ -69,7 +70,7 @@ export class World implements Disposable {
   copies: readonly ScheduledAgents[] = [];
   #busyUntilMs = 0;
 
-  constructor(keys: Keys, { key, ...schedule }: FirstSchedule) {
+  constructor(keys: Keys, { storeKey, ...schedule }: FirstSchedule) {
     this.keys = keys;
     this.periodMs = periodsMs[schedule.cron] ?? 0;
     this.around = {
@@ -85,10 +86,10 @@ export class World implements Disposable {
     };
     const made = { version: 1, by: 'test', at: new Date().toISOString() };
     const credentials = { kind: 's3', accessKeyId: this.faults.accessKeyId, secretAccessKey: 'secret' } as const;
-    const encoding = { compress: 'none', ...(key && { encryptTo: [key.recipient] }) } as const;
+    const encoding = { compress: 'none' as const, ...(storeKey && { encryptTo: [storeKey.recipient] }) };
     const settings: Settings = {
       cluster: { name: 'prod', uid: firstData.uid },
-      store: { ...made, ...(encoding as object), name: 'offsite', url: this.url, options: {}, credentials },
+      store: { ...made, ...encoding, name: 'offsite', url: this.url, options: {}, credentials },
       // The simulation receives the messages, so nothing is sent or run.
       schedule: { ...made, ...schedule, name: 'main', store: 'offsite', notify: ['exec://unused'] },
     };
@@ -166,7 +167,7 @@ export class World implements Disposable {
           return this.judge.onDelete(object, cluster, machine);
         }
         this.judge.onWrite(object, cluster, machine);
-        const backup = this.ledger.onWrite(object, cluster);
+        const backup = this.ledger.onWrite(object, cluster, machine);
         if (backup === undefined) return;
         this.tell(`    ${by} writes ${backup.name}`);
         this.judge.count('backups');
