@@ -16,7 +16,7 @@ export interface Outcome {
 
 const stepCount = 12;
 
-const makeKeys = once(async (): Promise<Keys> => ({
+export const makeKeys = once(async (): Promise<Keys> => ({
   production: newCredentials('prod'),
   staging: newCredentials('staging'),
   age: await Promise.all([1, 2, 3].map(generateAgeIdentity)),

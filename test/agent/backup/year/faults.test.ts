@@ -1,0 +1,23 @@
+/** Stories that generated years have found, cut down to their cause. */
+import { expect, test } from '@jest/globals';
+import { makeKeys } from './play.ts';
+import { dayMs, hourMs } from './simulated-time.ts';
+import { World } from './world.ts';
+
+async function dailyBackups(): Promise<World> {
+  const world = new World(await makeKeys(), { cron: '0 0 * * *', keep: { last: 3 }, storeKey: undefined });
+  await world.production.start();
+  await world.pass(1.5 * dayMs);
+  return world;
+}
+
+test("setting the clocks back doesn't stretch the time between two backups", async () => {
+  using world = await dailyBackups();
+  for (const machine of world.production.machines) machine.aheadMs = -3 * hourMs;
+  world.time.noticeClocks();
+  await world.afterEvent();
+  await world.pass(hourMs);
+  expect(world.ledger.backups).toHaveLength(3);
+  await world.pass(dayMs);
+  expect(world.judge.violations).toEqual([]);
+});
