@@ -251,6 +251,21 @@ function inStore({ name, store, broken, failures }: ScheduleAssessment, { states
       next: [runNow(name)],
       isSettling: isNew(outdated.since),
     });
+  const byKey = Map.groupBy(
+    all.filter(({ recipients }) => recipients !== undefined),
+    ({ recipients }) => recipients,
+  );
+  if (byKey.size > 1)
+    found.push({
+      kind: 'backup-outdated',
+      what: `a change of keys has not reached every node that takes backups for schedule ${name}`,
+      evidence: [
+        `these nodes encrypt differently: ${[...byKey.values()].map((same) => same.map(({ node }) => node).join(', ')).join('; ')}`,
+      ],
+      next: [{ note: 'the agents pass the change on once they can reach each other', args: ['status'] }],
+      // The notifier asks only agents that it can reach, and those get the change within seconds.
+      isSettling: true,
+    });
   return [...found, ...otherWriter({ name, store }, all, states)];
 }
 

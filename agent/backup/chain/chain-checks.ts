@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import { join } from 'node:path';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
@@ -160,7 +161,8 @@ export class BackupChainChecker {
     const at = new Date().toISOString();
     await using opened = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = opened;
-    const judge = () => this.#judgeNewest(store, schedule, chooseEncoding(schedule, definition).encryptTo, signal);
+    const { encryptTo } = chooseEncoding(schedule, definition);
+    const judge = () => this.#judgeNewest(store, schedule, encryptTo, signal);
     let judged = await judge();
     // Another agent may have written these backups while it couldn't reach this one.
     const others = judged.copies.length === 0 ? [] : await this.#backups.peers(signal);
@@ -179,6 +181,7 @@ export class BackupChainChecker {
       node,
       store: schedule.store,
       isShared: store.locality !== 'node',
+      recipients: hash('sha256', encryptTo.toSorted().join()).slice(0, 12),
       ...omitUndefined({
         newest: newest && pointAt(newest, schedule),
         tick: newest?.manifest.schedule?.tick,

@@ -149,6 +149,14 @@ test.each<[what: string, states: BackupState[], verdict: string]>([
     [state({ schedules: checked({ at: ago(1), otherWriter: { name: 'x.db', node: 'cp1' } }) }), state({ node: 'cp2' })],
     'at-risk',
   ],
+  [
+    'a node has missed a change of keys',
+    [
+      state({ schedules: checked({ recipients: 'old' }) }),
+      state({ node: 'cp2', schedules: checked({ recipients: 'new' }) }),
+    ],
+    'at-risk',
+  ],
   ['only one member has another cluster', [state(), state({ node: 'cp2', otherClusterUid: 'uid-2' })], 'restorable'],
 ])('the verdict if %s', (_what, states, verdict) => {
   expect(judgeBackups(states, nowMs).verdict).toBe(verdict);
