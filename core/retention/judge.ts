@@ -209,8 +209,9 @@ function isExtra({ entry }: CatalogCandidate<CatalogSnapshot>): boolean {
   return entry.manifest.schedule?.extra === true;
 }
 
-function linkOf({ name, timeMs, entry: { manifest } }: CatalogCandidate<CatalogSnapshot>) {
-  return { name, timeMs, manifest };
+/** An increment's two days count from the later of its times. */
+function linkOf({ name, timeMs, storeTimeMs = timeMs, entry: { manifest } }: CatalogCandidate<CatalogSnapshot>) {
+  return { name, timeMs: manifest.increment === undefined ? timeMs : storeTimeMs, manifest };
 }
 
 function candidateOf<Entry extends CatalogSnapshot>({

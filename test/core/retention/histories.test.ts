@@ -83,3 +83,15 @@ test('a copy whose clock is months behind still protects the backups that it sha
   const store = [shared, original.backUp('original', 1, { clockHours: -2_000 }), clone.backUp('clone', 2)];
   expect(await deletedBy(clone, store, { last: 1 })).toEqual([]);
 });
+
+test("increments don't expire when a clock is corrected that was behind", async () => {
+  const cluster = new WritingCluster();
+  const full = cluster.backUp('full', 0, { clockHours: -720 });
+  const increment = { from: 7, after: { name: 'full', sha256: full.manifest.sha256, time: full.manifest.time } };
+  const store = [
+    full,
+    cluster.backUp('increment', 0.1, { clockHours: -720, increment }),
+    cluster.backUp('next', 1, { revision: 9 }),
+  ];
+  expect(await deletedBy(cluster, store, { last: 2 })).toEqual([]);
+});
