@@ -102,8 +102,8 @@ export async function continuesBackup(
   return (await whyNotAfter(database, await summarizeDatabase(database), manifest)) === undefined;
 }
 
-function linkTo({ name, manifest: { sha256, time } }: IncrementalBackupBase) {
-  return { name, sha256, time };
+function linkTo({ name, manifest: { sha256, time, lineage } }: IncrementalBackupBase) {
+  return { name, sha256, time, ...(lineage && { number: lineage.number }) };
 }
 
 /**

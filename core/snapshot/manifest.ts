@@ -151,7 +151,14 @@ const knownFields = v.object({
       /** The increment holds the revisions after this revision. */
       from: nonNegativeInt,
       /** The preceding backup; absent if this starts a new chain. */
-      after: v.optional(v.object({ name: fileName, sha256, time: v.pipe(v.string(), v.isoTimestamp()) })),
+      after: v.optional(
+        v.object({
+          name: fileName,
+          sha256,
+          time: v.pipe(v.string(), v.isoTimestamp()),
+          number: v.optional(nonNegativeInt),
+        }),
+      ),
       /** Why it starts a new chain. */
       anew: v.optional(v.string()),
       /** Set if this increment repeats all of the schedule's increments since `after`. Those may then be deleted. */

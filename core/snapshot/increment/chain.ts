@@ -178,11 +178,13 @@ function msOf({ time }: SnapshotManifest): number {
 function isBeginningOf({ increment, ...it }: SnapshotManifest, whole: SnapshotManifest): boolean {
   if (increment === undefined || whole.schedule?.name !== it.schedule?.name) return false;
   const sinceMs = Date.parse(increment.after?.time ?? it.time) - clocksDifferMs;
+  // The node that took the preceding backup may have a clock that is ahead.
+  const isLaterByNumber = (whole.lineage?.position ?? 0) > (increment.after?.number ?? Infinity);
   return (
     whole.cluster.etcdClusterId === it.cluster.etcdClusterId &&
     whole.revision >= increment.from &&
     whole.revision <= it.revision &&
-    Date.parse(whole.time) >= sinceMs
+    (Date.parse(whole.time) >= sinceMs || isLaterByNumber)
   );
 }
 

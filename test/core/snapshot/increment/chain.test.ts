@@ -6,6 +6,7 @@ import {
   type SnapshotManifest,
 } from '../../../../core/snapshot/manifest.ts';
 import { backupAt, type Backup } from '../../../suites/backup-chains.ts';
+import { WritingCluster } from '../../../suites/histories.ts';
 
 const at = (minute: number) => new Date(Date.UTC(2026, 10, 21, 10, minute)).toISOString();
 
@@ -153,4 +154,13 @@ test("prefers a base snapshot with the increment's encryption key, but accepts o
   const increment = backupAt(1, { after: old, encryptTo: ['new'] });
   expect(new BackupChains([old, fresh, increment]).of(increment)).toEqual([fresh, increment]);
   expect(new BackupChains([old, increment]).of(increment)).toEqual([old, increment]);
+});
+
+test('a full snapshot can be the base of increments from a node whose clock is ahead', () => {
+  const cluster = new WritingCluster();
+  const { name, manifest } = cluster.backUp('deleted', 0, { clockHours: 48, revision: 10 });
+  const full = cluster.backUp('full', 0.05, { revision: 20 });
+  const after = { name, sha256: manifest.sha256, time: manifest.time, number: 1 };
+  const last = cluster.backUp('increment', 0.1, { clockHours: 48, revision: 30, increment: { from: 10, after } });
+  expect(new BackupChains([full, last]).of(last)).toEqual([full, last]);
 });
