@@ -92,6 +92,11 @@ export function openBackup(
   return { content, stream: stream as unknown as SnapshotStream };
 }
 
+/** Whether the member can show that it has the writes that a backup ends with. */
+export function hasDataOf(now: Content, manifest: SnapshotManifest): boolean {
+  return 'after' in incrementAfter({ name: '', manifest }, now);
+}
+
 /** Decides as agent/etcd/increment.ts does with a real database. */
 function incrementAfter(before: IncrementalBackupBase | string, { data, revision }: Content) {
   if (typeof before === 'string') return { from: revision, anew: before };

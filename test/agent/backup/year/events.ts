@@ -380,7 +380,11 @@ function restored({ time, production }: World, chance: Chance, parent: Content):
 function restore(world: World, chance: Chance, { name, content }: Backup): Event {
   const act = () => {
     world.production.data = restored(world, chance, content);
-    return world.production.finish({ operation: chance.id(), revision: content.revision });
+    return world.production.finish({
+      operation: chance.id(),
+      at: new Date().toISOString(),
+      revision: content.revision,
+    });
   };
   return { text: `${name} is restored`, act };
 }
@@ -389,7 +393,7 @@ async function rebuild(world: World, chance: Chance, cluster: ScheduledAgents, b
   const before = world.ledger.historyOf(world.production);
   world.ledger.beginHistory(cluster, before.slice(0, before.indexOf(backup) + 1));
   const history = JSON.stringify(historyAfterRebuild(manifestOf(backup).lineage, new Date()));
-  const operation = { operation: chance.id(), revision: backup.content.revision };
+  const operation = { operation: chance.id(), at: new Date().toISOString(), revision: backup.content.revision };
   for (const machine of cluster.machines) {
     const path = join(machine.stateDirectory, historyFile);
     mkdirSync(dirname(path), { recursive: true });

@@ -21,9 +21,10 @@ import type { BackupState } from '../../../../core/backup/node-state.ts';
 import { backupPath } from '../../../../core/backup/paths.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { Failure } from '../../../../core/failure.ts';
+import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import type { Store } from '../../../../core/store/store.ts';
-import { etcdVersion, openBackup, type Content, type EtcdData } from './busy-member.ts';
+import { etcdVersion, hasDataOf, openBackup, type Content, type EtcdData } from './busy-member.ts';
 import { dayMs, minuteMs, onMachine, startMs, type MachineClock, type SimulatedTime } from './simulated-time.ts';
 
 /** What `install`, `store add` and `schedule set` have told the agents. */
@@ -239,6 +240,8 @@ export class ScheduledAgents {
       },
       lastDataReplacement: () => Promise.resolve(machine.operation),
       isConfirmed: () => Promise.resolve(this.#hasQuorum(machine)),
+      hasDataOf: (manifest: SnapshotManifest) => Promise.resolve(hasDataOf(now(), manifest)),
+      isOutside: () => Promise.resolve(false),
       held: () => Promise.resolve(undefined),
       openOperation: () => Promise.resolve(undefined),
     });
