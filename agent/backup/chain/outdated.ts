@@ -14,12 +14,12 @@ interface Present {
   readonly hadBackups: boolean;
   readonly nowMs: number;
   /** The backups with lower numbers are from before this node's clock was last set back. */
-  readonly setBackBefore: number;
+  readonly setBackBefore?: number;
 }
 
 export function whyOutdated(
   { links, newestFull, hasOtherKey }: Pick<BackupChainAssessment, 'links' | 'newestFull' | 'hasOtherKey'>,
-  { own, member, hadBackups, nowMs, setBackBefore }: Present,
+  { own, member, hadBackups, nowMs, setBackBefore = 0 }: Present,
 ): string | undefined {
   const newest = links.at(-1);
   if (newest === undefined) return hadBackups ? 'the store has none that can be restored' : undefined;

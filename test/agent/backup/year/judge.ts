@@ -119,7 +119,12 @@ export class Judge {
         continue;
       }
       const { verdict, problems } = judgeBackups(states, time.nowMs);
-      const latest = await this.#restoreLatest(cluster, { ...cluster.settings.cluster, history: historyOf(states) });
+      const silent = cluster.machines.flatMap(({ name, agent }) => (agent === undefined ? name : []));
+      const latest = await this.#restoreLatest(cluster, {
+        ...cluster.settings.cluster,
+        history: historyOf(states),
+        silent,
+      });
       const kinds = problems.map(({ kind }) => kind).join(', ');
       tell(`  ${cluster.label} is ${verdict}${kinds && ` (${kinds})`}; latest: ${latest.wrong ?? latest.name}`);
       if (verdict === 'restorable' && latest.wrong !== undefined)
