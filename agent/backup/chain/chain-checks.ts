@@ -39,7 +39,7 @@ import { readNamedSnapshot, type StoredSnapshot } from '../retain.ts';
 import { findPrefixes } from './find-prefixes.ts';
 import { assessBackupChain, type BackupChainInputs, type BackupChainAssessment } from './judge-chain.ts';
 import { whyOutdated } from './outdated.ts';
-import { readRecentBackups, type RecentBackups } from './recent-backups.ts';
+import { filesInPage, fitsInOnePage, readRecentBackups, type RecentBackups } from './recent-backups.ts';
 
 /** `status` warns only about the newest backup, which isn't always the last one recorded. */
 const latestRuns = 5;
@@ -83,6 +83,8 @@ export class BackupChainChecker {
   readonly #recent = new Map<string, RecentBackups>();
   /** The results of `findPrefixes`, by schedule and store. It runs once, and only if the usual names have no chain. */
   readonly #prefixes = new Map<string, readonly string[]>();
+  /** Whether all files fit in one listing request, by schedule and store. */
+  readonly #isSmall = new Map<string, boolean>();
   readonly #queues = new Map<string, SerialQueue>();
   readonly #refreshing = new Map<string, Promise<unknown>>();
   /**
@@ -304,7 +306,9 @@ export class BackupChainChecker {
       ),
     ];
     // A size limit needs the size of every backup, but it also limits their number.
-    const listFromMs = keep.totalBytes === undefined ? this.#recent.get(name)?.fromMs : 0;
+    // And only a whole listing shows the backups of a copy whose clock is behind this node's.
+    const isSmall = this.#isSmall.get(place) ?? (await fitsInOnePage(store, signal));
+    const listFromMs = keep.totalBytes === undefined && !isSmall ? this.#recent.get(name)?.fromMs : 0;
     for await (const recent of readRecentBackups({ store, prefixesSince, listFromMs, signal })) {
       const { copies, ...found } = await this.#ofSchedule(recent.entries, schedule);
       const judged = await this.#judgeIntact(store, { ...found, drills, recipients }, signal);
@@ -316,6 +320,7 @@ export class BackupChainChecker {
         Math.min(brokenMs, drilledMs) >= recent.fromMs;
       if (!isSettled && recent.fromMs > 0) continue;
       this.#recent.set(name, recent);
+      this.#isSmall.set(place, isSmall && recent.listedFiles < filesInPage);
       if (judged.links.length === 0 && !this.#prefixes.has(place)) {
         const isOfSchedule = async (entry: StoredSnapshot) =>
           (await this.#ofSchedule([entry], schedule)).stored.length > 0;
@@ -325,7 +330,7 @@ export class BackupChainChecker {
       }
       // The period also has the names that are dated in the future, however long ago they were stored.
       const isRecent = ({ manifest, modifiedAt }: StoredSnapshot) =>
-        snapshotTimestampMs(manifest, modifiedAt) >= recent.fromMs;
+        snapshotTimestampMs(manifest, modifiedAt) >= recent.fromMs || modifiedAt.getTime() > recent.storedFromMs;
       return { ...judged, copies: copies.filter(isRecent), storedBytes: judged.storedBytes + recent.unreadBytes };
     }
     throw new Error('the last period must have all backups');

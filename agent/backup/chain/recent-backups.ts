@@ -13,11 +13,24 @@ const marginMs = 10 * minuteMs;
 /** How far back to list, in turn, until a listing reaches a usable full backup. */
 const lookBacksMs = [3, 26, 8 * 24, 64 * 24].map((hours) => hours * 60 * minuteMs);
 
+/** A bucket lists this many files with one request. */
+export const filesInPage = 1_000;
+
+/** Whether listing the whole store costs no more than listing a part of it. @throws {Failure} store errors. */
+export async function fitsInOnePage(store: Store, signal: AbortSignal): Promise<boolean> {
+  const names = new Set<string>();
+  for await (const { name } of store.list(signal)) if (names.add(name).size >= filesInPage) return false;
+  return true;
+}
+
 export interface RecentBackups {
-  /** The backups whose names are dated `fromMs` or later, newest first. */
+  /** The listed backups whose names are dated `fromMs` or later, or that were stored since. Newest first. */
   readonly entries: readonly CatalogEntry[];
   /** 0 if the schedule has no earlier backups. */
   readonly fromMs: number;
+  /** The same moment by the store's clock. A node whose clock is behind gives its backups older names. */
+  readonly storedFromMs: number;
+  readonly listedFiles: number;
   /** The size of the earlier backups that were listed but not read. */
   readonly unreadBytes: number;
 }
@@ -53,14 +66,23 @@ export async function* readRecentBackups(options: {
     const untried = [...starts].filter((timeMs) => timeMs >= listedFromMs && timeMs < readFromMs);
     untried.sort((one, other) => other - one);
     const read = async (fromMs: number): Promise<RecentBackups> => {
-      const { earlier = [], later = [] } = Object.groupBy(named, ({ timeMs }) =>
-        timeMs < fromMs ? 'earlier' : 'later',
+      const first = named.filter(({ kind, timeMs }) => kind === 'db' && timeMs === fromMs + marginMs);
+      const storedFromMs =
+        first.length === 0 ? fromMs : Math.max(...first.map(({ file }) => file.modifiedAt.getTime()));
+      const storedSince = new Set(
+        named
+          .filter(({ file }) => file.modifiedAt.getTime() > storedFromMs)
+          .map(({ file }) => snapshotNameOf(file.name)),
+      );
+      const { earlier = [], later = [] } = Object.groupBy(named, ({ file, timeMs }) =>
+        timeMs < fromMs && !storedSince.has(snapshotNameOf(file.name)) ? 'earlier' : 'later',
       );
       const wanted: ListedFiles = new Map(later.map(({ file }) => [file.name, file]));
       const unreadBytes = earlier
         .filter(({ file }) => files.has(manifestPath(file.name)))
         .reduce((sum, { file }) => sum + file.sizeBytes, 0);
-      return { entries: await readSnapshots(store, wanted, signal), fromMs, unreadBytes };
+      const entries = await readSnapshots(store, wanted, signal);
+      return { entries, fromMs, storedFromMs, listedFiles: files.size, unreadBytes };
     };
     // Take longer and longer steps, so that a store full of unusable backups isn't judged once for each of them.
     for (let index = 0; index < untried.length; index += 2 ** Math.max(0, periods - 2)) {

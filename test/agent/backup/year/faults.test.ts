@@ -1,5 +1,7 @@
 /** Stories that generated years have found, cut down to their cause. */
 import { expect, test } from '@jest/globals';
+import { Chance } from '../../../simulation/chance.ts';
+import { eventKinds } from './events.ts';
 import { makeKeys } from './play.ts';
 import { dayMs, hourMs } from './simulated-time.ts';
 import { World } from './world.ts';
@@ -20,4 +22,16 @@ test("setting the clocks back doesn't stretch the time between two backups", asy
   expect(world.ledger.backups).toHaveLength(3);
   await world.pass(dayMs);
   expect(world.judge.violations).toEqual([]);
+});
+
+test("a clone is noticed although its clock is behind production's", async () => {
+  using world = await dailyBackups();
+  for (const machine of world.production.machines) machine.aheadMs = 40 * dayMs;
+  world.time.noticeClocks();
+  await world.pass(3 * dayMs);
+  await eventKinds['clone']?.draw(world, new Chance(1))?.act();
+  await world.afterEvent();
+  await world.pass(hourMs);
+  const [state] = await world.production.states();
+  expect(state?.schedules[0]?.check?.otherWriter?.name).toMatch(/^prod-main-202701/);
 });
