@@ -92,16 +92,7 @@ export class Cluster {
 
   /** Asks an agent directly, for state that no command prints. */
   async ask(node: string, path: string): Promise<unknown> {
-    const session = connectHttp2('http://agent', {
-      createConnection: () => connect(join(folderOf(node), 'agent.sock')),
-    });
-    // Ignore session errors, because the request reports them too.
-    session.on('error', () => undefined);
-    try {
-      return await json(session.request({ ':path': path }, { signal: AbortSignal.timeout(20_000) }));
-    } finally {
-      session.destroy();
-    }
+    return await askSocket(join(folderOf(node), 'agent.sock'), path);
   }
 
   /** Runs etcdctl, as an independent source of truth. */
@@ -198,6 +189,17 @@ export class Cluster {
         Buffer.from(value, 'base64').toString(),
       ]),
     );
+  }
+}
+
+export async function askSocket(socketPath: string, path: string): Promise<unknown> {
+  const session = connectHttp2('http://agent', { createConnection: () => connect(socketPath) });
+  // Ignore session errors, because the request reports them too.
+  session.on('error', () => undefined);
+  try {
+    return await json(session.request({ ':path': path }, { signal: AbortSignal.timeout(20_000) }));
+  } finally {
+    session.destroy();
   }
 }
 

@@ -4,7 +4,9 @@
 export function fieldsOf(value: unknown, path = ''): string[] {
   if (Array.isArray(value)) return [`${path || '.'} array`, ...value.flatMap((item) => fieldsOf(item, `${path}[]`))];
   if (typeof value !== 'object' || value === null) return [`${path || '.'} ${value === null ? 'null' : typeof value}`];
-  return Object.entries(value).flatMap(([name, each]) => fieldsOf(each, `${path}.${/^n\d$/.test(name) ? '*' : name}`));
+  return Object.entries(value).flatMap(([name, each]) =>
+    fieldsOf(each, `${path}.${/^(?:n|cp)\d$/.test(name) ? '*' : name}`),
+  );
 }
 
 /** Describes the first difference between two values. Added fields count as differences only with `exactly`. */

@@ -14,6 +14,7 @@ import {
   roles,
 } from './check-agents.ts';
 import { openChains, restoreChains, searchChains } from './check-chains.ts';
+import { checkControlPlane } from './check-control-plane.ts';
 import { checkFiles } from './check-files.ts';
 import { decryptOnNode, searchIndex } from './check-index.ts';
 import { otherCommands, withoutQuorum } from './check-output.ts';
@@ -75,6 +76,7 @@ async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
     if (has('moments.json')) await openChains(trial);
     if (has('indexed.json')) await searchIndex(trial);
     if (has('node-disk')) await checkRememberedFiles(trial);
+    if (has('control-plane')) await checkControlPlane(trial);
   };
   const both = await Promise.allSettled([files(), checkCluster(trial, isNewest)]);
   for (const result of both) if (result.status === 'rejected') throw result.reason;
