@@ -111,7 +111,7 @@ test('a run without an interval preserves changes made to the schedule since the
 test("tries a new key at once, says if it cannot check it, and never claims a key that the schedule doesn't use", async () => {
   const [own = '', { recipient: other }] = [/age1\w+/.exec(key())?.[0], await generateAgeIdentity()];
   const changed = await setUp({ encryptTo: [other] });
-  expect(changed.exit).toBe(0);
+  expectCode({ code: changed.exit, stdout: changed.said, stderr: '' }, 0);
   expect(changed.said).toMatch(new RegExp(`Saved [^]*encrypted to ${other}\\. Could not check`));
   expectCode(await plugin('schedule', 'set', 'main', '--encrypt-to', own), 0);
   const { exit, said } = await setUp({ encryptTo: [(await generateAgeIdentity()).recipient] });

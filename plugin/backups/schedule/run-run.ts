@@ -1,6 +1,6 @@
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import { exitCode, wrongUsageFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
@@ -32,9 +32,15 @@ export async function runScheduledBackupNow({
     );
   progress.wait('choosing a member');
   const json = { schedule: name, by: defaultAccessFileOwner() };
-  const done = await saveFromUndamagedMember({ reach, withPki: schedule.withPki, context }, (node) =>
-    requestBackupWithProgress({ reach, node, target: backupPath.run, json, progress, signal }),
-  );
+  const take = () =>
+    saveFromUndamagedMember({ reach, withPki: schedule.withPki, context }, (node) =>
+      requestBackupWithProgress({ reach, node, target: backupPath.run, json, progress, signal }),
+    );
+  // After a change of key, an agent takes a backup by itself, and may pick the same name in the same second.
+  const done = await take().catch((thrown: unknown) => {
+    if (thrown instanceof Failure && thrown.reason === 'store-file-exists') return take();
+    throw thrown;
+  });
   progress.end();
   const { manifest, storedBytes } = done;
   if (format === 'json' || format === 'yaml')
