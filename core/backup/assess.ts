@@ -174,12 +174,12 @@ function withoutStaleWarning(run: RunRecord | null, name: string, states: readon
 }
 
 /**
- * The failures that still apply. A later backup by any node clears a failure, except `member-outside`, which needs
- * manual repair.
+ * The failures that still apply. A backup by any node clears a failure if it ended after that attempt began: the two
+ * may have competed for a file name. `member-outside` stays, because it needs manual repair.
  */
 function standingFailures(runs: readonly RunRecord[]): RunRecord[] {
-  const isMadeGood = ({ endedAt, failure }: RunRecord) =>
-    failure?.reason !== 'member-outside' && runs.some((run) => run.result !== 'failed' && run.endedAt > endedAt);
+  const isMadeGood = ({ startedAt, failure }: RunRecord) =>
+    failure?.reason !== 'member-outside' && runs.some((run) => run.result !== 'failed' && run.endedAt > startedAt);
   const lastOfEach = [...Map.groupBy(runs.toSorted(newestFirst), ({ node }) => node).values()].flatMap(
     ([last]) => last ?? [],
   );

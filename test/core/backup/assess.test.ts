@@ -127,6 +127,11 @@ test.each<[what: string, states: readonly BackupState[], expected: string | unde
 test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]]>([
   ['lists a failed backup as unresolved', [run('08:00', failed)], ['cp1']],
   ['clears a failure once another node has taken a backup', [run('08:00', failed), run('08:02', { node: 'cp2' })], []],
+  [
+    'clears the failure of a backup that ran at the same time as a successful one',
+    [run('08:00', { ...failed, endedAt: at('08:03') }), run('08:00', { node: 'cp2', endedAt: at('08:02') })],
+    [],
+  ],
   ['clears a failure once the next backup succeeds', [run('06:00', failed), run('08:00')], []],
   [
     'keeps listing a member that is outside the cluster, even after another node has taken a backup',

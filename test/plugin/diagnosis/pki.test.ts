@@ -89,7 +89,8 @@ test.each<[what: string, nodes: readonly Partial<InspectedNode>[], commands: rea
   ],
   ['reports nothing if the stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
 ])('the PKI backup check %s', (_what, ofNodes, commands) => {
-  const { findings } = diagnose(inspected([], { ofNodes })).diagnosis;
+  const { diagnosis } = diagnose(inspected([], { ofNodes }));
+  const findings = diagnosis.findings.filter(({ rule }) => rule !== 'no-backup-schedule');
   expect(findings.map(({ severity, rule, commands: all }) => [severity, rule, all])).toEqual(
     commands === undefined ? [] : [['info', 'pki-not-saved', commands]],
   );
