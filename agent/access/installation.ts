@@ -91,7 +91,11 @@ export function createInstallationClient(parts: {
       for (const { node, failure } of unreached) each.set(node, failureFromRecord(failure, node));
       return each;
     },
-    credentials: () => (access.isEnrolled ? access.credentials() : undefined),
+    credentials: () => {
+      // After a jump of the clock, a manifest signed with the old certificate would count as forged.
+      access.renewIfDue(Date.now());
+      return access.isEnrolled ? access.credentials() : undefined;
+    },
     onChange: (listener) => access.onChange(listener),
   };
 }

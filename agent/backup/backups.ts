@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { readCertificate } from '../../core/access/read-certificate.ts';
 import { chooseEncoding, isEncrypted } from '../../core/backup/encoding.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
 import type { RunRecord } from '../../core/backup/node-state.ts';
@@ -25,6 +26,7 @@ import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../serve/ro
 import { ActiveRuns } from './active-runs.ts';
 import { BackupChainChecker } from './chain/chain-checks.ts';
 import { BackupHistoryKeeper, type DataReplacement } from './history.ts';
+import { outdatedSettingsFailure, settingsVersionOf, undoesNewKey } from './newer-settings.ts';
 import { BackupDiskGuard } from './node-disks.ts';
 import { BackupStoreManager } from './node-stores.ts';
 import { fetchPeerBackupStates, filesInUseByAgents, type PeerBackupState } from './peer-states.ts';
@@ -255,12 +257,17 @@ export class BackupService {
       const uid = (await this.member())?.clusterUid ?? cluster.uid;
       if (schedule !== undefined && uid !== (cluster.uid ?? uid)) throw otherClusterFailure(this.node, uid, cluster);
       cluster = { ...cluster, uid };
+      const defined = this.schedules.find(({ name }) => name === schedule?.name);
+      const settings = defined && settingsVersionOf(defined, opened.definition);
+      const newer = defined && this.checks.withNewerSettings(defined.name, settings ?? 0);
+      if (newer !== undefined && undoesNewKey(newer, seal.encryptTo)) throw outdatedSettingsFailure(this.node, newer);
       const credentials = this.parts.installation.credentials();
+      if (credentials !== undefined) assertCanSignNow(credentials.authority, this.node);
       const taken = await takeBackup({
         node: this.node,
         store: opened.store,
         cluster,
-        schedule,
+        schedule: schedule && { ...schedule, ...(settings === undefined ? {} : { settings }) },
         outside: wish.outside,
         signal,
         etcd: await localOrRemoteMemberEndpoint(this.parts.etcd),
@@ -303,11 +310,28 @@ export class BackupService {
     } catch (thrown) {
       const failure = failureToRecord(thrown, this.node);
       const record: RunRecord = { ...facts(), result: 'failed', failure };
-      await this.records.append(record);
+      // If the user has cancelled the backup, nothing is wrong.
+      if (by === undefined || !signal.aborted) await this.records.append(record);
       onEvent({ event: 'failed', tookMs: tookMs(), failure });
       return record;
     }
   }
+}
+
+/** A signature from outside the CA's lifetime counts as forged, so the backup could never be restored. */
+function assertCanSignNow(authority: string, node: string): void {
+  const [{ notBefore, notAfter }, now] = [readCertificate(authority), new Date()];
+  if (notBefore <= now && now <= notAfter) return;
+  throw refusalFailure({
+    reason: 'cannot-sign-now',
+    what: "the backup could not be signed, because the agents' CA is not valid at this node's time",
+    node,
+    why: `it is ${now.toISOString()} there, and the CA is valid from ${notBefore.toISOString()} to ${notAfter.toISOString()}`,
+    next: [
+      { on: node, note: 'check the clock', run: 'timedatectl' },
+      { when: 'if the CA has expired', args: ['access', 'replace-ca'] },
+    ],
+  });
 }
 
 /** A schedule stops for another cluster's data. Its retention rules would otherwise replace the first cluster's backups. */

@@ -4,12 +4,14 @@ import { scheduledTimeOf } from '../../core/backup/restorable.ts';
 import { defaultTimeLimitSeconds, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { messageOf } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import { whyForeignSnapshot, writtenByCopy } from '../../core/retention/own.ts';
 import { readSnapshots, type CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { listPeriod } from '../../core/snapshot/list-files.ts';
 import { parseBackupFileName, sanitizeClusterName, snapshotNamePrefix } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
 import type { BackupService } from './backups.ts';
 import { markBackupIfDamaged } from './damage.ts';
+import { settingsVersionOf, withNewerSettings } from './newer-settings.ts';
 import { applyRetention, deleteBackupLeftovers, snapshotNameOf } from './retain.ts';
 
 /** Holding each schedule's last catalog keeps its manifests cached. */
@@ -63,6 +65,21 @@ export async function cleanUpAfterBackup(
     const tick = scheduledTimeOf(how.after);
     const catalog = await readCandidates(store, { clusterName: cluster.name, schedule, tick }, signal);
     lastCatalogs.set(schedule, catalog);
+    const silent = backups.parts.installation
+      .nodes()
+      .filter((each) => each !== backups.node && !others.some(({ node }) => node === each));
+    const newer = withNewerSettings(
+      catalog.filter((entry) => entry.kind === 'snapshot'),
+      settingsVersionOf(schedule, opened.definition),
+    )
+      .filter(({ manifest }) => silent.includes(manifest.node))
+      .find((entry) => (whyForeignSnapshot(entry, backups.owner(cluster)) ?? writtenByCopy) === writtenByCopy);
+    if (newer !== undefined) {
+      backups.parts.say(
+        `nothing is deleted from ${opened.label}: ${newer.name} was taken with newer settings than this node has`,
+      );
+      return;
+    }
     const { remove, refused, warning } = await applyRetention({
       store,
       own: backups.owner(cluster),

@@ -18,6 +18,8 @@ import { backupStateOf } from './state.ts';
 import { storeRoutes } from './store-routes.ts';
 
 type Tell = (event: BackupEvent) => void;
+/** Long enough for a listing, and for the other agents' timeout. */
+const checkBeforeRunMs = 5_000;
 const never = new AbortController().signal;
 
 /** Routes for taking backups, and for their definitions and stores. */
@@ -76,6 +78,8 @@ export function backupRoutes(backups: BackupService): Routes {
           by: requesterOf(asked, node, request.by),
           schedule: { name, tick, ...(extra ? { extra } : {}) },
         };
+        // The check shows whether this node has missed a change of the keys.
+        if (backups.parts.installation.nodes().length > 1) await backups.checks.refresh([schedule], checkBeforeRunMs);
         const record = await backups.take(wish, signal, tell);
         // Use a separate time limit, as scheduled backups do: the client may disconnect once it has its backup.
         const { limitSeconds = defaultTimeLimitSeconds } = schedule;

@@ -285,6 +285,7 @@ function otherWriter(
         evidence: [
           `this cluster's agents did not write ${copy.name}, which has their signature and names the node ${copy.node}`,
           "this cluster neither restores nor deletes the copy's backups",
+          'once the copy has stopped, this warning ends about half an hour after the next full backup',
         ],
         next: [onCopy, { note: "to see the copy's backups", args: ['snapshot', 'list', store] }],
       },

@@ -136,6 +136,8 @@ const knownFields = v.object({
        * this one.
        */
       extra: v.optional(v.boolean()),
+      /** Grows with every change of the schedule or its store, so that a node can tell that it has missed one. */
+      settings: v.optional(nonNegativeInt),
     }),
   ),
   /** Absent if the plugin or an earlier version wrote the backup. */

@@ -1,4 +1,5 @@
 /**
+ * @sequence
  * Simulates three hours of scheduled backups while one node has lost its disk and started its own empty cluster, as
  * kubeadm's manifest makes it do. etcd and mutual TLS are real. The agents run in this process, and their clock jumps
  * ahead whenever all of them are waiting.
@@ -10,6 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { createAccessServices, type AccessServices } from '../../agent/access/open-access.ts';
 import { BackupService } from '../../agent/backup/backups.ts';
+import { cleanUpAfterBackup } from '../../agent/backup/clean-up.ts';
 import { backupRoutes } from '../../agent/backup/routes.ts';
 import { ScheduleRunner } from '../../agent/backup/schedule/schedule-runner.ts';
 import { readConfiguration } from '../../agent/configuration.ts';
@@ -20,6 +22,7 @@ import type { EtcdProcessSpec } from '../../agent/setups/process.ts';
 import { scheduleReply } from '../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { storeReply } from '../../core/backup/store-messages.ts';
+import { generateAgeIdentity } from '../../core/seal/new-identity.ts';
 import { isInHistory } from '../../core/snapshot/lineage.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
@@ -166,4 +169,30 @@ test("agents whose port is closed recognize each other's backups by their member
   expect(await reader.hasDataOf(ofClone, ended.signal)).toBe(false);
   const { links, copies } = await reader.checks.check(schedule, ended.signal);
   expect([links.map((link) => link.name), copies]).toEqual([[name], []]);
+});
+
+test('a node that has missed a change of key neither writes with the old one nor deletes', async () => {
+  const [, writer, stale] = backups;
+  const [schedule] = writer?.schedules ?? [];
+  if (writer === undefined || stale === undefined || schedule === undefined) throw new Error('no schedule');
+  const { recipient } = await generateAgeIdentity();
+  const run = (agent: BackupService, encryptTo?: string[]) => {
+    const tick = new Date().toISOString();
+    const wish = {
+      store: { name: 'nas' },
+      cluster: agent.cluster(),
+      schedule: { name: schedule.name, tick },
+      encryptTo,
+    };
+    return agent.take(wish, ended.signal, () => undefined);
+  };
+  const after = await run(stale);
+  Object.defineProperty(writer, 'schedules', { value: [{ ...schedule, version: schedule.version + 1 }] });
+  expect(await run(writer, [recipient])).toMatchObject({ result: 'done' });
+
+  const before = readdirSync(join(work, 'backups'));
+  await stale.checks.check(schedule, ended.signal);
+  expect(await run(stale)).toMatchObject({ failure: { reason: 'settings-outdated' } });
+  await cleanUpAfterBackup(stale, { ...schedule, keep: { last: 1 } }, { after, stopped: ended.signal }, ended.signal);
+  expect(readdirSync(join(work, 'backups'))).toEqual(before);
 });

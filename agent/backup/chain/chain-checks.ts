@@ -31,6 +31,7 @@ import { PersistentCache } from '../../host/fs/persistent-cache.ts';
 import { backupRecordsFolder } from '../../install/places.ts';
 import { markBackupIfDamaged } from '../damage.ts';
 import type { BackupHistoryKeeper } from '../history.ts';
+import { settingsVersionOf, withNewerSettings } from '../newer-settings.ts';
 import type { BackupStoreManager } from '../node-stores.ts';
 import type { PeerBackupState } from '../peer-states.ts';
 import type { MemberFacts } from '../read-member.ts';
@@ -79,6 +80,7 @@ export class BackupChainChecker {
   readonly #saved: PersistentCache;
   readonly #last = new Map<string, BackupChainStatus>();
   readonly #failures = new Map<string, CheckFailure>();
+  readonly #newer = new Map<string, StoredSnapshot | undefined>();
   /** What each schedule's last check read. Holding the manifests keeps them cached. */
   readonly #recent = new Map<string, RecentBackups>();
   /** The results of `findPrefixes`, by schedule and store. It runs once, and only if the usual names have no chain. */
@@ -113,6 +115,11 @@ export class BackupChainChecker {
     const check = this.#last.get(schedule) ?? (saved.success ? saved.output : undefined);
     // A check from the future would outrank all later ones.
     return check === undefined || isInFuture(check.at, Date.now()) ? undefined : check;
+  }
+
+  /** A backup that the last check has found, and that a silent node took with later settings than `version`. */
+  withNewerSettings(schedule: string, version: number): StoredSnapshot | undefined {
+    return withNewerSettings([this.#newer.get(schedule) ?? []].flat(), version)[0];
   }
 
   /** Set if the last attempt to check the schedule's store has failed. */
@@ -167,9 +174,14 @@ export class BackupChainChecker {
     const judge = () => this.#judgeNewest(store, schedule, encryptTo, signal);
     let judged = await judge();
     // Another agent may have written these backups while it couldn't reach this one.
-    const others = judged.copies.length === 0 ? [] : await this.#backups.peers(signal);
+    const newer = withNewerSettings([...judged.trusted, ...judged.copies], settingsVersionOf(schedule, definition));
+    const others = judged.copies.length + newer.length === 0 ? [] : await this.#backups.peers(signal);
     const answered = new Set([node, ...others.map((other) => other.node)]);
     const silent = this.#backups.parts.installation.nodes().filter((each) => !answered.has(each));
+    this.#newer.set(
+      schedule.name,
+      newer.find(({ manifest }) => silent.includes(manifest.node)),
+    );
     await this.#adoptIfOfOurData(judged.copies, silent, signal);
     if (judged.copies.some(({ manifest }) => isInHistory(manifest, this.#backups.history.current)))
       judged = await judge();
@@ -261,9 +273,9 @@ export class BackupChainChecker {
     // A member that only lags has caught up once it has confirmed a read.
     if (member !== undefined && member.revision < (judged.links.at(-1)?.manifest.revision ?? 0))
       member = (await this.#backups.isConfirmed()) ? await this.#backups.member() : undefined;
-    const hadBackups = records.all.some(
-      (run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed',
-    );
+    const hadBackups =
+      own.history.heads.some((head) => head.schedule === name && !head.isIncrement) ||
+      records.all.some((run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed');
     const present = { own, member, hadBackups, nowMs: Date.now(), setBackBefore: this.#noticeClock() };
     const [why, whateverTheMember] = [present, { ...present, member: undefined }].map((each) =>
       whyOutdated(judged, each),

@@ -32,6 +32,8 @@ export function backupNoticeFor(
   const wasTold = ({ kind }: BackupProblem) => told.some((each) => topicOf(each) === topicOf(kind));
   const own = all.filter(({ schedule }) => (schedule ?? name) === name);
   const problems = own.filter((problem) => problem.isSettling !== true || wasTold(problem));
+  // We advise suspending a clone's schedules. Its webhooks are the original's, where that message would be a false alarm.
+  if (told.includes('backup-other-writer') && own.some(({ kind }) => kind === 'no-backup-schedule')) return undefined;
   const kinds = problems.map(({ kind }) => kind);
   const isOverdue = kinds.includes('backup-overdue');
   const isSame = problems.every(wasTold) && told.every((each) => kinds.some((kind) => topicOf(kind) === topicOf(each)));
