@@ -19,6 +19,7 @@ import {
   type BackupSeries,
 } from '../../core/snapshot/lineage.ts';
 import type { BackupLineage, SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { clocksMayDifferMs } from '../../core/snapshot/taken-at.ts';
 import type { Store } from '../../core/store/store.ts';
 import type { InstallationClient } from '../access/installation.ts';
 import { writeDurably } from '../host/fs/durable.ts';
@@ -55,6 +56,8 @@ export class BackupHistoryKeeper {
   #history = emptyHistory;
   #lastOperation: string | undefined;
   #savedText = '';
+  /** The wall clock minus the monotonic one, which changes only if the wall clock jumps. */
+  #clockOriginMs = Date.now() - performance.now();
   /** New at every start and never stored, so that a copy of this machine's disk gets another one. */
   #writer = newWriter();
 
@@ -90,6 +93,14 @@ export class BackupHistoryKeeper {
     const { timeline } = this.#history;
     const number = timeline.operation === operation ? timeline.number : timeline.number + 1;
     await this.merge({ ...emptyHistory, timeline: { number, ...replacement } });
+  }
+
+  /** Records if the clock has been set back since the last call. Any node can then take the backup that this needs. */
+  async noticeClock(): Promise<void> {
+    const beforeMs = this.#clockOriginMs;
+    this.#clockOriginMs = Date.now() - performance.now();
+    if (this.#clockOriginMs < beforeMs - clocksMayDifferMs)
+      await this.merge({ ...emptyHistory, setBackBefore: nextBackupNumber(this.#history) });
   }
 
   async merge(other: BackupHistory): Promise<void> {

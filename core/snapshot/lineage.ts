@@ -43,6 +43,8 @@ export const backupHistory = v.object({
   heads: v.array(head),
   /** When each node's agent began to number its backups. Its earlier backups were adopted. */
   adopted: v.record(v.string(), isoTimeString),
+  /** The backups with lower numbers are from before a node's clock was last set back. */
+  setBackBefore: v.optional(nonNegativeInt),
   /** The last rebuild. The backups up to `number` were inherited from a cluster that may still be running. */
   rebuilt: v.optional(v.object({ at: isoTimeString, number: nonNegativeInt })),
 });
@@ -57,6 +59,7 @@ export const historyFile = 'backup/history.json';
 export function mergeHistories(one: BackupHistory, other: BackupHistory): BackupHistory {
   const heads = Map.groupBy([...one.heads, ...other.heads], seriesKey).values();
   const rebuilt = highest([one.rebuilt, other.rebuilt].filter((each) => each !== undefined));
+  const setBackBefore = Math.max(one.setBackBefore ?? 0, other.setBackBefore ?? 0);
   const adopted = [...Object.entries(one.adopted), ...Object.entries(other.adopted)];
   return {
     timeline: highest([one.timeline, other.timeline]) ?? one.timeline,
@@ -67,6 +70,7 @@ export function mergeHistories(one: BackupHistory, other: BackupHistory): Backup
       .slice(0, mostHeads),
     // Of two entries for a node, the later time comes last, and wins.
     adopted: Object.fromEntries(adopted.sort((a, b) => (a.join(' ') < b.join(' ') ? -1 : 1))),
+    ...(setBackBefore === 0 ? {} : { setBackBefore }),
     ...(rebuilt === undefined ? {} : { rebuilt }),
   };
 }

@@ -16,7 +16,7 @@ import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from '../../../
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
-import { emptyHistory, isInHistory, nextBackupNumber, sortByHistory } from '../../../core/snapshot/lineage.ts';
+import { emptyHistory, isInHistory, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import {
   sanitizeClusterName,
@@ -24,7 +24,7 @@ import {
   parseTimeFromName,
   snapshotNamePrefix,
 } from '../../../core/snapshot/store-names.ts';
-import { clocksMayDifferMs, isInFuture, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
+import { isInFuture, snapshotTimestampMs } from '../../../core/snapshot/taken-at.ts';
 import type { Store } from '../../../core/store/store.ts';
 import type { InstallationClient } from '../../access/installation.ts';
 import { PersistentCache } from '../../host/fs/persistent-cache.ts';
@@ -98,8 +98,6 @@ export class BackupChainChecker {
   readonly #compared = new WeakSet<SnapshotManifest>();
   /** Files that were re-read, with the reason for each. */
   readonly #reread = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
-  /** `originMs` is the wall clock minus the monotonic one, so it changes only if the wall clock jumps. */
-  readonly #clock = { originMs: Date.now() - performance.now(), setBackBefore: 0 };
   /** The other nodes' drills, as last reported. */
   othersDrills: readonly RunRecord[] = [];
   /** Asks the chain keepers to check now, because a file is damaged or a chain lacks its full backup. */
@@ -167,6 +165,7 @@ export class BackupChainChecker {
   async #check(schedule: ScheduleRecord, signal: AbortSignal): Promise<CheckResult> {
     const { node, stores } = this.#backups;
     await this.#backups.load();
+    await this.#backups.history.noticeClock();
     const at = new Date().toISOString();
     await using opened = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = opened;
@@ -276,21 +275,12 @@ export class BackupChainChecker {
     const hadBackups =
       own.history.heads.some((head) => head.schedule === name && !head.isIncrement) ||
       records.all.some((run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed');
-    const present = { own, member, hadBackups, nowMs: Date.now(), setBackBefore: this.#noticeClock() };
+    const present = { own, member, hadBackups, nowMs: Date.now() };
     const [why, whateverTheMember] = [present, { ...present, member: undefined }].map((each) =>
       whyOutdated(judged, each),
     );
     // A member that has left the cluster says nothing about it.
     return why !== whateverTheMember && (await this.#backups.isOutside(signal)) ? whateverTheMember : why;
-  }
-
-  /** @returns the number that the next backup had when this node's clock was last found set back, or 0. */
-  #noticeClock(): number {
-    const originMs = Date.now() - performance.now();
-    if (originMs < this.#clock.originMs - clocksMayDifferMs)
-      this.#clock.setBackBefore = nextBackupNumber(this.#backups.history.current);
-    this.#clock.originMs = originMs;
-    return this.#clock.setBackBefore;
   }
 
   /** Judges the schedule's backups, going back only as far as the newest chain that can be restored. */

@@ -13,13 +13,11 @@ interface Present {
   /** Whether the schedule has ever taken a backup. A new one waits for its first scheduled time. */
   readonly hadBackups: boolean;
   readonly nowMs: number;
-  /** The backups with lower numbers are from before this node's clock was last set back. */
-  readonly setBackBefore?: number;
 }
 
 export function whyOutdated(
   { links, newestFull, hasOtherKey }: Pick<BackupChainAssessment, 'links' | 'newestFull' | 'hasOtherKey'>,
-  { own, member, hadBackups, nowMs, setBackBefore = 0 }: Present,
+  { own, member, hadBackups, nowMs }: Present,
 ): string | undefined {
   const newest = links.at(-1);
   if (newest === undefined) return hadBackups ? 'the store has none that can be restored' : undefined;
@@ -29,7 +27,8 @@ export function whyOutdated(
     return `operation ${own.history.timeline.operation} has replaced etcd's data since the last full backup`;
   if (isInFuture(manifest.time, nowMs)) return `${name} is dated in the future`;
   // The next scheduled time is now further away than one interval from the last backup.
-  if ((manifest.lineage?.number ?? Infinity) < setBackBefore) return `a clock has been set back since ${name}`;
+  if ((manifest.lineage?.number ?? Infinity) < (own.history.setBackBefore ?? 0))
+    return `a clock has been set back since ${name}`;
   if (member === undefined) return undefined;
   // Increments don't count: during a rolling upgrade, each one from an upgraded member would cause a full backup.
   const [full = newest] = links;

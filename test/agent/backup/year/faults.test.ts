@@ -35,3 +35,13 @@ test("a clone is noticed although its clock is behind production's", async () =>
   const [state] = await world.production.states();
   expect(state?.schedules[0]?.check?.otherWriter?.name).toMatch(/^prod-main-202701/);
 });
+
+test("another node takes the backup if the one whose clock was set back can't reach the store", async () => {
+  using world = await dailyBackups();
+  const [machine] = world.production.machines;
+  world.faults.isDownFor = machine;
+  Object.assign(machine ?? {}, { aheadMs: -3 * hourMs });
+  await world.afterEvent();
+  await world.pass(hourMs);
+  expect(world.ledger.backups).toHaveLength(3);
+});
