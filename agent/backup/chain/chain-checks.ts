@@ -16,6 +16,7 @@ import { whyForeignSnapshot, writtenByCopy, type SnapshotOwner } from '../../../
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { damagedBackupText, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import { isQuorumConfirmed } from '../../../core/snapshot/confirmed.ts';
+import { isEncryptedToRecipients } from '../../../core/snapshot/increment/chain.ts';
 import { emptyHistory, isInHistory, sortByHistory } from '../../../core/snapshot/lineage.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import {
@@ -181,7 +182,7 @@ export class BackupChainChecker {
       schedule.name,
       newer.find(({ manifest }) => silent.includes(manifest.node)),
     );
-    await this.#adoptIfOfOurData(judged.copies, silent, signal);
+    await this.#adoptIfOfOurData(judged.copies, { silent, recipients: encryptTo }, signal);
     if (judged.copies.some(({ manifest }) => isInHistory(manifest, this.#backups.history.current)))
       judged = await judge();
     const otherWriters = this.#ofOtherWriters(judged.copies, silent);
@@ -223,12 +224,14 @@ export class BackupChainChecker {
    */
   async #adoptIfOfOurData(
     copies: readonly StoredSnapshot[],
-    silent: readonly string[],
+    { silent, recipients }: { readonly silent: readonly string[]; readonly recipients: readonly string[] },
     signal: AbortSignal,
   ): Promise<void> {
     for (const node of silent) {
       const manifest = copies.find((copy) => copy.manifest.node === node)?.manifest;
       if (manifest?.lineage === undefined || this.#compared.has(manifest)) continue;
+      // One of the two nodes has missed a change of keys. Each would keep replacing the other's backups.
+      if (!isEncryptedToRecipients(manifest, recipients)) continue;
       if (await this.#backups.hasDataOf(manifest, signal))
         await this.#backups.history.merge({ ...emptyHistory, writers: manifest.lineage.ancestors });
       this.#compared.add(manifest);

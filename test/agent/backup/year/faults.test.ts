@@ -45,3 +45,13 @@ test("another node takes the backup if the one whose clock was set back can't re
   await world.pass(hourMs);
   expect(world.ledger.backups).toHaveLength(3);
 });
+
+test("agents that have different keys and can't reach each other don't keep replacing each other's backups", async () => {
+  using world = await dailyBackups();
+  const { production, keys } = world;
+  Object.assign(production.machines[2] ?? {}, { isIsolated: true });
+  await production.change({ store: { ...production.settings.store, encryptTo: [keys.age[0]?.recipient ?? ''] } });
+  await world.afterEvent();
+  await world.pass(hourMs);
+  expect(world.ledger.backups).toHaveLength(3);
+});
