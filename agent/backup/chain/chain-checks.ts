@@ -278,7 +278,8 @@ export class BackupChainChecker {
     const hadBackups =
       own.history.heads.some((head) => head.schedule === name && !head.isIncrement) ||
       records.all.some((run) => run.kind === 'backup' && run.schedule === name && run.result !== 'failed');
-    const present = { own, member, hadBackups, nowMs: Date.now() };
+    const earlierWhy = (await this.last(name))?.outdated?.why;
+    const present = { own, member, hadBackups, nowMs: Date.now(), earlierWhy };
     const [why, whateverTheMember] = [present, { ...present, member: undefined }].map((each) =>
       whyOutdated(judged, each),
     );

@@ -13,11 +13,13 @@ interface Present {
   /** Whether the schedule has ever taken a backup. A new one waits for its first scheduled time. */
   readonly hadBackups: boolean;
   readonly nowMs: number;
+  /** What the previous check has found. */
+  readonly earlierWhy?: string | undefined;
 }
 
 export function whyOutdated(
   { links, newestFull, hasOtherKey }: Pick<BackupChainAssessment, 'links' | 'newestFull' | 'hasOtherKey'>,
-  { own, member, hadBackups, nowMs }: Present,
+  { own, member, hadBackups, nowMs, earlierWhy }: Present,
 ): string | undefined {
   const newest = links.at(-1);
   if (newest === undefined) return hadBackups ? 'the store has none that can be restored' : undefined;
@@ -29,6 +31,9 @@ export function whyOutdated(
   // The next scheduled time is now further away than one interval from the last backup.
   if ((manifest.lineage?.number ?? Infinity) < (own.history.setBackBefore ?? 0))
     return `a clock has been set back since ${name}`;
+  const restored = `etcd has been restored since ${name}`;
+  // That stays true if the member stops answering, or its revision catches up.
+  if (earlierWhy === restored) return restored;
   if (member === undefined) return undefined;
   // Increments don't count: during a rolling upgrade, each one from an upgraded member would cause a full backup.
   const [full = newest] = links;
@@ -37,5 +42,5 @@ export function whyOutdated(
   // An etcd without this cluster's data has lost it. Its backup would only hide the good ones.
   if (member.clusterUid === undefined || member.clusterUid !== own.cluster.uid) return undefined;
   const wasRestored = member.etcdClusterId !== manifest.cluster.etcdClusterId || member.revision < manifest.revision;
-  return wasRestored ? `etcd has been restored since ${name}` : undefined;
+  return wasRestored ? restored : undefined;
 }

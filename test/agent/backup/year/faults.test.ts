@@ -1,6 +1,7 @@
 /** Stories that generated years have found, cut down to their cause. */
 import { expect, test } from '@jest/globals';
 import { Chance } from '../../../simulation/chance.ts';
+import { EtcdData, firstData } from './busy-member.ts';
 import { eventKinds } from './events.ts';
 import { makeKeys } from './play.ts';
 import { dayMs, hourMs } from './simulated-time.ts';
@@ -54,4 +55,17 @@ test("agents that have different keys and can't reach each other don't keep repl
   await world.afterEvent();
   await world.pass(hourMs);
   expect(world.ledger.backups).toHaveLength(3);
+});
+
+test('a restore by hand is not forgotten when the members lose their quorum', async () => {
+  using world = await dailyBackups();
+  const { production, time } = world;
+  production.data = new EtcdData(
+    { id: 'restored', uid: firstData.uid, etcdClusterId: firstData.etcdClusterId },
+    { timeMs: time.nowMs, revision: 9, raftIndex: 5 },
+  );
+  await world.afterEvent();
+  production.stop(production.machines.slice(1));
+  await world.afterEvent();
+  expect(world.judge.violations).toEqual([]);
 });
