@@ -2,7 +2,13 @@
 import { describeSizeExcess } from '../retention/over-size.ts';
 import type { BackupState, RestorePoint, RunRecord } from './node-state.ts';
 import { dueTimesOf } from './overdue.ts';
-import { newestRestorePoint, restorePointStatusOf, scheduledTimeOf, type BrokenChain } from './restorable.ts';
+import {
+  currentChecks,
+  newestRestorePoint,
+  restorePointStatusOf,
+  scheduledTimeOf,
+  type BrokenChain,
+} from './restorable.ts';
 import type { ScheduleRecord } from './schedule.ts';
 
 /** A contract with scripts: fields are only ever added. */
@@ -114,6 +120,11 @@ function judged(
   const mine = states.flatMap(({ node, schedules }) =>
     schedules.filter((each) => each.schedule.name === name).map((each) => ({ node, ...each })),
   );
+  // The only node with a record of the newest backup may be gone. A check doesn't see backups that were saved by hand.
+  const checkedLess = currentChecks(mine.flatMap(({ check }) => (check?.store === store ? check : []))).find(
+    ({ at, fullTick = '' }) =>
+      lastInStore === null || (at >= lastInStore.endedAt && fullTick > scheduledTimeOf(lastInStore)),
+  )?.holdsLess;
   return {
     name,
     store,
@@ -129,7 +140,7 @@ function judged(
         name,
         mine.every(({ check }) => check?.isShared !== false),
       ) ?? null,
-    holdsLess: withoutStaleWarning(lastInStore, name, states)?.holdsLess ?? null,
+    holdsLess: withoutStaleWarning(lastInStore, name, states)?.holdsLess ?? checkedLess ?? null,
     // Ignore failed increments once increments have been turned off.
     failures: [
       ...standingFailures(backups),

@@ -84,6 +84,8 @@ export const backupChainStatus = v.object({
   gone: v.optional(v.array(v.string())),
   /** Why the store lacks a backup of the cluster as it is now, and since when this node has seen that. */
   outdated: v.optional(v.object({ why: v.string(), since: isoTimeString })),
+  /** From the manifest of the newest chain's full backup, while the larger backup is in the store. */
+  holdsLess: runRecord.entries.holdsLess,
   /** A hash of the recipients that this node would encrypt to. */
   recipients: v.optional(v.string()),
   /** A recent backup that another copy of this cluster has written under the schedule's name. */

@@ -189,6 +189,8 @@ export class BackupChainChecker {
     const why = await this.#whyOutdated(judged, schedule, signal);
     const before = this.#last.get(schedule.name);
     const gone = await this.#findGone(store, schedule, signal);
+    const less = judged.links[0]?.manifest.holdsLess;
+    const holdsLess = less && (await readNamedSnapshot(store, less.than, signal)) && less;
     const newest = judged.links.at(-1);
     const check: BackupChainStatus = {
       at,
@@ -201,6 +203,7 @@ export class BackupChainChecker {
         tick: newest?.manifest.schedule?.tick,
         fullTick: judged.newestFull?.manifest.schedule?.tick,
         broken: judged.broken,
+        holdsLess,
         storedBytes: schedule.keep.totalBytes === undefined ? undefined : judged.storedBytes,
         gone: gone.length === 0 ? undefined : gone,
         outdated: why === undefined ? undefined : { why, since: before?.outdated?.since ?? at },

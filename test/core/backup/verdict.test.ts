@@ -56,6 +56,11 @@ test.each<[what: string, more: Partial<BackupState>, kind: BackupProblemKind]>([
     { runs: [run(5, { schedule: undefined, holdsLess: { than: '20.db', why: '3 keys' } }), run(20)] },
     'backup-holds-less',
   ],
+  [
+    'a shrunken backup whose node is gone',
+    { runs: [run(80)], schedules: checked({ holdsLess: { than: '80.db', why: '3 keys' } }) },
+    'backup-holds-less',
+  ],
   ['another writer', { schedules: checked({ otherWriter: { name: 'x.db', node: 'cp1' } }) }, 'backup-other-writer'],
   ['a backup that no agent in reach has written', { schedules: checked({ unclaimed }) }, 'backup-other-writer'],
   ['an outdated backup', { schedules: checked({ outdated: { why: 'restored', since: ago(10) } }) }, 'backup-outdated'],
