@@ -195,6 +195,12 @@ function failing({ name, failures, lastSuccess }: ScheduleAssessment, { states, 
       .filter(({ endedAt }) => endedAt > (lastSuccess?.endedAt ?? ''))
       .map(({ endedAt }) => Date.parse(endedAt)),
   );
+  const isStoreLost = states.every(({ schedules }) =>
+    schedules.some(
+      ({ schedule, checkFailure }) =>
+        schedule.name === name && nowMs - Date.parse(checkFailure?.since ?? '') >= settlesWithinMs,
+    ),
+  );
   return {
     kind: 'backup-failed',
     nodes,
@@ -202,7 +208,8 @@ function failing({ name, failures, lastSuccess }: ScheduleAssessment, { states, 
     evidence: failures.map(failedOn),
     // Increments are retried within minutes, and become overdue if that doesn't help.
     next: [...cures(failures), ...(isFull ? [runNow(name)] : [])],
-    isSettling: sinceMs === Infinity || (nodes.length < states.length && nowMs - sinceMs < settlesWithinMs),
+    isSettling:
+      !isStoreLost && (sinceMs === Infinity || (nodes.length < states.length && nowMs - sinceMs < settlesWithinMs)),
   };
 }
 

@@ -173,3 +173,11 @@ test("one node's clean-up does not hide that another cannot delete from its own 
   const working = state({ node: 'cp2', schedules, runs: [run(5, { kind: 'prune', node: 'cp2' })] });
   expect(judgeBackups([failing, working], nowMs).problems).toMatchObject([{ kind: 'backup-retention-failed' }]);
 });
+
+test("failing increments don't delay the message about a store that no node can read", () => {
+  const often = { ...schedule, incrementMinutes: 5, at: ago(10) };
+  const schedules = checked().map((each) => ({ ...each, schedule: often, checkFailure: { since: ago(6), failure } }));
+  const increments = [run(1, { kind: 'increment', result: 'failed', failure })];
+  const judged = judgeBackups([state({ schedules, increments })], nowMs);
+  expect(backupNoticeFor(often, judged, undefined)?.event).toBe('failed');
+});
