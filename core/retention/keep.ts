@@ -127,8 +127,16 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
         (one.name < other.name ? -1 : 1),
     );
     // After a clock has jumped, the same scheduled time comes twice. Those backups have different data.
-    const isFromOtherTime = ({ orderMs }: Snapshot) =>
-      orderMs !== undefined && Math.abs(orderMs - (best?.orderMs ?? orderMs)) > mostAheadMs;
+    const isFromOtherTime = ({ orderMs }: Snapshot) => {
+      if (orderMs === undefined) return false;
+      const [fromMs, toMs] = [Math.min, Math.max].map((pick) => pick(orderMs, best?.orderMs ?? orderMs)) as [
+        number,
+        number,
+      ];
+      const isBetween = (other: Snapshot) =>
+        !ofTick.includes(other) && (other.orderMs ?? 0) > fromMs && (other.orderMs ?? 0) < toMs;
+      return toMs - fromMs > mostAheadMs || snapshots.some(isBetween);
+    };
     return rest.filter((each) => !context.inUse.has(each.name) && !isFromOtherTime(each));
   });
 }

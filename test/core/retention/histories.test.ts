@@ -95,3 +95,14 @@ test("increments don't expire when a clock is corrected that was behind", async 
   ];
   expect(await deletedBy(cluster, store, { last: 2 })).toEqual([]);
 });
+
+test('nor has a scheduled time that comes again within the hour, after another one', async () => {
+  const cluster = new WritingCluster();
+  const first = cluster.backUp('first', 0);
+  const store = [
+    first,
+    cluster.backUp('next', 0.25),
+    cluster.backUp('again', 0.5, { schedule: first.manifest.schedule }),
+  ];
+  expect(await deletedBy(cluster, store, { last: 3 })).toEqual([]);
+});
