@@ -40,7 +40,10 @@ export class Judge {
   /** How often each excuse was needed, and how often the verdict was green. */
   readonly counts = new Map<string, number>();
   readonly #world: Court;
-  readonly #reported = new Map<ScheduledAgents, readonly string[]>();
+  readonly #reported = new Map<
+    ScheduledAgents,
+    readonly { readonly from: Machine; readonly problems: readonly string[] }[]
+  >();
   readonly #signatures = new Map<string, WeakMap<SnapshotManifest, SignatureVerdict>>();
   /** The key that has opened each backup. */
   readonly #openedWith = new Map<Backup, string | undefined>();
@@ -57,8 +60,13 @@ export class Judge {
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
   }
 
-  onNotice(cluster: ScheduledAgents, problems: readonly string[]): void {
-    this.#reported.set(cluster, problems);
+  /** A message replaces the earlier ones, except those from a running agent that the sender can't reach. */
+  onNotice(cluster: ScheduledAgents, sender: Machine, problems: readonly string[]): void {
+    const unheard = (this.#reported.get(cluster) ?? []).filter(
+      ({ from }) =>
+        from !== sender && from.agent !== undefined && (from.isIsolated === true || sender.isIsolated === true),
+    );
+    this.#reported.set(cluster, [...unheard, { from: sender, problems }]);
   }
 
   /** Rule 3. */
@@ -153,7 +161,8 @@ export class Judge {
     }
     const forMs = time.nowMs - (this.#impossibleSinceMs ??= time.nowMs);
     if (forMs < limitsOf(production).overdueMs) return;
-    if (this.#reported.get(production)?.some((kind) => !sideIssues.has(kind)) === true) this.count('notified');
+    const reported = (this.#reported.get(production) ?? []).flatMap(({ problems }) => problems);
+    if (reported.some((kind) => !sideIssues.has(kind))) this.count('notified');
     else this.#break(4, `nobody was notified in ${Math.round(forMs / minuteMs)} minutes, although ${wrong}`);
   }
 

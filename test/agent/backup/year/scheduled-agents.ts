@@ -63,7 +63,7 @@ export interface Surroundings {
   readonly connect: (machine: Machine, cluster: ScheduledAgents) => Store;
   readonly say: (line: string, from: string) => void;
   readonly onRead?: (content: Content) => void;
-  readonly onNotice?: (message: { readonly text: string }, cluster: ScheduledAgents) => void;
+  readonly onNotice?: (message: { readonly text: string }, cluster: ScheduledAgents, from: Machine) => void;
 }
 
 export type Credentials = ReturnType<typeof newCredentials>;
@@ -246,7 +246,7 @@ export class ScheduledAgents {
       openOperation: () => Promise.resolve(undefined),
     });
     const notifier = new Notifier(backups, (_, message) => {
-      onNotice?.(message, this);
+      onNotice?.(message, this, machine);
       return Promise.resolve({ isTold: true, why: '' });
     });
     return { backups, notifier, routes: backupRoutes(backups), stop: new AbortController(), listeners };

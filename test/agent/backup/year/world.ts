@@ -79,9 +79,9 @@ export class World implements Disposable {
       connect: (machine, cluster) => this.#connect(machine, cluster),
       say: (line, from) => this.tell(`    ${from}: ${line}`),
       onRead: (content) => this.ledger.onRead(content),
-      onNotice: (message, cluster) => {
-        this.tell(`    ${cluster.label} notifies: ${message.text}`);
-        this.judge.onNotice(cluster, 'problems' in message ? (message.problems as string[]) : []);
+      onNotice: (message, cluster, from) => {
+        this.tell(`    ${cluster.label}/${from.name} notifies: ${message.text}`);
+        this.judge.onNotice(cluster, from, 'problems' in message ? (message.problems as string[]) : []);
       },
     };
     const made = { version: 1, by: 'test', at: new Date().toISOString() };
