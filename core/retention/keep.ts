@@ -22,8 +22,8 @@ export interface RetentionResult<Snapshot extends RetentionCandidate> {
   readonly remove: readonly RetentionDecision<Snapshot>[];
 }
 
-/** Age rules treat "now" as at most this long after the newest snapshot. */
-const mostAheadMs = 3_600_000;
+/** Two backups for one scheduled time are duplicates only if they are at most this far apart. */
+const duplicatesWithinMs = 3_600_000;
 
 /**
  * Decides which complete snapshots to keep, newest first. A snapshot is kept if any rule wants it; the newest verified
@@ -43,7 +43,7 @@ export function selectRetained<Snapshot extends RetentionCandidate>(
   const keptAmong = (dated: readonly RetentionCandidate[]) => {
     // Limit "now", because a clock that runs ahead would expire everything at once. And if backups have stopped, the
     // last ones matter even more.
-    const nowMs = Math.min(context.nowMs, (dated[0]?.timeMs ?? Infinity) + mostAheadMs);
+    const nowMs = Math.min(context.nowMs, dated[0]?.increments?.endMs ?? dated[0]?.timeMs ?? Infinity);
     return given.flatMap((rule) => rule(dated, nowMs));
   };
   for (const { name, because } of keptAmong(own)) wants(name, because);
@@ -135,7 +135,7 @@ export function findDuplicateScheduledBackups<Snapshot extends RetentionCandidat
       ];
       const isBetween = (other: Snapshot) =>
         !ofTick.includes(other) && (other.orderMs ?? 0) > fromMs && (other.orderMs ?? 0) < toMs;
-      return toMs - fromMs > mostAheadMs || snapshots.some(isBetween);
+      return toMs - fromMs > duplicatesWithinMs || snapshots.some(isBetween);
     };
     return rest.filter((each) => !context.inUse.has(each.name) && !isFromOtherTime(each));
   });

@@ -106,3 +106,10 @@ test('nor has a scheduled time that comes again within the hour, after another o
   ];
   expect(await deletedBy(cluster, store, { last: 3 })).toEqual([]);
 });
+
+test('--max-age counts from the newest backup, however late this clock says it is', async () => {
+  const cluster = new WritingCluster();
+  const store = [cluster.backUp('first', 0), cluster.backUp('newest', 1.5)];
+  const byClone = cluster.clone().backUp('a day later', 24, { schedule: undefined });
+  expect(await deletedBy(cluster, [...store, byClone], { withinSeconds: 7_200 })).toEqual([]);
+});

@@ -55,7 +55,7 @@ test.each<[string, RetentionRules, string]>([
     { withinSeconds: 2 * 86_400 },
     '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v',
   ],
-  ['keeps a snapshot that is exactly at the age limit', { withinSeconds: 3_600 }, '21T11 v'],
+  ['keeps a snapshot that is exactly at the age limit', { withinSeconds: 3_600 }, '21T11 v; 21T10:30 v; 21T10 v'],
   ['with a size limit keeps the newest snapshots that fit', { totalBytes: 35 }, '21T11 v; 21T10:30 v; 21T10 v'],
   ['keeps the newest snapshot even if it exceeds the size limit', { totalBytes: 5 }, '21T11 v'],
   ['keeps a snapshot that any rule keeps', { last: 1, daily: 2, weekly: 2 }, '21T11 v; 20T23 v; 15T01 v'],

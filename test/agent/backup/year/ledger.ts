@@ -5,7 +5,7 @@ import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import { fileOf, type Content } from './busy-member.ts';
 import type { CountingBucket, StoredObject } from './counting-bucket.ts';
 import type { Machine, ScheduledAgents } from './scheduled-agents.ts';
-import { dayMs, hourMs, type SimulatedTime } from './simulated-time.ts';
+import { dayMs } from './simulated-time.ts';
 
 export interface Backup {
   readonly name: string;
@@ -27,10 +27,8 @@ export class Ledger {
   readonly #histories = new Map<ScheduledAgents, Backup[]>();
   readonly #contents = new Map<string, Content>();
   readonly #bucket: CountingBucket;
-  readonly #time: SimulatedTime;
 
-  constructor(bucket: CountingBucket, time: SimulatedTime) {
-    this.#time = time;
+  constructor(bucket: CountingBucket) {
     this.#bucket = bucket;
   }
 
@@ -82,7 +80,6 @@ export class Ledger {
         .flatMap(([newest]) => newest ?? []);
     const prefix = (length: number) => (timeMs: number) => new Date(timeMs).toISOString().slice(0, length);
     const newestMs = full[0]?.takenMs ?? 0;
-    const countedFromMs = Math.min(this.#time.nowMs, newestMs + hourMs);
     let sumBytes = 0;
     const kept = new Set([
       ...full.slice(0, rules.last ?? 1),
@@ -91,7 +88,7 @@ export class Ledger {
       // 1 January 1970 was a Thursday.
       ...newestOfEach(rules.weekly, (timeMs) => Math.floor((timeMs / dayMs + 3) / 7)),
       ...newestOfEach(rules.monthly, prefix(7)),
-      ...full.filter(({ takenMs }) => countedFromMs - takenMs < (rules.withinSeconds ?? 0) * 1000),
+      ...full.filter(({ takenMs }) => (stored.at(-1)?.takenMs ?? 0) - takenMs < (rules.withinSeconds ?? 0) * 1000),
       ...full.filter(({ objects: [file] }) => (sumBytes += file?.sizeBytes ?? 0) <= (rules.totalBytes ?? 0)),
     ]);
     // An increment stays for two days, if it leads on from a full backup that stays.

@@ -57,7 +57,7 @@ let worlds = 0;
 export class World implements Disposable {
   readonly time = new SimulatedTime();
   readonly bucket = new CountingBucket(this.time);
-  readonly ledger = new Ledger(this.bucket, this.time);
+  readonly ledger = new Ledger(this.bucket);
   readonly judge: Judge = new Judge(this);
   readonly faults: BucketFaults = { accessKeyId: 'first' };
   /** Differs between seeds, because manifests are cached by URL. */
