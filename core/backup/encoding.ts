@@ -85,6 +85,16 @@ export function describeDestination(
   };
 }
 
+/** Whether a store at this place, or a schedule that writes there, was set up with `--no-encryption`. */
+export function isEncryptionTurnedOff(
+  target: StorePlace & { readonly name?: string | undefined },
+  { stores, schedules }: EncodingDefinitions,
+): boolean {
+  const there = storesAt(target, stores);
+  const writers = schedules.filter(({ store }) => there.some(({ name }) => name === store));
+  return [...there, ...writers].some(({ encryptTo }) => encryptTo?.length === 0);
+}
+
 export function keyHolders(
   kind: 'store' | 'schedule',
   definitions: readonly (EncodingSettings & { readonly name: string })[],

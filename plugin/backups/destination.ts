@@ -4,6 +4,7 @@ import {
   chooseEncoding,
   describeDestination,
   hasSameRecipients,
+  isEncryptionTurnedOff,
   type EncodingDefinitions,
   type EncodingSettings,
 } from '../../core/backup/encoding.ts';
@@ -18,13 +19,19 @@ import { storeDefinition } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import { askAnyAgent } from '../connect/agent/ask-agents.ts';
 import { resolveAccessFile } from '../connect/find-access.ts';
-import { connectToStore, type ResolvedStore, type StoreConnections, type StoreContext } from '../stores/reach-store.ts';
+import {
+  connectThroughAgents,
+  connectToStore,
+  type ResolvedStore,
+  type StoreConnections,
+  type StoreContext,
+} from '../stores/reach-store.ts';
 import type { StoreConnection } from '../stores/reached-store.ts';
 
 /**
  * The encoding of a snapshot that a command writes to `target`. The agents' definitions decide, or else the access
- * file's. Without a definition that is known to be current, the store's newest backups are checked too. A key is never
- * taken from them, because anyone who can write to the store could plant one.
+ * file's. Unless a current definition has a key or turns encryption off, the store's newest backups are checked too.
+ * A key is never taken from them, because anyone who can write to the store could plant one.
  * @param stores the open store, if the caller has it.
  * @throws {Failure} `store-is-encrypted`, `store-has-several-keys`; exit code 5.
  */
@@ -41,20 +48,38 @@ export async function chooseEncodingFor(
   const holder = others.find(({ encryptTo }) => hasSameRecipients(encryptTo, encoding.encryptTo));
   if (holder !== undefined && (target.definition?.encryptTo ?? []).length === 0)
     terminal.note(`Encrypting to the key of ${holder.title}: ${holder.encryptTo.join(', ')}`);
-  if (store !== undefined && known.isCurrent) return encoding;
-
-  const encrypted = (await lookInto(target, options)).filter(({ manifest }) => recipientsIn(manifest).length > 0);
-  const [newest] = encrypted;
-  if (newest === undefined) return encoding;
-  const recipients = recipientsIn(newest.manifest);
-  const found = `${newest.name} is encrypted to ${recipients.join(', ')}`;
-  if (encoding.encryptTo.length > 0) {
-    if (!hasSameRecipients(recipients, encoding.encryptTo))
+  if (encoding.encryptTo.length === 0) {
+    const isChosen = known.isCurrent && isEncryptionTurnedOff(target.definition ?? target.openable, known);
+    if (!isChosen) await refusePlainAmongEncrypted(target, { ...options, what: 'this snapshot' });
+  } else if (store === undefined || !known.isCurrent) {
+    const [newest] = await findEncryptedBackups(target, options);
+    if (newest !== undefined && !hasSameRecipients(recipientsIn(newest.manifest), encoding.encryptTo))
       terminal.note(
-        `warning: the access file's key for ${target.title} may be outdated: ${found}. To choose the key, pass --encrypt-to age1...`,
+        `warning: the access file's key for ${target.title} may be outdated: ${describeKeyOf(newest)}. To choose the key, pass --encrypt-to age1...`,
       );
-    return encoding;
   }
+  return encoding;
+}
+
+interface Look {
+  readonly parts: StoreContext;
+  /** The open store, if the caller has it. */
+  readonly stores?: StoreConnections | undefined;
+}
+
+/**
+ * Call before writing unencrypted backups that nobody has asked for with `--no-encryption`. A definition without a key
+ * proves nothing: it may be a second name for the server, or belong to a second installation.
+ * @param options.what what would be stored, for the message.
+ * @throws {Failure} `store-is-encrypted`, exit code 5, if one of the store's newest backups is encrypted.
+ */
+export async function refusePlainAmongEncrypted(
+  target: ResolvedStore,
+  options: Look & { readonly what: string },
+): Promise<void> {
+  const encrypted = await findEncryptedBackups(target, options);
+  const [newest] = encrypted;
+  if (newest === undefined) return;
   // A user's own directory may well hold both kinds, unless a schedule fills it.
   const isOwnFolder =
     parseStoreUrl(target.openable.url).kind === 'file' &&
@@ -62,12 +87,15 @@ export async function chooseEncodingFor(
   if (!isOwnFolder)
     throw refusalFailure({
       reason: 'store-is-encrypted',
-      what: `${target.title} holds encrypted backups, and this snapshot would be stored there unencrypted`,
-      why: found,
+      what: `${target.title} holds encrypted backups, and ${options.what} would be stored there unencrypted`,
+      why: describeKeyOf(newest),
       next: 'add --encrypt-to age1... with your public key, or --no-encryption to store every Secret in plain text',
     });
-  terminal.note(`warning: this snapshot is not encrypted, although ${found}`);
-  return encoding;
+  options.parts.context.terminal.note(`warning: ${options.what} is not encrypted, although ${describeKeyOf(newest)}`);
+}
+
+export function describeKeyOf({ name, manifest }: RecentBackup): string {
+  return `${name} is encrypted to ${recipientsIn(manifest).join(', ')}`;
 }
 
 export function recipientsIn({ stored }: SnapshotManifest): readonly string[] {
@@ -99,23 +127,51 @@ async function loadEncodingDefinitions({
   }
 }
 
-/** A store that can't be listed may still accept the snapshot, so a failure here is only a warning. */
-async function lookInto(
+/**
+ * The encrypted ones among the store's newest backups, newest first. A store that can't be listed may still accept a
+ * snapshot, so a failure here is only a warning.
+ */
+export async function findEncryptedBackups(
   target: ResolvedStore,
-  { parts, stores }: { readonly parts: StoreContext; readonly stores?: StoreConnections },
+  { parts, stores }: Look,
 ): Promise<readonly RecentBackup[]> {
   const { terminal, signal } = parts.context;
   const look = async () => {
+    const isOpen = stores?.all.every(({ node }) => node === undefined) === true;
+    const reach = target.definition === undefined || isOpen ? undefined : await catchFailure(parts.open());
+    if (reach !== undefined && !(reach instanceof Failure))
+      return await listRecentInTime(connectThroughAgents(target, reach), signal);
     await using opened = new AsyncDisposableStack();
     return await listRecentBackups(stores ?? opened.use(await connectToStore(target, parts)), signal);
   };
   const found = await catchFailure(look());
   signal.throwIfAborted();
-  if (!(found instanceof Failure)) return found;
+  if (!(found instanceof Failure)) return found.filter(({ manifest }) => recipientsIn(manifest).length > 0);
   // The write itself reports a wrong URL.
   if (found.exit !== exitCode.usage)
     terminal.note(`warning: cannot check whether the backups in ${target.title} are encrypted: ${found.what}`);
   return [];
+}
+
+/** A store or node that is down must not hold up a command that doesn't need it. */
+const listsWithinMs = 3_000;
+
+/** Like `listRecentBackups`, with what the agents list in time. For a shared store, the first answer is enough. */
+async function listRecentInTime({ all }: StoreConnections, signal: AbortSignal): Promise<RecentBackup[]> {
+  const answered = new AbortController();
+  const late = AbortSignal.timeout(listsWithinMs);
+  const within = AbortSignal.any([signal, answered.signal, late]);
+  const listOne = async (store: StoreConnection) => {
+    try {
+      const found = await listRecentBackups({ all: [store] }, within);
+      if (store.node === undefined) answered.abort();
+      return found;
+    } catch (thrown) {
+      if (!within.aborted) throw thrown;
+      throw new Failure({ reason: 'store-unreachable', what: `no answer within ${listsWithinMs / 1000} s` });
+    }
+  };
+  return mergeLists(await Promise.all(all.map((store) => catchFailure(listOne(store)))));
 }
 
 export interface RecentBackup {
@@ -134,7 +190,7 @@ const recentCount = 8;
  * @throws {Failure} the store's, if it can't be listed on any node.
  */
 export async function listRecentBackups(
-  { all }: StoreConnections,
+  { all }: Pick<StoreConnections, 'all'>,
   signal: AbortSignal,
   isWanted: (backup: RecentBackup) => boolean = () => true,
 ): Promise<RecentBackup[]> {
@@ -150,7 +206,10 @@ export async function listRecentBackups(
     }
     return found;
   };
-  const lists = await Promise.all(all.map((store) => catchFailure(recentIn(store))));
+  return mergeLists(await Promise.all(all.map((store) => catchFailure(recentIn(store)))));
+}
+
+function mergeLists(lists: readonly (RecentBackup[] | Failure)[]): RecentBackup[] {
   if (lists.every((list) => list instanceof Failure)) for (const failure of lists) throw failure;
   return lists
     .flatMap((list) => (list instanceof Failure ? [] : list))

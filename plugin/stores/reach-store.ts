@@ -90,7 +90,7 @@ function onlyStore(stores: readonly StoreDefinition[]): StoreDefinition {
  */
 export async function connectToStore(found: ResolvedStore, parts: StoreContext): Promise<StoreConnections> {
   const { url, kind } = parseStoreUrl(found.openable.url);
-  if (kind === 'node') return throughAll(url, found, await parts.open());
+  if (kind === 'node') return connectThroughAgents(found, await parts.open());
   const here = await openStoreDirectly(found.openable, parts.context.signal);
   if (!(here instanceof Failure)) return new StoreConnections([new DirectStore(here)], found);
   if (kind === 'file') throw here;
@@ -166,11 +166,14 @@ export async function openStoreDirectly(
   }
 }
 
-function throughAll(url: string, found: ResolvedStore, reach: ClusterConnection): StoreConnections {
+/** One connection for each agent. Nothing is sent yet. Unless the store is a directory on the nodes, they all show the same files. */
+export function connectThroughAgents(found: ResolvedStore, reach: ClusterConnection): StoreConnections {
+  const { url, kind } = parseStoreUrl(found.openable.url);
+  const locality = kind === 'node' ? 'node' : 'shared';
   const agents = nodesWithAgent(reach);
   if (agents.length === 0) throw noAgent(url);
   return new StoreConnections(
-    agents.map((agent) => new AgentProxiedStore({ reach, agent, choice: found.choice, url, locality: 'node' })),
+    agents.map((agent) => new AgentProxiedStore({ reach, agent, choice: found.choice, url, locality })),
     found,
   );
 }

@@ -142,7 +142,8 @@ describe('credentials', () => {
   const secret = `${'VERYSECRET'.repeat(8)}123456==`;
   const add = (name: string, url: string, text: string | Buffer) => {
     writeFileSync(join(work, name), text);
-    return plugin('store', 'add', name, url, '--credentials-file', name);
+    // Without the last flag, the agents would list the store.
+    return plugin('store', 'add', name, url, '--credentials-file', name, '--no-encryption');
   };
 
   test('stores use the endpoints from their credentials files, and no output reveals a secret', async () => {

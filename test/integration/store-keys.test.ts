@@ -81,6 +81,17 @@ test('a change of key names the schedule that keeps the old one, and its advice 
   expect(await recipientsAfter('schedule', 'run', 'nightly')).toEqual([second]);
 });
 
+test('a store that is defined without a key takes no plain text among encrypted backups, unless a flag says so', async () => {
+  await done('snapshot', 'save', url('old'), '--encrypt-to', first);
+  expect((await done('store', 'add', 'old', url('old'))).stderr).toContain('store old has no key');
+  const set = ['schedule', 'set', 'plain', ...yearly, '--store', 'old', '--suspend'];
+  for (const argv of [['snapshot', 'save', '--store', 'old'], set])
+    expect(expectCode(await plugin(...argv), 5).stderr).toContain('holds encrypted backups');
+  await done('store', 'add', 'old', url('old'), '--overwrite', '--no-encryption');
+  await done(...set);
+  expect(await recipientsAfter('snapshot', 'save', '--store', 'old')).toEqual([]);
+});
+
 testAll('copy encrypts a chain of increments', async () => {
   await done('store', 'add', 'chain', url('chain'));
   await done('schedule', 'set', 'often', ...yearly, '--store', 'chain', '--increments', '10s', '--jitter', '0');

@@ -4,6 +4,7 @@ import {
   chooseEncoding,
   describeDestination,
   isEncrypted,
+  isEncryptionTurnedOff,
   keyHolders,
   type EncodingDefinitions,
 } from '../../../core/backup/encoding.ts';
@@ -32,6 +33,7 @@ import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { validateStoreName, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
 import { findStore } from '../../stores/reach-store.ts';
+import { refusePlainAmongEncrypted } from '../destination.ts';
 import { differentKeyNotes } from '../other-keys.ts';
 import { parseRetentionFlags, formatRetentionRules } from '../rule-flags.ts';
 import { parseBackupEncodingFlags } from '../seal-flags.ts';
@@ -60,12 +62,21 @@ export async function runScheduleSet(
   const store = flags.store ?? before?.store;
   const place =
     store === undefined ? parseStoreLocation(undefined) : { kind: 'name' as const, name: validateStoreName(store) };
-  const { definition, title } = await findStore(place, { flags, context, open });
+  const found = await findStore(place, { flags, context, open });
+  const { definition, title } = found;
   const wish = await scheduleSpecFromFlags(options.name, { ...flags, store: title }, before);
   const { stores } = await loadKnownStores({ flags, context, open });
   const wanted = before?.store === title ? wish : enterStore(wish, { stores, schedules });
   const encrypts = isEncrypted(wanted, definition);
   if (wanted.withPki === true && !encrypts) throw pkiInTheClear();
+  const startsWriting = before?.store !== title || (before.paused === true && wanted.paused !== true);
+  const isChosen =
+    wanted.encryptTo !== undefined || isEncryptionTurnedOff(definition ?? found.openable, { stores, schedules });
+  if (startsWriting && !encrypts && !isChosen) {
+    progress.wait(`looking at the backups in ${title}`);
+    const what = `the backups of schedule ${wanted.name}`;
+    await refusePlainAmongEncrypted(found, { parts: { flags, context, open }, what });
+  }
   const isForPki = before === undefined && flags.withPki === undefined;
   const hasPki = isForPki && (await hasPkiToSave(await open(), signal));
   const withPki = hasPki && encrypts;

@@ -24,6 +24,8 @@ import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
 import { validateStoreName } from '../../stores/place.ts';
+import { toResolvedStore } from '../../stores/reach-store.ts';
+import { describeKeyOf, findEncryptedBackups } from '../destination.ts';
 import { otherKeyWarnings } from '../other-keys.ts';
 import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../seal-flags.ts';
 import { storeAccessFromFlags, type StoreAccess } from './access-of.ts';
@@ -67,12 +69,23 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   const reply = await askAnyAgent(reach, { target: storePath.stores, schema: storeReply, send }, signal);
   // Reading the stores back updates the access file. The store is defined even if this fails.
   const after = await loadKnownStores({ flags, context, open }).catch(() => undefined);
+  const defined = after?.stores.find((each) => each.name === name);
+  const isPlainByChoice = flags.encryption === false || (before?.url === url && seal.encryptTo !== undefined);
+  // Only a warning, because in an outage people add an old bucket just to restore from it.
+  const [encrypted] =
+    defined === undefined || isEncrypted({}, store) || isPlainByChoice
+      ? []
+      : await findEncryptedBackups(toResolvedStore(defined), { parts: { flags, context, open } });
   progress.end();
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
   else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
   const isNewKey = !hasSameRecipients(before?.encryptTo ?? [], seal.encryptTo ?? []);
   const otherKeys = isNewKey || isEncrypted({}, store) ? otherKeyWarnings(store, { stores, schedules }) : [];
   for (const note of [...accessNotes, ...credentialNotes(before, store), ...notes, ...otherKeys]) terminal.note(note);
+  if (encrypted !== undefined)
+    terminal.note(
+      `warning: store ${name} has no key, although ${describeKeyOf(encrypted)}. Restoring needs no change. Before you write backups there: ${quotedCommand`kubectl etcd store add ${name} ${url} --overwrite`} --encrypt-to age1...`,
+    );
   for (const schedule of schedules)
     if (schedule.store === name && schedule.withPki === true && !isEncrypted(schedule, store))
       terminal.note(
