@@ -23,6 +23,7 @@ import {
 } from '../stores/catalog/trust.ts';
 import { parseLatestSelector, parseSnapshotLocation, parseStoreLocation, type StoreLocation } from '../stores/place.ts';
 import { findStore, connectToStore, type StoreContext } from '../stores/reach-store.ts';
+import { reportDamageToAgents } from '../stores/report-damage.ts';
 import { openOnNode } from './choose/from-node.ts';
 import { isOwnStore, openPath } from './choose/from-path.ts';
 import { fetchingText, findLatestForeign, openForeign, type Download } from './choose/from-store.ts';
@@ -81,7 +82,7 @@ export interface TrustedBackup extends StoredSnapshot, AsyncDisposable {
   readonly choice: StoreReference | undefined;
   readonly verdict: LocalSnapshot['verdict'];
   readonly identities: DecryptionKeys;
-  /** Names the file that an error is about, and suggests a backup that doesn't need it. */
+  /** Names the file that an error is about, reports damage to the agents, and suggests a backup that doesn't need it. */
   readonly explain: (thrown: unknown) => Promise<unknown>;
 }
 
@@ -133,6 +134,8 @@ export async function findTrustedBackup(
   const explain = async (thrown: unknown) => {
     const failure = chainReadFailure(name, thrown);
     if (!(failure instanceof UnreadableChainFileFailure)) return failure;
+    progress.wait(`cannot use ${failure.file}; checking the store`);
+    await reportDamageToAgents(failure, stores.choice, parts);
     return await withFallbackBackupHint(failure, { stores, wanted: manifest, trust, signal });
   };
   const kept = undo.move();

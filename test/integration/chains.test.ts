@@ -202,7 +202,7 @@ testAll('detects an overwritten increment without a drill, and accepts it again 
   expect(await statusOf('changed')).toMatchObject({ restorable: { name: three }, broken: [] });
 });
 
-test('verify reports silent corruption and names the newest unaffected backup, and a drill marks the chain broken', async () => {
+test('verify reports silent corruption, names the newest unaffected backup, and marks the chain broken', async () => {
   const { full, one, two } = await chain('rotten');
   damage(join(work, 'rotten', two), { isSilent: true });
   const { code, stderr } = await plugin('snapshot', 'verify', 'latest', '--store', 'rotten');
@@ -210,7 +210,7 @@ test('verify reports silent corruption and names the newest unaffected backup, a
   expect(stderr).toMatch(new RegExp(`error: .*${two}`));
   expect(stderr).toContain(`does not need this file: ${one}`);
 
-  expect((await plugin('drill', 'latest', '--store', 'rotten')).code).not.toBe(0);
+  expect(await listed('rotten')).toMatchObject({ [two]: { state: 'broken' } });
   expect(await statusOf('rotten', 'backup-chain-broken')).toMatchObject({
     restorable: { name: one },
     broken: [{ file: two }],

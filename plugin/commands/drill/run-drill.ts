@@ -25,7 +25,6 @@ import { findStore, type ResolvedStore, type StoreContext } from '../../stores/r
 import { checkSnapshot } from '../../transfer/checked-snapshot.ts';
 import { streamSnapshotUploadBody } from '../../transfer/send-snapshot.ts';
 import type { DrillFlags } from './flags.ts';
-import { reportDamagedBackupToAgents } from './report-damage.ts';
 
 const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'], string>> = {
   fetch: 'fetching it',
@@ -52,11 +51,7 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
       : getNodeByName(reach, flags.node);
   const found = place.kind === 'stored' ? await findStore(place.place, parts) : undefined;
   const query = flags.apiServer === true ? `?${apiServerCheckQueryParam}` : '';
-  const fromHere = () =>
-    withHelp(given, { flags, parts, reach, node, progress, query }).catch(async (thrown: unknown) => {
-      if (found !== undefined) await reportDamagedBackupToAgents(thrown, { reach, store: found.choice, signal });
-      throw thrown;
-    });
+  const fromHere = () => withHelp(given, { flags, parts, reach, node, progress, query });
   const report =
     place.kind !== 'stored' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
       ? await fromHere()

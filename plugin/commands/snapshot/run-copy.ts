@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { hasSameRecipients } from '../../../core/backup/encoding.ts';
 import { putManifest, deleteFailedUpload } from '../../../core/backup/publish.ts';
 import { verifyByReadingBack } from '../../../core/backup/read-back.ts';
@@ -12,6 +13,7 @@ import { SizeAndSha256Hasher, observeChunks } from '../../../core/seal/seal.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
+import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { chooseEncodingFor, recipientsIn } from '../../backups/destination.ts';
 import { loadSigningCredentials } from '../../backups/save/signer.ts';
 import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../backups/seal-flags.ts';
@@ -25,6 +27,7 @@ import { enforceSnapshotSignature, checkFileSignature, createSignatureChecker } 
 import { parseStoreLocation, parseSnapshotLocation } from '../../stores/place.ts';
 import { findStore, connectToStore, chooseStoreForWriting, type StoreContext } from '../../stores/reach-store.ts';
 import type { StoreFiles } from '../../stores/reached-store.ts';
+import { reportDamageToAgents } from '../../stores/report-damage.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';
 import { copyEncrypted, encryptedName } from './encrypt-copy.ts';
 
@@ -65,7 +68,7 @@ export async function runSnapshotCopy(
   const { files: to, node } = chooseStoreForWriting(stores, flags.node);
   const title = node === undefined ? target.title : `${target.title} on ${node}`;
   await using opened = new AsyncDisposableStack();
-  const { needs, ...source } = await sourceOf(options.given, { store: flags.store, parts, opened });
+  const { needs, from, ...source } = await sourceOf(options.given, { store: flags.store, parts, opened });
   const all = [...needs, source];
   const isPlain = ({ manifest }: Source) => recipientsIn(manifest).length === 0;
   const chosen = all.some(isPlain) ? await chooseEncodingFor(target, { wish, parts, stores }) : undefined;
@@ -74,9 +77,9 @@ export async function runSnapshotCopy(
   const signerOf = once(() => loadSigningCredentials(parts));
   const trustOf = once(() => createSignatureChecker(parts));
   let copied: Pick<Source, 'name' | 'manifest' | 'sizeBytes'> = source;
-  for (const each of all) {
+  const copyOne = async (each: Source) => {
     const newName = seal === undefined ? each.name : encryptedName(each.name, seal);
-    if (each !== source && (await hasManifest(to, newName, signal))) continue;
+    if (each !== source && (await hasManifest(to, newName, signal))) return;
     await checkBeforeCopy(each, { context, progress });
     progress.state(`copying ${each.name} to ${title}`);
     const how = {
@@ -86,13 +89,18 @@ export async function runSnapshotCopy(
     };
     if (seal === undefined) {
       await copySnapshotToStore(to, each, how);
-      continue;
+      return;
     }
     refuseOtherNames(each.name, each.manifest);
     const signer = (await trustOf()).of(each.manifest).verdict === 'good' ? await signerOf() : undefined;
     const put = await copyEncrypted(to, each, { ...how, seal, signer });
     if (each === source) copied = { ...put, sizeBytes: put.storedBytes };
-  }
+  };
+  for (const each of all)
+    await copyOne(each).catch(async (thrown: unknown) => {
+      await reportDamageToAgents(chainReadFailure(each.name, thrown), from, parts);
+      throw thrown;
+    });
   progress.end();
   const { name, manifest, sizeBytes = 0 } = copied;
   if (format === 'json' || format === 'yaml')
@@ -121,7 +129,14 @@ async function sourceOf(
     parts,
     opened,
   }: { readonly store: string | undefined; readonly parts: StoreContext; readonly opened: AsyncDisposableStack },
-): Promise<Source & { /** The chain that an increment needs. */ readonly needs: readonly Source[] }> {
+): Promise<
+  Source & {
+    /** The chain that an increment needs. */
+    readonly needs: readonly Source[];
+    /** The source store, if agents can reach it. */
+    readonly from?: StoreReference | undefined;
+  }
+> {
   const { signal, terminal } = parts.context;
   const place = parseSnapshotLocation(given, store);
   if (place.kind === 'node') throw notInStore(given);
@@ -152,7 +167,7 @@ async function sourceOf(
   enforceSnapshotSignature(name, manifest, { trust, refused: [], terminal });
   const needs = found.links?.filter((link) => link.name !== name) ?? [];
   for (const link of needs) enforceSnapshotSignature(link.name, link.manifest, { trust, refused: [], terminal });
-  return { ...storedSource({ store: found.store, name, manifest }), needs: needs.map(storedSource) };
+  return { ...storedSource({ store: found.store, name, manifest }), needs: needs.map(storedSource), from: from.choice };
 }
 
 function storedSource({ store, name, manifest }: StoredBackupChainFile): Source {
