@@ -44,7 +44,7 @@ export async function runSnapshotDelete(
   const [trust, cluster] = await Promise.all([createSignatureChecker(parts), tryGetClusterHistory(parts)]);
   if (flags.evenNewestVerified !== true)
     assertKeepsNewestVerified(catalog, doomed, (manifest) => isFromCopy(manifest, cluster, trust));
-  const listed = buildSnapshotListRows({ entries: doomed, unreached: new Map() }, { cluster: undefined, trust });
+  const listed = buildSnapshotListRows(catalog, { cluster, trust }, doomed);
   progress.end();
   const shown = { format: 'table', nowMs: Date.now(), paint: terminal.notePaint } as const;
   terminal.note(`To be deleted from ${found.title}:\n${renderSnapshotList(listed, found.title, shown)}`);
@@ -116,10 +116,13 @@ export function assertKeepsNewestVerified(
         other.name !== entry.name && orderMs >= ownMs && !isSnapshotSuperseded(other.manifest, entry.manifest),
     );
     if (newer) continue;
+    const hasOlder = dated.some(({ entry: other }) => !doomed.some((one) => one.entry === other));
     throw refusalFailure({
       reason: 'newest-verified',
       what: `${entry.name} is the newest verified snapshot of ${cluster.name}`,
-      why: 'no other snapshot here is known to be restorable',
+      why: hasOlder
+        ? 'the verified snapshots that would remain here have older data'
+        : 'no verified full snapshot of this cluster would remain here',
       next: 'nothing was deleted; save another first: kubectl etcd snapshot save --store NAME; to delete it anyway, add --even-newest-verified',
     });
   }

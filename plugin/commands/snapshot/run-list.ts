@@ -83,14 +83,20 @@ export async function runSnapshotList(
   return catalog.unreached.size === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** Newest first. Omits other clusters' snapshots, but keeps entries without a manifest, whose cluster is unknown. */
+/**
+ * Newest first. Omits other clusters' snapshots, but keeps entries without a manifest, whose cluster is unknown.
+ * @param only the entries to show instead. Their state still depends on the whole catalog.
+ */
 export function buildSnapshotListRows(
   { entries }: Catalog,
   { cluster, trust }: { readonly cluster: ClusterSelector; readonly trust: SignatureChecker },
+  only?: Catalog['entries'],
 ): ListedSnapshot[] {
-  const wanted = entries.filter(
-    ({ entry }) => entry.kind !== 'snapshot' || cluster === undefined || belongsToCluster(entry.manifest, cluster),
-  );
+  const wanted =
+    only ??
+    entries.filter(
+      ({ entry }) => entry.kind !== 'snapshot' || cluster === undefined || belongsToCluster(entry.manifest, cluster),
+    );
   const linksOf = createBackupChainLookup(entries);
   const known = withAncestorsIn(entries, { cluster, trust });
   const listed = wanted.map((found) => listedOf(found, { cluster: known, trust, linksOf }));

@@ -219,9 +219,11 @@ describe('increments', () => {
     });
   });
 
-  test('refuses to delete the full snapshot that increments depend on', () => {
+  test('deletion protects the full snapshot that increments depend on, and judges increments by the whole store', () => {
     expect(() => assertKeepsNewestVerified(catalogOf(first, full), [full])).toThrow(Failure);
     expect(countOrphanedIncrementals(catalogOf(third, second, first, full), [second])).toBe(1);
+    const rows = buildSnapshotListRows(catalogOf(second, first, full), { cluster: prod, trust }, [second]);
+    expect(rows).toMatchObject([{ name: second.entry.name, state: 'complete' }]);
   });
 });
 
