@@ -38,11 +38,12 @@ export class CronSchedule {
     const bad = (why: string, cause?: unknown) =>
       wrongUsageFailure({
         reason: 'bad-cron',
-        what: `"${cron}" in the time zone ${timeZone} is not a schedule`,
+        what: `"${cron}" is not a schedule`,
         why,
-        next: 'use five fields, as in crontab: minute, hour, day of month, month, day of week; every two hours is "0 */2 * * *"; zones are named like Europe/Berlin',
+        next: 'use five fields, as in crontab: minute, hour, day of month, month, day of week; every two hours is "0 */2 * * *"',
         cause,
       });
+    checkTimeZone(timeZone);
     // The library replaces `?` with the current time, which would give each agent a different schedule.
     if (cron.includes('?')) throw bad('? is not supported here');
     try {
@@ -79,6 +80,19 @@ export class CronSchedule {
 }
 
 const hourMs = 3_600_000;
+
+function checkTimeZone(timeZone: string): void {
+  if (timeZone === 'UTC') return;
+  try {
+    new Intl.DateTimeFormat('en-US', { timeZone });
+  } catch {
+    throw wrongUsageFailure({
+      reason: 'bad-cron',
+      what: `"${timeZone}" is not a time zone`,
+      next: 'use a name such as Europe/Berlin, America/New_York or UTC',
+    });
+  }
+}
 
 /**
  * Whether a date must match both the day of the month and the day of the week. In crontab(5) either is enough, unless

@@ -32,7 +32,9 @@ export const backupEncodingSettings = v.object({
 });
 export type BackupEncodingSettings = v.InferOutput<typeof backupEncodingSettings>;
 
-const seconds = v.pipe(v.number(), v.safeInteger(), v.minValue(0), v.maxValue(7 * 86_400));
+/** The limit for a schedule's jitter and timeout. */
+export const longestWaitSeconds = 7 * 86_400;
+const seconds = v.pipe(v.number(), v.safeInteger(), v.minValue(0), v.maxValue(longestWaitSeconds));
 
 /** The allowed increment intervals below a minute. Each divides a minute evenly. */
 export const incrementalIntervalsSeconds = [10, 15, 20, 30] as const;

@@ -17,13 +17,13 @@ export interface RetentionFlags {
 export function parseRetentionFlags(flags: RetentionFlags): RetentionRules {
   const { keepLast, keepHourly, keepDaily, keepWeekly, keepMonthly, maxAge, maxSize } = flags;
   const rules = {
-    last: keepLast && parseCountFlag('--keep-last', keepLast),
-    hourly: keepHourly && parseCountFlag('--keep-hourly', keepHourly),
-    daily: keepDaily && parseCountFlag('--keep-daily', keepDaily),
-    weekly: keepWeekly && parseCountFlag('--keep-weekly', keepWeekly),
-    monthly: keepMonthly && parseCountFlag('--keep-monthly', keepMonthly),
-    withinSeconds: maxAge && parseDurationFlag('--max-age', maxAge),
-    totalBytes: maxSize && parseSizeFlag('--max-size', maxSize),
+    last: keepLast === undefined ? undefined : parseCountFlag('--keep-last', keepLast),
+    hourly: keepHourly === undefined ? undefined : parseCountFlag('--keep-hourly', keepHourly),
+    daily: keepDaily === undefined ? undefined : parseCountFlag('--keep-daily', keepDaily),
+    weekly: keepWeekly === undefined ? undefined : parseCountFlag('--keep-weekly', keepWeekly),
+    monthly: keepMonthly === undefined ? undefined : parseCountFlag('--keep-monthly', keepMonthly),
+    withinSeconds: maxAge === undefined ? undefined : parseDurationFlag('--max-age', maxAge),
+    totalBytes: maxSize === undefined ? undefined : parseSizeFlag('--max-size', maxSize),
   };
   return v.parse(retentionRules, Object.fromEntries(Object.entries(rules).filter(([, rule]) => rule !== undefined)));
 }

@@ -14,6 +14,7 @@ import { backupPath } from '../../../core/backup/paths.ts';
 import {
   incrementalIntervalsSeconds,
   incrementalIntervalSeconds,
+  longestWaitSeconds,
   scheduleSpec,
   type ScheduleSpec,
 } from '../../../core/backup/schedule.ts';
@@ -120,7 +121,7 @@ export async function runScheduleSet(
         'warning: increments will be a minute apart, because the agents are older than this plugin. To update them: kubectl etcd install',
       );
   }
-  for (const warning of frequentCronWarning(schedule)) terminal.note(warning);
+  for (const warning of frequentCronWarning(schedule, flags)) terminal.note(warning);
   warnOfUnreachableNodes(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   if (Object.keys(schedule.keep).length === 0)
     terminal.note(
@@ -163,12 +164,8 @@ export async function scheduleSpecFromFlags(
     encryptTo: encryptTo ?? before?.encryptTo,
     keep: { ...(flags.keepAll === true ? {} : before?.keep), ...parseRetentionFlags(flags) },
     jitterSeconds:
-      jitter === undefined
-        ? before?.jitterSeconds
-        : /^0[smh]?$/.test(jitter)
-          ? 0
-          : parseDurationFlag('--jitter', jitter),
-    limitSeconds: timeout === undefined ? before?.limitSeconds : parseDurationFlag('--timeout', timeout),
+      jitter === undefined ? before?.jitterSeconds : /^0[smh]?$/.test(jitter) ? 0 : parseWaitFlag('--jitter', jitter),
+    limitSeconds: timeout === undefined ? before?.limitSeconds : parseWaitFlag('--timeout', timeout),
     ...incrementsOf(flags.increments, before),
     withPki: (flags.withPki ?? before?.withPki) === true ? true : undefined,
     drill: drill === undefined ? undefined : { cron: drill, ...zone },
@@ -177,7 +174,26 @@ export async function scheduleSpecFromFlags(
     paused: (flags.suspend ?? before?.paused) === true ? true : undefined,
   };
   // Drop undefined fields, so that it compares equal to the stored form.
-  return v.parse(scheduleSpec, JSON.parse(JSON.stringify(merged)));
+  const spec = v.safeParse(scheduleSpec, JSON.parse(JSON.stringify(merged)));
+  if (spec.success) return spec.output;
+  // Only limits on length are left. The value isn't shown, because a webhook's URL is a secret.
+  const [issue] = spec.issues;
+  const field = v.getDotPath(issue)?.split('.')[0] ?? '';
+  throw wrongUsageFailure({
+    reason: 'wrong-usage',
+    what: `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} has too many values, or one that is too long`,
+    why: `expected ${issue.expected ?? 'less'}`,
+  });
+}
+
+/** @throws {Failure} `bad-time`, exit code 2. */
+function parseWaitFlag(flag: string, text: string): number {
+  const seconds = parseDurationFlag(flag, text);
+  if (seconds <= longestWaitSeconds) return seconds;
+  throw wrongUsageFailure({
+    reason: 'bad-time',
+    what: `${flag} takes at most ${formatDurationFlag(longestWaitSeconds)}, not "${text}"`,
+  });
 }
 
 /**

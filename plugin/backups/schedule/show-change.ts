@@ -4,6 +4,7 @@ import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { incrementalIntervalSeconds, type ScheduleSpec } from '../../../core/backup/schedule.ts';
 import { formatDurationFlag } from '../../report/time-flag.ts';
 import { formatRetentionRules } from '../rule-flags.ts';
+import type { SetFlags } from './flags.ts';
 
 /** This many runs an hour is probably a mistake. */
 const oftenInAnHour = 20;
@@ -38,13 +39,19 @@ function factsOf(schedule: ScheduleSpec): Record<string, string> {
   };
 }
 
-/** Catches a common mistake: `* *\/5 * * *` when the user means every five hours. */
-export function frequentCronWarning({ cron, timeZone, drill }: ScheduleSpec): string[] {
+/** Catches a common mistake: `* *\/5 * * *` when the user means every five hours. Checks only expressions that the user has just typed. */
+export function frequentCronWarning(
+  { cron, timeZone, drill }: ScheduleSpec,
+  typed: Pick<SetFlags, 'cron' | 'drill'>,
+): string[] {
   const warning = (what: string, when: { readonly cron: string; readonly timeZone?: string | undefined }) => {
     const most = new CronSchedule(when).mostInAnHour(Date.now());
     if (most < oftenInAnHour) return [];
     const once = when.cron.trim().replace(/^\S+/, '0');
     return [`warning: "${when.cron}" means ${most} ${what} an hour; for one in each of these hours, use "${once}"`];
   };
-  return [...warning('backups', { cron, timeZone }), ...(drill === undefined ? [] : warning('drills', drill))];
+  return [
+    ...(typed.cron === undefined ? [] : warning('backups', { cron, timeZone })),
+    ...(drill === undefined || typed.drill === undefined ? [] : warning('drills', drill)),
+  ];
 }

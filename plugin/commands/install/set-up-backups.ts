@@ -113,7 +113,7 @@ export async function setUpBackups(options: {
   const scheduleBefore = await loadSchedule();
   const isScheduled = scheduleBefore !== undefined;
   const rules = isScheduled ? {} : keep;
-  const time = isScheduled && flags.every === undefined ? {} : { cron: intervalToCron(flags.every ?? usualTime) };
+  const time = isScheduled && flags.every === undefined ? {} : { every: flags.every ?? usualTime };
   const scheduled = await runScheduleSet({ ...parts, name, flags: { ...time, store: name, ...rules } });
 
   // Take a backup, unless one has already shown that these settings work.

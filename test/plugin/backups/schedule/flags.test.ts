@@ -146,10 +146,16 @@ describe('a schedule', () => {
   });
 
   test('gets a warning if it runs dozens of times an hour', async () => {
-    expect(frequentCronWarning(await scheduleSpecFromFlags('main', { ...base, cron: '* */5 * * *' }))).toEqual([
+    const warningsFor = async (time: { cron: string } | { every: string }) =>
+      frequentCronWarning(
+        await scheduleSpecFromFlags('main', { store: 'offsite', ...time }),
+        'cron' in time ? time : {},
+      );
+    expect(await warningsFor({ every: '1m' })).toEqual([]);
+    expect(await warningsFor({ cron: '* */5 * * *' })).toEqual([
       'warning: "* */5 * * *" means 60 backups an hour; for one in each of these hours, use "0 */5 * * *"',
     ]);
-    expect(frequentCronWarning(await scheduleSpecFromFlags('main', { ...base, cron: '*/5 * * * *' }))).toEqual([]);
+    expect(await warningsFor({ cron: '*/5 * * * *' })).toEqual([]);
   });
 
   test.each([
@@ -160,6 +166,10 @@ describe('a schedule', () => {
     ['the time zone is unknown', 'bad-cron', 'main', { ...base, timeZone: 'Europe/Nowhere' }],
     ['the drill time is not a cron expression', 'bad-cron', 'main', { ...base, drill: 'weekly' }],
     ['the store is a URL instead of a name', 'bad-store-name', 'main', { ...base, store: 's3://bucket' }],
+    ['the jitter is over a week', 'bad-time', 'main', { ...base, jitter: '8d' }],
+    ['the timeout is over a week', 'bad-time', 'main', { ...base, timeout: '400d' }],
+    ['a count is empty', 'bad-count', 'main', { ...base, keepLast: '' }],
+    ['a webhook is too long', 'wrong-usage', 'main', { ...base, notify: [`https://hooks.test/${'a1'.repeat(1000)}`] }],
     ['the maximum age has no unit', 'bad-time', 'main', { ...base, maxAge: '15' }],
     ['the encryption recipient is invalid', 'bad-recipient', 'main', { ...base, encryptTo: ['age1nonsense'] }],
     ['the compression is unknown', 'bad-compression', 'main', { ...base, compress: 'lzma' }],
