@@ -55,6 +55,8 @@ export const storeTestReply = v.object({
   readMs: v.number(),
   /** Whether the store refused to overwrite an existing file. If not, two agents may overwrite each other's files. */
   refusesToReplace: v.boolean(),
+  /** The test file, if it could not be deleted. Older agents don't say. */
+  leftBehind: v.optional(v.object({ name: v.string(), why: v.string() })),
 });
 export type StoreTestReply = v.InferOutput<typeof storeTestReply>;
 

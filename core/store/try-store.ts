@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
-import { Failure } from '../failure.ts';
+import { Failure, formatFailureSummary, messageOf } from '../failure.ts';
 import type { Store } from './store.ts';
 
 export interface StoreTestResult {
@@ -8,12 +8,22 @@ export interface StoreTestResult {
   readonly readMs: number;
   /** If false, two agents could overwrite each other's files. */
   readonly refusesToReplace: boolean;
+  /** Set if the test file could not be deleted, as in an append-only store. */
+  readonly leftBehind?: { readonly name: string; readonly why: string } | undefined;
 }
 
 /** Writes, reads, lists and deletes a small test file. @throws {Failure} for the step that failed. */
 export async function testStore(store: Store, signal: AbortSignal): Promise<StoreTestResult> {
   const name = `kubectl-etcd-test-${randomBytes(6).toString('hex')}`;
   const sent = randomBytes(64 * 1024);
+  // Use a separate signal, so that cleanup also runs after Ctrl-C.
+  const cleanUp = () =>
+    store.delete(name, AbortSignal.timeout(10_000)).then(
+      () => ({}),
+      (thrown: unknown) => ({
+        leftBehind: { name, why: thrown instanceof Failure ? formatFailureSummary(thrown) : messageOf(thrown) },
+      }),
+    );
   try {
     const begunMs = performance.now();
     await store.write(name, Readable.from([sent]), { expectedBytes: sent.length }, signal);
@@ -26,10 +36,11 @@ export async function testStore(store: Store, signal: AbortSignal): Promise<Stor
       writeMs: Math.round(writtenMs - begunMs),
       readMs: Math.round(readMs - writtenMs),
       refusesToReplace: await refusesToReplace(store, name, signal),
+      ...(await cleanUp()),
     };
-  } finally {
-    // Use a separate signal, so that cleanup also runs after Ctrl-C.
-    await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);
+  } catch (thrown) {
+    await cleanUp();
+    throw thrown;
   }
 }
 

@@ -45,7 +45,19 @@ export async function runStoreTest(
   else terminal.print(table(rows, context));
   for (const [next, same] of Map.groupBy(rows, ({ failure }) => failure?.next))
     if (next !== undefined) terminal.note(`${same.map(({ from }) => from).join(', ')}: ${next}`);
+  for (const note of leftBehindNotes(rows)) terminal.note(note);
   return exitOf(rows);
+}
+
+/** Only a warning, because a store may be append-only on purpose. */
+function leftBehindNotes(rows: readonly Row[]): string[] {
+  const left = rows.flatMap(({ from, tried }) => (tried?.leftBehind ? [{ from, ...tried.leftBehind }] : []));
+  const [first] = left;
+  if (first === undefined) return [];
+  return [
+    `warning: deleting failed, so old backups cannot be removed either. That is expected if the store is append-only: ${first.why}`,
+    `These test files are still in the store: ${left.map(({ name, from }) => `${name} (from ${from})`).join(', ')}`,
+  ];
 }
 
 async function fromThisMachine({ openable }: ResolvedStore, { signal }: CommandContext): Promise<Row> {
@@ -101,6 +113,7 @@ function documentOf({ openable }: ResolvedStore, rows: readonly Row[]) {
       writeMs: tried?.writeMs ?? null,
       readMs: tried?.readMs ?? null,
       refusesToReplace: tried?.refusesToReplace ?? null,
+      leftBehind: tried?.leftBehind ?? null,
       skipped: skipped ?? null,
       problem: failure === undefined ? null : { reason: failure.reason, message: failure.message },
     })),
@@ -122,7 +135,11 @@ function table(rows: readonly Row[], { terminal }: CommandContext): string {
 function resultCell({ tried, failure, skipped }: Row): Cell {
   if (failure !== undefined) return { text: formatFailureSummary(failure), style: 'red' };
   if (tried === undefined) return `not tried: ${skipped ?? ''}`;
-  return tried.refusesToReplace ? 'works' : 'works, but allows overwriting files';
+  const limits = [
+    ...(tried.refusesToReplace ? [] : ['allows overwriting files']),
+    ...(tried.leftBehind === undefined ? [] : ['cannot delete files']),
+  ];
+  return limits.length === 0 ? 'works' : `works, but ${limits.join(' and ')}`;
 }
 
 /** Only the nodes' results count, since they make the backups. A local directory is tested from this machine alone. */
