@@ -179,6 +179,10 @@ export function inheritEncodingSettings(
     notes.push(`Compression is unchanged: ${compress}`);
   if (wasEncrypted && encryptTo.length === 0)
     notes.push('warning: new snapshots there are not encrypted: every Secret is stored in plain text');
+  else if (before !== undefined && !wasEncrypted && encryptTo.length > 0)
+    notes.push(
+      `Existing backups are not changed, so unencrypted ones stay unencrypted. To find them: ${quotedCommand`kubectl etcd snapshot list ${before.name}`}`,
+    );
   else if (before?.encryptTo?.some((each) => !encryptTo.includes(each)) === true)
     notes.push('The backups that are already in the store keep their key, so keep the old key until they have expired');
   // Record only what somebody chose, and leave the defaults out.

@@ -110,9 +110,9 @@ function problemBlocks(judged: BackupVerdict, nowMs: number): string[][] {
 
 /** What is worth knowing, although it doesn't put the backups at risk. */
 function notes(schedules: readonly ScheduleAssessment[]): string[] {
-  return schedules.flatMap(({ name, held, unheard, overSize }) => [
+  return schedules.flatMap(({ name, paused, held, unheard, overSize }) => [
     ...(overSize === undefined ? [] : [`${name}: ${overSize}`]),
     ...unheard.map(({ node, why }) => `${name}: ${node} could not notify ${why}`),
-    ...held.map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),
+    ...(paused ? [] : held).map(({ node, why }) => `${name}: ${node} would reject the next one: ${why}`),
   ]);
 }

@@ -181,3 +181,11 @@ test("failing increments don't delay the message about a store that no node can 
   const judged = judgeBackups([state({ schedules, increments })], nowMs);
   expect(backupNoticeFor(often, judged, undefined)?.event).toBe('failed');
 });
+
+test("a suspended schedule's status doesn't repeat for each node that it is paused", () => {
+  const schedules = [{ schedule: { ...schedule, paused: true }, held: 'it is paused' }];
+  const judged = judgeBackups([state({ schedules })], nowMs);
+  expect(judged.schedules[0]?.held).toHaveLength(1);
+  const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
+  expect(lines).not.toContain('would reject');
+});

@@ -47,6 +47,13 @@ test.each<
     { encryptTo: [], compress: 'zstd' },
     [],
   ],
+  [
+    'says that existing backups stay unencrypted',
+    without,
+    { encryptTo: ['age1new'], compress: 'zstd' },
+    { encryptTo: ['age1new'], compress: 'zstd' },
+    [/stay unencrypted/],
+  ],
   ['sets no encryption or compression for a new store without flags', undefined, {}, {}, []],
 ])('store add %s', (_what, known, asked, expected, notes) => {
   const found = inheritEncodingSettings(asked, { before: known, others: [] });
