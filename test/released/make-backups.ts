@@ -171,6 +171,8 @@ export async function stores(recipient: string): Promise<void> {
     'https://127.83.0.9:9',
     '--credentials-file',
     'google.json',
+    // Without this flag, the agents would ask Google for a token in order to list the store.
+    '--no-encryption',
   ]);
   await plugin(['store', 'add', 'program', 'exec://sample-store']);
   await plugin(['store', 'add', 'former', `node://${root}/former`]);
