@@ -70,14 +70,16 @@ export async function deployAgents(options: {
   /** An existing installation to join, if none of the machines is enrolled yet. */
   readonly others?: () => Promise<ClusterConnection>;
   /**
-   * For a copy of a running cluster: the folder for its access file. The agents then form their own installation, and
-   * neither the user's kubeconfig nor the other access files are used, since they lead to the original.
+   * For a copy of a running cluster. The agents form their own installation, and neither the user's kubeconfig nor the
+   * other access files are used, since they lead to the original.
    */
-  readonly separateIn?: string | undefined;
+  readonly isSeparate?: boolean;
+  /** The folder for the access file, instead of the usual one. */
+  readonly directory?: string | undefined;
   readonly progress: Progress;
   readonly context: CommandContext;
 }): Promise<DeployedAgents> {
-  const { destinations, logIn, flags, lifeSeconds, separateIn, progress, context } = options;
+  const { destinations, logIn, flags, lifeSeconds, isSeparate = false, directory, progress, context } = options;
   const { signal } = context;
   const given = Object.entries(options.variables ?? {}).map(([name, value]) => `${name}=${value}`);
   const told = [...given, ...agentVariables(flags)];
@@ -146,20 +148,19 @@ export async function deployAgents(options: {
   // Machines without a kubelet kubeconfig may be the external etcd of a cluster that already has agents.
   const owner = async () =>
     onNode === undefined ? await findInstallationToJoin(machines, { destinations, flags }, context) : undefined;
-  const mayJoin = separateIn === undefined && !settled.some(({ isEnrolled }) => isEnrolled);
+  const mayJoin = !isSeparate && !settled.some(({ isEnrolled }) => isEnrolled);
   const joined = mayJoin ? await (options.others ?? owner)() : undefined;
   if (joined === undefined && mayJoin) {
     const named = settled.map(({ destination }) => destination);
     await assertNoOtherInstallation({ machines: named, apiServer: onNode }, signal);
   }
-  const apiServer =
-    separateIn !== undefined
-      ? undefined
-      : chooseApiServerToRecord(
-          (onNode && { ...onNode, url: options.serverUrl ?? onNode.url }) ?? joined?.apiServer,
-          flags,
-          context,
-        );
+  const apiServer = isSeparate
+    ? undefined
+    : chooseApiServerToRecord(
+        (onNode && { ...onNode, url: options.serverUrl ?? onNode.url }) ?? joined?.apiServer,
+        flags,
+        context,
+      );
   const known = settled.find(({ cluster }) => cluster !== undefined)?.cluster;
   const clusterName =
     joined?.cluster.name ?? flags.name ?? known?.name ?? defaultClusterName(apiServer?.clusterName, undefined);
@@ -188,7 +189,7 @@ export async function deployAgents(options: {
     lifeSeconds,
     signal,
     isWhole: false,
-    ...(separateIn === undefined ? {} : { directory: separateIn }),
+    ...(directory === undefined ? {} : { directory }),
   });
   const closed = await probeClosedAgentPorts(access.file.access, signal);
   const logins = new Map(

@@ -11,6 +11,7 @@ import { askAnyAgent } from '../../plugin/connect/agent/ask-agents.ts';
 import type { CommandContext } from '../../plugin/connect/context.ts';
 import { enrollNodesAndSaveAccessFile, chooseAccessFilePath } from '../../plugin/deliver/enroll/enroll-and-save.ts';
 import { assertNoOtherInstallation } from '../../plugin/deliver/refuse-second-installation.ts';
+import { findOldNodesThatAnswer } from '../../plugin/repairs/rebuild/running-original.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
 import { manifestOf } from '../plugin/repairs/restore/facts.ts';
 
@@ -82,6 +83,14 @@ test('refuses an SSH install that lists only new nodes if the cluster already ha
     next: expect.stringMatching(/install --ssh root@\S+,root@cp2$/) as unknown,
   });
   await expect(refuse('b'.repeat(64))).resolves.toBeUndefined();
+});
+
+test("a rebuild notices the cluster's agents that still answer, unless they are on its own machines", async () => {
+  const find = (clusterUid: string, addresses: readonly string[]) =>
+    findOldNodesThatAnswer({ clusterUid, machines: [{ addresses }] }, AbortSignal.timeout(10_000), directory);
+  expect(await find('uid-1', ['10.0.0.21'])).toEqual(['cp1']);
+  expect(await find('uid-1', read(join(directory, 'prod.json')).nodes[0]?.addresses ?? [])).toEqual([]);
+  expect(await find('uid-2', ['10.0.0.21'])).toEqual([]);
 });
 
 test('an SSH install on some nodes keeps the others enrolled', async () => {

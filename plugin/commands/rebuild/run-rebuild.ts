@@ -15,8 +15,9 @@ import { readBackedUpNode } from '../../repairs/rebuild/old-node.ts';
 import { readBackup, type RebuildBackup } from '../../repairs/rebuild/read-backup.ts';
 import { readCurrentAgentSettings } from '../../repairs/rebuild/read-later-sources.ts';
 import type { RebuildInputs } from '../../repairs/rebuild/rebuild.ts';
-import { asRehearsal, rehearsalBlockers } from '../../repairs/rebuild/rehearsal.ts';
+import { asRehearsal, rehearsalAccessDirectory, rehearsalBlockers } from '../../repairs/rebuild/rehearsal.ts';
 import { restoreData } from '../../repairs/rebuild/restore-data.ts';
+import { findOldNodesThatAnswer, oldNodesWarning } from '../../repairs/rebuild/running-original.ts';
 import { newCaWarning, renderRebuildPlan } from '../../repairs/rebuild/show-plan.ts';
 import { describeAgentSettings } from '../../repairs/rebuild/show-settings.ts';
 import { surveyMachines } from '../../repairs/rebuild/survey.ts';
@@ -74,8 +75,12 @@ export async function runRebuild({
   const surveyed = await surveyMachines(destinations, { logins, backup, old, endpoint: newEndpoint ?? old.endpoint });
   const name = snapshot.manifest?.cluster.name ?? cluster.kubeadm?.clusterName ?? 'kubernetes';
   const real: RebuildInputs = { name, backup, old, ...surveyed, endpoint: newEndpoint ?? old.endpoint, settings };
-  const rebuild = flags.rehearse === true ? asRehearsal(real, newEndpoint !== undefined) : real;
-  const { machines, workers, keys, endpoint } = rebuild;
+  const target = { clusterUid: snapshot.clusterUid, machines: surveyed.machines };
+  const rebuild: RebuildInputs =
+    flags.rehearse === true
+      ? asRehearsal(real, newEndpoint !== undefined)
+      : { ...real, stillAnswering: await findOldNodesThatAnswer(target, signal) };
+  const { machines, workers, keys, endpoint, stillAnswering = [] } = rebuild;
   const { missing = [], skipped = [] } = backup.derived ?? {};
   const wanted = { cluster, old, files, endpoint, workers, missing, sizeBytes: snapshot.sizeBytes };
   // When resuming, the machines are already partly set up.
@@ -88,6 +93,7 @@ export async function runRebuild({
   const hasNewCa = keys?.generated.includes('ca') === true;
   if (hasNewCa && skipped.length > 0 && flags.yes === true && flags.newKeys !== true) throw keysMayExist(skipped);
   const doubts = [
+    ...(stillAnswering.length === 0 ? [] : [oldNodesWarning(stillAnswering, rehearsalAccessDirectory())]),
     ...(settings?.doubts ?? []),
     ...(encryptTo !== undefined && settings === undefined ? [nothingToEncrypt] : []),
     ...machineWarnings(machines, wanted),

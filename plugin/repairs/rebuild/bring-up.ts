@@ -26,7 +26,7 @@ import { setUpMachine } from './set-up.ts';
  * @param isUnderWay an earlier run has already set up the machines.
  */
 export async function provisionMachines(
-  { name, backup, machines, keys, settings, rehearsal, ...rest }: RebuildInputs,
+  { name, backup, machines, keys, settings, rehearsal, stillAnswering = [], ...rest }: RebuildInputs,
   {
     logins,
     stock,
@@ -73,7 +73,9 @@ export async function provisionMachines(
     context,
     clusterUid: snapshot.clusterUid,
     serverUrl: `https://${rest.endpoint}`,
-    separateIn: rehearsal && rehearsalAccessDirectory(),
+    isSeparate: rehearsal !== undefined,
+    // Otherwise a restore with the original's kubeconfig would run on these machines.
+    directory: rehearsal !== undefined || stillAnswering.length > 0 ? rehearsalAccessDirectory() : undefined,
     ...(isUnderWay ? {} : { prepare: setUpOne }),
   });
   checkDeployedAgents(

@@ -19,6 +19,8 @@ export interface RebuildInputs {
   readonly endpoint: string;
   /** Absent if the agents start without any. */
   readonly settings?: AgentSettings | undefined;
+  /** The old nodes whose agents still answer. The user's access file then keeps leading to them. */
+  readonly stillAnswering?: readonly string[];
   /** Set by `--rehearse`. */
   readonly rehearsal?: { readonly skippedPods: readonly string[] };
 }
