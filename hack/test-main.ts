@@ -21,8 +21,8 @@ const slowFiles = [
   /^test\/core\/wal\/read-wal\./,
 ];
 
-/** Files that the sample leaves out, because their set-up alone takes longer than its budget. */
-const neverSampled = /^test\/(?:packaging\/windows|e2e\/kubeadm-upgrade)\./;
+/** Files that the sample leaves out, because they take far longer than its budget. */
+const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copies))\./;
 
 const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
 const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
