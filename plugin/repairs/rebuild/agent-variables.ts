@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import { defaultAgentPort } from '../../../core/access/names.ts';
 
-const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|INSTALLED|CLUSTER_NAME)$/;
+const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|AUTO_ENROLL|INSTALLED|CLUSTER_NAME)$/;
 
 const container = v.object({
   env: v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),

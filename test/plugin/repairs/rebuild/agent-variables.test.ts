@@ -1,4 +1,7 @@
 import { expect, test } from '@jest/globals';
+import { parse } from 'yaml';
+import { readConfiguration } from '../../../../agent/configuration.ts';
+import daemonSetText from '../../../../manifests/daemonset.yaml';
 import { extractAgentEnvVars } from '../../../../plugin/repairs/rebuild/agent-variables.ts';
 
 const daemonSet = (variables: Readonly<Record<string, string>>) => {
@@ -13,6 +16,13 @@ test.each([
   ["don't keep variables that install didn't set", { ...named, NODE_OPTIONS: '--inspect' }, named],
 ])('the rebuilt agents %s', (_, recorded, kept) => {
   expect(extractAgentEnvVars(daemonSet(recorded))).toEqual(kept);
+});
+
+test("the rebuilt agents get every variable that the DaemonSet's pod passes on, so that it doesn't restart them", () => {
+  const set = parse(daemonSetText) as ReturnType<typeof daemonSet>;
+  const env = set.spec.template.spec.containers.flatMap((container) => container.env);
+  const { variables } = readConfiguration(Object.fromEntries(env.map(({ name, value }) => [name, value])));
+  expect(extractAgentEnvVars(set)).toEqual(variables);
 });
 
 test("the rebuilt agents get no variables if the DaemonSet can't be read", () => {
