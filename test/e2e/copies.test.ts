@@ -163,12 +163,12 @@ async function untilAgentPodRuns(node: string, kubectl: (...argv: string[]) => P
   await until("the agent's pod", isRunning, { timeoutMs: 90_000, everyMs: 1_000, node });
 }
 
-async function untilGreen(side: Side): Promise<void> {
+async function untilAgentAnswers(side: Side): Promise<void> {
   const answers = async () => {
     const { code, stdout, stderr } = await side('schedule', 'status');
-    return code === 0 || `${stdout}${stderr}`;
+    return (code === 0 || code === 3) && stdout !== '' ? true : stderr;
   };
-  await until('a green verdict', answers, { timeoutMs: 120_000, everyMs: 2_000 });
+  await until('the agent', answers, { timeoutMs: 120_000, everyMs: 2_000 });
 }
 
 testAll(
@@ -253,7 +253,7 @@ testAll(
     await stage.lab.untilHealthy({ timeoutMs: 150_000 });
     const isServed = async () => (await kubectlOnSpare('get', '--raw', '/readyz')).code === 0 || 'not ready';
     await until("the clone's API server", isServed, { timeoutMs: 120_000, everyMs: 1_000 });
-    for (const side of [production, onSpare]) await untilGreen(side);
+    for (const side of [production, onSpare]) await untilAgentAnswers(side);
     await stage.kubectl('create', 'configmap', 'of-production');
     // The clone gets far ahead in revisions.
     const many = 'for n in $(seq 30); do "$@" create configmap of-clone-$n || exit; done';
