@@ -1,8 +1,8 @@
 import { wrongUsageFailure } from '../../core/failure.ts';
+import { readCaBundle } from '../../core/store/credentials/ca-bundle.ts';
+import type { StoreUrlNeedingCredentials } from '../../core/store/credentials/read-credentials.ts';
 import type { StoreConnectionConfig } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
-import { readCaBundle } from './ca-bundle.ts';
-import type { StoreUrlNeedingCredentials } from './credentials/read-credentials.ts';
 
 /**
  * Describes a store given only by URL, using this machine's AWS variables and files. Credentials are resolved when the
@@ -75,7 +75,7 @@ async function withVariables(
   place: StoreUrlNeedingCredentials,
   environment: NodeJS.ProcessEnv,
 ): Promise<StoreConnectionConfig> {
-  const { readCredentials } = await import('./credentials/read-credentials.ts');
+  const { readCredentials } = await import('../../core/store/credentials/read-credentials.ts');
   const given = store.options ?? {};
   const { credentials, options } = await readCredentials(place, {
     source: { kind: 'environment' },

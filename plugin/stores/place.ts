@@ -1,8 +1,9 @@
 /** Parses STORE and SNAPSHOT arguments. Pure. */
 import { isAbsolute, sep } from 'node:path';
 import { wrongUsageFailure, type Failure } from '../../core/failure.ts';
+import { isUrl, validateStoreName } from '../../core/store/store-name.ts';
+import { parseDuration } from '../../core/time-flag.ts';
 import { splitEntry } from '../../core/unpack/entry-name.ts';
-import { parseDuration } from '../report/time-flag.ts';
 
 /** A store, given by name or URL. `only` means that none was given, so exactly one must be defined. */
 export type StoreLocation =
@@ -23,17 +24,6 @@ export type SnapshotLocation =
   | NodeLocation
   | { readonly kind: 'stored'; readonly place: StoreLocation; readonly name: string; readonly entry?: string };
 
-/**
- * Store names follow the rules for node and namespace names, because they appear in file names, metrics and messages.
- */
-export const storeNamePattern = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
-const scheme = /^[a-z0-9]+:\/\//i;
-
-/** Whether the argument is a URL rather than a local path. */
-export function isUrl(given: string): boolean {
-  return scheme.test(given);
-}
-
 /** Whether the argument has a slash or, on Windows, a backslash. */
 export function hasPathSeparator(given: string): boolean {
   return given.includes('/') || given.includes(sep);
@@ -48,23 +38,6 @@ export function parseStoreLocation(given: string | undefined): StoreLocation {
   if (isUrl(given) || isAbsolute(given) || given.startsWith('.')) return { kind: 'url', url: given };
   if (hasPathSeparator(given)) return { kind: 'url', url: `./${given}` };
   return { kind: 'name', name: validateStoreName(given) };
-}
-
-/** @throws {Failure} `bad-store-name`, exit code 2. */
-export function validateStoreName(given: string): string {
-  if (storeNamePattern.test(given)) return given;
-  if (isUrl(given))
-    throw wrongUsageFailure({
-      reason: 'bad-store-name',
-      what: "this command needs a store's name, not its URL",
-      next: 'give the store a name first: kubectl etcd store add NAME URL',
-    });
-  throw wrongUsageFailure({
-    reason: 'bad-store-name',
-    what: `${JSON.stringify(given)} is not a store name`,
-    why: 'a name has lowercase letters, digits and dashes, at most 63 characters',
-    next: `list the stores: kubectl etcd store list; if you meant a local directory, use ./${given.replace(/^[./]+/, '')}`,
-  });
 }
 
 /**

@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import type { SnapshotFacts } from '../../../core/backup/examine.ts';
+import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
 import { readSummary, type SnapshotSummary } from '../../../core/database/summary.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
@@ -19,7 +20,6 @@ import type { SignatureVerdict } from '../../stores/catalog/trust.ts';
 import { parseStoreLocation } from '../../stores/place.ts';
 import { findStore, connectToStore, chooseStoreForWriting } from '../../stores/reach-store.ts';
 import { chooseEncodingFor } from '../destination.ts';
-import { parseBackupEncodingFlags } from '../seal-flags.ts';
 import { uploadSnapshotToStore } from './put-into-store.ts';
 import { loadSigningCredentials } from './signer.ts';
 

@@ -1,5 +1,6 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
+import { parseBackupEncodingFlags } from '../../../core/backup/flags/seal-flags.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { whyMemberOutsideCluster } from '../../cluster/choose-member.ts';
@@ -12,7 +13,6 @@ import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize, formatFileTimestamp } from '../../report/units.ts';
 import type { SaveFlags } from '../../snapshot-source/flags.ts';
 import type { StoreContext } from '../../stores/reach-store.ts';
-import { parseBackupEncodingFlags } from '../seal-flags.ts';
 import { saveSnapshotFromDataDir } from './from-disk.ts';
 import { saveFromUndamagedMember } from './from-sound-member.ts';
 import { warnAboutSnapshotSource } from './outside.ts';

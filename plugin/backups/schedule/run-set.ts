@@ -1,4 +1,3 @@
-import * as v from 'valibot';
 import { CronSchedule } from '../../../core/backup/cron.ts';
 import {
   chooseEncoding,
@@ -8,43 +7,32 @@ import {
   keyHolders,
   type EncodingDefinitions,
 } from '../../../core/backup/encoding.ts';
+import { cronOf, scheduleSpecFromFlags, type SetFlags } from '../../../core/backup/flags/schedule-flags.ts';
 import { scheduleReply, schedulesReply } from '../../../core/backup/messages.ts';
 import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
-import {
-  incrementalIntervalsSeconds,
-  incrementalIntervalSeconds,
-  longestWaitSeconds,
-  scheduleSpec,
-  type ScheduleSpec,
-} from '../../../core/backup/schedule.ts';
+import { incrementalIntervalSeconds, type ScheduleSpec } from '../../../core/backup/schedule.ts';
 import { exitCode, wrongUsageFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
+import { validateStoreName } from '../../../core/store/store-name.ts';
+import { formatDurationFlag } from '../../../core/time-flag.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { parseDurationFlag, formatDurationFlag } from '../../report/time-flag.ts';
 import { formatTime } from '../../report/units.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
-import { validateStoreName, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
+import { parseStoreLocation } from '../../stores/place.ts';
 import { findStore } from '../../stores/reach-store.ts';
 import { refusePlainAmongEncrypted } from '../destination.ts';
 import { differentKeyNotes } from '../other-keys.ts';
-import { parseRetentionFlags, formatRetentionRules } from '../rule-flags.ts';
-import { parseBackupEncodingFlags } from '../seal-flags.ts';
-import { intervalToCron } from './every.ts';
-import type { SetFlags } from './flags.ts';
+import { formatRetentionRules } from '../rule-flags.ts';
 import { describeScheduleChanges, frequentCronWarning } from './show-change.ts';
-import { resolveWebhookUrls } from './webhooks.ts';
-
-export { intervalToCron } from './every.ts';
-export type { SetFlags } from './flags.ts';
 
 /** `schedule set`: validates everything up front, so that mistakes don't first show up in an unattended backup. */
 export async function runScheduleSet(
@@ -131,72 +119,6 @@ export async function runScheduleSet(
 }
 
 /**
- * Merges the flags into the previous schedule, if any.
- * @throws {Failure} `bad-schedule-name`, `wrong-usage`, `bad-cron`, `bad-time`, `bad-count`, `bad-recipient`; exit code
- * 2.
- */
-export async function scheduleSpecFromFlags(
-  name: string,
-  flags: SetFlags,
-  before?: ScheduleSpec,
-): Promise<ScheduleSpec> {
-  if (!storeNamePattern.test(name))
-    throw wrongUsageFailure({
-      reason: 'bad-schedule-name',
-      what: `${JSON.stringify(name)} is not a schedule name`,
-      why: 'a name has lowercase letters, digits and dashes, at most 63',
-      next: 'list the schedules: kubectl etcd schedule list',
-    });
-  const cron = cronOf(flags) ?? before?.cron;
-  const { store = before?.store, timeZone = before?.timeZone, jitter, timeout } = flags;
-  if (cron === undefined || store === undefined) throw withoutTime(name);
-  const zone = timeZone === undefined ? {} : { timeZone };
-  new CronSchedule({ cron, ...zone });
-  const drill = flags.drill === false ? undefined : (flags.drill ?? before?.drill?.cron);
-  if (drill !== undefined) new CronSchedule({ cron: drill, ...zone });
-  const { compress, encryptTo } = await parseBackupEncodingFlags(flags);
-  const merged = {
-    name,
-    cron,
-    ...zone,
-    store: validateStoreName(store),
-    compress: compress ?? before?.compress,
-    encryptTo: encryptTo ?? before?.encryptTo,
-    keep: { ...(flags.keepAll === true ? {} : before?.keep), ...parseRetentionFlags(flags) },
-    jitterSeconds:
-      jitter === undefined ? before?.jitterSeconds : /^0[smh]?$/.test(jitter) ? 0 : parseWaitFlag('--jitter', jitter),
-    limitSeconds: timeout === undefined ? before?.limitSeconds : parseWaitFlag('--timeout', timeout),
-    ...incrementsOf(flags.increments, before),
-    withPki: (flags.withPki ?? before?.withPki) === true ? true : undefined,
-    drill: drill === undefined ? undefined : { cron: drill, ...zone },
-    defrag: flags.defrag === false ? undefined : flags.defrag === undefined ? before?.defrag : freeOf(flags.defrag),
-    notify: flags.notify === false ? undefined : ((await resolveWebhookUrls(flags.notify)) ?? before?.notify),
-    paused: (flags.suspend ?? before?.paused) === true ? true : undefined,
-  };
-  // Drop undefined fields, so that it compares equal to the stored form.
-  const spec = v.safeParse(scheduleSpec, JSON.parse(JSON.stringify(merged)));
-  if (spec.success) return spec.output;
-  // Only limits on length are left. The value isn't shown, because a webhook's URL is a secret.
-  const [issue] = spec.issues;
-  const field = v.getDotPath(issue)?.split('.')[0] ?? '';
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} has too many values, or one that is too long`,
-    why: `expected ${issue.expected ?? 'less'}`,
-  });
-}
-
-/** @throws {Failure} `bad-time`, exit code 2. */
-function parseWaitFlag(flag: string, text: string): number {
-  const seconds = parseDurationFlag(flag, text);
-  if (seconds <= longestWaitSeconds) return seconds;
-  throw wrongUsageFailure({
-    reason: 'bad-time',
-    what: `${flag} takes at most ${formatDurationFlag(longestWaitSeconds)}, not "${text}"`,
-  });
-}
-
-/**
  * Prepares a new or moved schedule for its store. The agents know only the schedule's key and the store's, so a key
  * from anywhere else is recorded in the schedule: the one that it has used so far, or else the one that others use there.
  * @param known the definitions before the change.
@@ -213,58 +135,6 @@ export function enterStore(wish: ScheduleSpec, known: EncodingDefinitions): Sche
   const others = soFar.length > 0 || store === undefined ? soFar : describeDestination(store, known).others;
   const { encryptTo } = chooseEncoding(wish, store, others);
   return encryptTo.length === 0 || isEncrypted(wish, store) ? wish : { ...wish, encryptTo: [...encryptTo] };
-}
-
-/** @throws {Failure} `wrong-usage`, `bad-time`; exit code 2. */
-function cronOf({ cron, every }: SetFlags): string | undefined {
-  if (every === undefined) return cron;
-  if (cron === undefined) return intervalToCron(every);
-  throw wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: '--every and --cron cannot be used together',
-    next: 'omit one of them',
-  });
-}
-
-type Increments = Pick<ScheduleSpec, 'incrementMinutes' | 'incrementSeconds'>;
-
-/** @throws {Failure} `bad-time`, exit code 2. */
-function incrementsOf(text: SetFlags['increments'], before: Increments | undefined): Increments {
-  if (text === false) return {};
-  if (text === undefined)
-    return { incrementMinutes: before?.incrementMinutes, incrementSeconds: before?.incrementSeconds };
-  const seconds = parseDurationFlag('--increments', text);
-  if (seconds % 60 === 0 && seconds <= 300) return { incrementMinutes: seconds / 60 };
-  const short = incrementalIntervalsSeconds.find((each) => each === seconds);
-  if (short !== undefined) return { incrementMinutes: 1, incrementSeconds: short };
-  throw wrongUsageFailure({
-    reason: 'bad-time',
-    what: `--increments takes 10s, 15s, 20s, 30s or whole minutes up to 5m, not "${text}"`,
-    why:
-      seconds > 300
-        ? 'the API server removes history older than five minutes from etcd, so less frequent backups would miss deletions'
-        : undefined,
-    next: seconds < 60 ? 'use --increments 10s' : 'use --increments 5m',
-  });
-}
-
-/** Parses `--defrag 50%`. @throws {Failure} `bad-share`, exit code 2. */
-function freeOf(text: string): NonNullable<ScheduleSpec['defrag']> {
-  const [, percent = ''] = /^([1-9]\d?)\s?%?$/.exec(text) ?? [];
-  if (percent !== '') return { freePercent: Number(percent) };
-  throw wrongUsageFailure({
-    reason: 'bad-share',
-    what: `--defrag takes a percentage of the database file, not "${text}"`,
-    next: 'for example, --defrag 50% defragments when half of the file is free space',
-  });
-}
-
-function withoutTime(name: string): Failure {
-  return wrongUsageFailure({
-    reason: 'wrong-usage',
-    what: `schedule ${name} does not exist, and a new one needs a time and a store`,
-    next: `kubectl etcd schedule set ${name} --every 2h --store NAME`,
-  });
 }
 
 function pkiInTheClear(): Failure {

@@ -1,10 +1,10 @@
 /** The changes and warnings that `schedule set` prints. Pure. */
 import { CronSchedule } from '../../../core/backup/cron.ts';
+import type { SetFlags } from '../../../core/backup/flags/schedule-flags.ts';
 import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { incrementalIntervalSeconds, type ScheduleSpec } from '../../../core/backup/schedule.ts';
-import { formatDurationFlag } from '../../report/time-flag.ts';
+import { formatDurationFlag } from '../../../core/time-flag.ts';
 import { formatRetentionRules } from '../rule-flags.ts';
-import type { SetFlags } from './flags.ts';
 
 /** This many runs an hour is probably a mistake. */
 const oftenInAnHour = 20;

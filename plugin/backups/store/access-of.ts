@@ -4,16 +4,16 @@
  */
 import * as v from 'valibot';
 import { exitCode, Failure } from '../../../core/failure.ts';
-import { storeOptions, type StoreCredentials, type StoreOptions } from '../../../core/store/definition.ts';
-import { endpointProblem, redactedEndpoint } from '../../../core/store/endpoint.ts';
-import { parseStoreUrl, type StoreUrl } from '../../../core/store/parse-store-url.ts';
-import type { CommandContext } from '../../connect/context.ts';
 import {
   readCredentialFileSource,
   readCaBundle,
   readCredentials,
   type CredentialSource,
-} from '../../stores/credentials/read-credentials.ts';
+} from '../../../core/store/credentials/read-credentials.ts';
+import { storeOptions, type StoreCredentials, type StoreOptions } from '../../../core/store/definition.ts';
+import { endpointProblem, redactedEndpoint } from '../../../core/store/endpoint.ts';
+import { parseStoreUrl, type StoreUrl } from '../../../core/store/parse-store-url.ts';
+import type { CommandContext } from '../../connect/context.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
 import { withKeyPassphrase } from './unlock-key.ts';
 

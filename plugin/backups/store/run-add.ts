@@ -6,6 +6,7 @@ import {
   keyHolders,
   type KeyHolder,
 } from '../../../core/backup/encoding.ts';
+import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../../../core/backup/flags/seal-flags.ts';
 import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { storeReply } from '../../../core/backup/store-messages.ts';
@@ -15,6 +16,7 @@ import { quotedCommand } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { storesAt } from '../../../core/store/same-place.ts';
+import { validateStoreName } from '../../../core/store/store-name.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
@@ -23,11 +25,9 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
-import { validateStoreName } from '../../stores/place.ts';
 import { toResolvedStore } from '../../stores/reach-store.ts';
 import { describeKeyOf, findEncryptedBackups } from '../destination.ts';
 import { otherKeyWarnings } from '../other-keys.ts';
-import { parseBackupEncodingFlags, type BackupEncodingSpec } from '../seal-flags.ts';
 import { storeAccessFromFlags, type StoreAccess } from './access-of.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
 

@@ -1,10 +1,10 @@
 import { exitCode, Failure, wrongUsageFailure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { encodeKeyAsByteString } from '../../keys/reader.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { joinWithNewlines } from '../../report/text.ts';
-import { parseDurationFlag } from '../../report/time-flag.ts';
 import { parseObjectArguments } from '../../snapshot-source/read-flags.ts';
 import { formatDeletionTable } from './deletion-table.ts';
 import { findObjectKeyInTimeline, keyPatternsForObject } from './named-object.ts';

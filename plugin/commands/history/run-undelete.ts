@@ -3,6 +3,7 @@ import { defaultPrefix, parseObjectKey, expandResourceAlias } from '../../../cor
 import { once } from '../../../core/once.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { KeyPattern } from '../../../core/snapshot/history/changes.ts';
+import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { encodeKeyAsByteString, decodeKeyAsUtf8 } from '../../keys/reader.ts';
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
@@ -10,7 +11,6 @@ import { readObjectsToRestore, type PutBackCommandFlags } from '../../objects/fi
 import { crdResource, mayHoldUserData } from '../../objects/put-back-selection.ts';
 import { restoreAllObjects } from '../../objects/run-put-back.ts';
 import { parseOutputFormat } from '../../report/output.ts';
-import { parseDurationFlag } from '../../report/time-flag.ts';
 import {
   crdKeyPrefix,
   isBuiltInResource,

@@ -1,5 +1,5 @@
 import { wrongUsageFailure } from '../../../core/failure.ts';
-import { parseDuration } from '../../report/time-flag.ts';
+import { parseDuration } from '../../../core/time-flag.ts';
 
 /** `--timeout` in milliseconds. A number without a unit means seconds. @throws {Failure} `bad-timeout`. */
 export function parseTimeoutFlag(text: string): number {

@@ -9,6 +9,7 @@ import {
 import { resourceKeyPrefixes } from '../../../core/kubernetes/key-name.ts';
 import { rangeDeletionReply, deleteRangesPath } from '../../../core/protocol/key-changes.ts';
 import { quotedCommand } from '../../../core/shell.ts';
+import { parseDurationFlag } from '../../../core/time-flag.ts';
 import { saveFromUndamagedMember } from '../../backups/save/from-sound-member.ts';
 import { saveSnapshot } from '../../backups/save/save.ts';
 import type { ClusterConnection } from '../../connect/agent/reach.ts';
@@ -23,7 +24,6 @@ import { askLine, validateConfirmationFlags, confirmDestructiveAction } from '..
 import { formatCount } from '../../report/counted.ts';
 import { Progress } from '../../report/progress.ts';
 import { joinWithNewlines, toSingleLine } from '../../report/text.ts';
-import { parseDurationFlag } from '../../report/time-flag.ts';
 import { formatSize, formatFileTimestamp } from '../../report/units.ts';
 import { batchSelectedKeyRanges, measureSelection, type SelectionTotals } from './many-keys.ts';
 import type { ChangeFlags } from './run-change.ts';

@@ -2,6 +2,7 @@ import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { parseObjectKey } from '../../../core/kubernetes/key-name.ts';
 import { parseJsonLines } from '../../../core/protocol/json-lines.ts';
 import { keyWriteEvent, watchWritesPath, type KeyWriteEvent } from '../../../core/protocol/key-changes.ts';
+import { parseDurationFlag } from '../../../core/time-flag.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { WriteRateCounter, type WriterStats } from '../../keys/busy-writers.ts';
 import { resolveResourceName } from '../../keys/custom-resources.ts';
@@ -12,7 +13,6 @@ import { formatValue, jsonText, parseOutputFormat } from '../../report/output.ts
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { toSingleLine } from '../../report/text.ts';
-import { parseDurationFlag } from '../../report/time-flag.ts';
 import { formatRate, formatSize } from '../../report/units.ts';
 
 export interface WatchFlags extends NamespaceScope {

@@ -2,8 +2,9 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { wrongUsageFailure } from '../../../core/failure.ts';
 import { bundleSuffix, parseBackupFileName } from '../../../core/snapshot/store-names.ts';
+import { isUrl, storeNamePattern } from '../../../core/store/store-name.ts';
 import { splitEntry } from '../../../core/unpack/entry-name.ts';
-import { isUrl, parseLatestSelector, storeNamePattern } from '../../stores/place.ts';
+import { parseLatestSelector } from '../../stores/place.ts';
 
 /** A URL doesn't show whether it ends in a file. k3s, RKE2 and Gardener end their names with a Unix time. */
 const fileEnding = /\.(db|snap|snapshot|backup|bak|gz|zst|xz|bz2|age|zip|tar|tgz)$|-\d{10}$/;

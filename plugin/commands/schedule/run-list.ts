@@ -3,13 +3,13 @@ import { redactedSchedule } from '../../../core/backup/notify-url.ts';
 import { backupPath } from '../../../core/backup/paths.ts';
 import { incrementalIntervalSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { formatDurationFlag } from '../../../core/time-flag.ts';
 import { formatRetentionRules } from '../../backups/rule-flags.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
-import { formatDurationFlag } from '../../report/time-flag.ts';
 
 /** `schedule list`. Every agent has the same schedules, so asking one is enough. */
 export async function runScheduleList({ flags, context, open }: CommandInput): Promise<ExitCode> {

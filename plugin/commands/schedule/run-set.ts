@@ -1,7 +1,8 @@
+import { type SetFlags } from '../../../core/backup/flags/schedule-flags.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { quotedCommand } from '../../../core/shell.ts';
-import { runScheduleSet, type SetFlags } from '../../backups/schedule/run-set.ts';
+import { runScheduleSet } from '../../backups/schedule/run-set.ts';
 import { testNotifications } from '../../backups/schedule/test-notify.ts';
 import type { ClusterAccessFlags, CommandInput } from '../../connect/context.ts';
 

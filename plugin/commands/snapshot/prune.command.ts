@@ -1,4 +1,4 @@
-import type { RetentionFlags } from '../../backups/rule-flags.ts';
+import type { RetentionFlags } from '../../../core/backup/flags/retention-flags.ts';
 import { defineCommand, type CommandHandlerInput } from '../../command-line/command.ts';
 import { consentFlags, outputFlag, retentionFlags } from '../../command-line/flags.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';

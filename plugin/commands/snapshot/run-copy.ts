@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../../core/backup/flags/seal-flags.ts';
 import type { StoreReference } from '../../../core/backup/store-messages.ts';
 import { hasSameRecipients } from '../../../core/backup/encoding.ts';
 import { putManifest, deleteFailedUpload } from '../../../core/backup/publish.ts';
@@ -16,7 +17,6 @@ import { recoveryBundleFileName } from '../../../core/snapshot/store-names.ts';
 import { chainReadFailure } from '../../../core/unpack/unreadable-link.ts';
 import { chooseEncodingFor, recipientsIn } from '../../backups/destination.ts';
 import { loadSigningCredentials } from '../../backups/save/signer.ts';
-import { parseBackupEncodingFlags, type BackupEncodingFlagValues } from '../../backups/seal-flags.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';

@@ -5,6 +5,7 @@ import { once } from '../../../core/once.ts';
 import { formatNodeFileUrl } from '../../../core/protocol/found-backups.ts';
 import { missingFullSnapshotMessage } from '../../../core/snapshot/increment/chain.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { storeNamePattern } from '../../../core/store/store-name.ts';
 import { backupName, describeBackup } from '../../../core/survey/describe.ts';
 import type { CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { parseOutputFormat } from '../../report/output.ts';
@@ -17,7 +18,7 @@ import { createBackupChainLookup, type BackupChainLookup } from '../../stores/ca
 import { renderSnapshotList, type ListedSnapshot } from '../../stores/catalog/listed.ts';
 import { tryGetClusterHistory, readCatalog } from '../../stores/catalog/stored-snapshot.ts';
 import { createSignatureChecker, type SignatureChecker } from '../../stores/catalog/trust.ts';
-import { parseNodeLocation, parseStoreLocation, storeNamePattern } from '../../stores/place.ts';
+import { parseNodeLocation, parseStoreLocation } from '../../stores/place.ts';
 import { findStore, connectToStore } from '../../stores/reach-store.ts';
 
 /** `snapshot list`: lists a store, newest first, including unfinished and broken entries. */

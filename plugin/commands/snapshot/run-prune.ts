@@ -1,8 +1,8 @@
+import { parseRetentionFlags, type RetentionFlags } from '../../../core/backup/flags/retention-flags.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
 import { planRetention, type RetentionOptions } from '../../../core/retention/judge.ts';
 import { emptyHistory, historyOf } from '../../../core/snapshot/lineage.ts';
-import { parseRetentionFlags, type RetentionFlags } from '../../backups/rule-flags.ts';
 import { fetchBackupStates } from '../../cluster/backup-states.ts';
 import type { CommandContext, CommandInput, ClusterAccessFlags } from '../../connect/context.ts';
 import { confirmDestructiveAction } from '../../report/ask.ts';

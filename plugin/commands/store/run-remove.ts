@@ -3,6 +3,7 @@ import { schedulesReply } from '../../../core/backup/messages.ts';
 import { backupPath, storePath } from '../../../core/backup/paths.ts';
 import { exitCode, refusalFailure, type Failure, type ExitCode } from '../../../core/failure.ts';
 import { once } from '../../../core/once.ts';
+import { validateStoreName } from '../../../core/store/store-name.ts';
 import type { StoreFlags } from '../../backups/store/run-add.ts';
 import { defaultAccessFileOwner } from '../../connect/agent/access-directory.ts';
 import { askAnyAgent } from '../../connect/agent/ask-agents.ts';
@@ -12,7 +13,6 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { warnOfUnreachableNodes } from '../../report/unreached.ts';
 import { loadKnownStores } from '../../stores/known-stores.ts';
-import { validateStoreName } from '../../stores/place.ts';
 import { findStore } from '../../stores/reach-store.ts';
 
 /** `store remove`: removes the definition and its credentials, but not the snapshots. */

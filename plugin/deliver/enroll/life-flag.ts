@@ -1,5 +1,5 @@
 import { wrongUsageFailure } from '../../../core/failure.ts';
-import { parseDuration } from '../../report/time-flag.ts';
+import { parseDuration } from '../../../core/time-flag.ts';
 
 const tenYearsSeconds = 10 * 365 * 86_400;
 export const defaultLifetime = '365d';

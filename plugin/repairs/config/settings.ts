@@ -2,8 +2,8 @@
 import { etcdVersionHasBehavior } from '../../../core/etcd-versions.ts';
 import { wrongUsageFailure, type Failure } from '../../../core/failure.ts';
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
+import { parseDuration, parseSize } from '../../../core/time-flag.ts';
 import { formatCount } from '../../report/counted.ts';
-import { parseDuration, parseSize } from '../../report/time-flag.ts';
 import { formatSize } from '../../report/units.ts';
 
 /** Values as etcd reads them. Null removes a setting, so that etcd's default applies. */

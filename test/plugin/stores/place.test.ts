@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
-import { validateStoreName, parseStoreLocation, parseSnapshotLocation } from '../../../plugin/stores/place.ts';
+import { validateStoreName } from '../../../core/store/store-name.ts';
+import { parseStoreLocation, parseSnapshotLocation } from '../../../plugin/stores/place.ts';
 
 /** The parsed result as short text, or the failure's reason and exit code. */
 function told(read: () => unknown): string {

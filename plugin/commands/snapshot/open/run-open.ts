@@ -9,6 +9,7 @@ import { once as onlyOnce } from '../../../../core/once.ts';
 import { failureFromRecord } from '../../../../core/protocol/failure-record.ts';
 import { truncatedResponseFailure, parseJsonLines } from '../../../../core/protocol/json-lines.ts';
 import { setVariableCommand } from '../../../../core/shell.ts';
+import { parseDurationFlag } from '../../../../core/time-flag.ts';
 import { resolveSnapshotSourceNode } from '../../../cluster/choose-member.ts';
 import {
   nodesWithAgent,
@@ -19,7 +20,6 @@ import {
 import type { CommandContext, CommandInput } from '../../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../../report/output.ts';
 import { Progress } from '../../../report/progress.ts';
-import { parseDurationFlag } from '../../../report/time-flag.ts';
 import { PrivateTempDirectory } from '../../../snapshot-files/private-folder.ts';
 import { checkSnapshot } from '../../../transfer/checked-snapshot.ts';
 import { streamSnapshotUploadBody } from '../../../transfer/send-snapshot.ts';

@@ -1,12 +1,14 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
+import { parseRetentionFlags } from '../../../../core/backup/flags/retention-flags.ts';
+import { scheduleSpecFromFlags } from '../../../../core/backup/flags/schedule-flags.ts';
 import { Failure } from '../../../../core/failure.ts';
-import { parseRetentionFlags, formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
-import { enterStore, scheduleSpecFromFlags } from '../../../../plugin/backups/schedule/run-set.ts';
+import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../core/time-flag.ts';
+import { formatRetentionRules } from '../../../../plugin/backups/rule-flags.ts';
+import { enterStore } from '../../../../plugin/backups/schedule/run-set.ts';
 import { describeScheduleChanges, frequentCronWarning } from '../../../../plugin/backups/schedule/show-change.ts';
 import { parseTimeoutFlag } from '../../../../plugin/commands/install/timeout-flag.ts';
 import { parseLifetime } from '../../../../plugin/deliver/enroll/life-flag.ts';
-import { parseSizeFlag, parseDurationFlag, formatDurationFlag } from '../../../../plugin/report/time-flag.ts';
 
 test.each([
   ['15d', 15 * 86_400],

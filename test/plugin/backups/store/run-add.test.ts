@@ -1,7 +1,7 @@
 /** Tests which settings carry over when a store's definition is replaced. */
 import { expect, test } from '@jest/globals';
+import type { BackupEncodingSpec } from '../../../../core/backup/flags/seal-flags.ts';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
-import type { BackupEncodingSpec } from '../../../../plugin/backups/seal-flags.ts';
 import { inheritStoreAccess, inheritEncodingSettings } from '../../../../plugin/backups/store/run-add.ts';
 
 const before: StoreDefinition = {

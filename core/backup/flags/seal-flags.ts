@@ -1,6 +1,6 @@
-import { wrongUsageFailure } from '../../core/failure.ts';
-import { checkRecipients } from '../../core/seal/age-header.ts';
-import type { Compression } from '../../core/seal/seal.ts';
+import { wrongUsageFailure } from '../../failure.ts';
+import { checkRecipients } from '../../seal/age-header.ts';
+import type { Compression } from '../../seal/seal.ts';
 
 /** The compression and encryption that the user asked for. Absent fields default to the store's settings. */
 export interface BackupEncodingSpec {

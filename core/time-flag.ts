@@ -1,4 +1,4 @@
-import { wrongUsageFailure } from '../../core/failure.ts';
+import { wrongUsageFailure } from './failure.ts';
 
 const secondsOf: Readonly<Record<string, number>> = {
   ms: 0.001,

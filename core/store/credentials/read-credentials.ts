@@ -1,9 +1,9 @@
 /** Reads a store's credentials from another tool's file, a Secret, or the environment. */
-import { Failure, messageOf, wrongUsageFailure } from '../../../core/failure.ts';
-import { readTextFile } from '../../../core/files/text-file.ts';
-import { maxCredentialsFileBytes } from '../../../core/store/definition.ts';
-import type { StoreUrl } from '../../../core/store/parse-store-url.ts';
-import { badCredentialsFailure } from '../../../core/store/settings/setting.ts';
+import { Failure, messageOf, wrongUsageFailure } from '../../failure.ts';
+import { readTextFile } from '../../files/text-file.ts';
+import { maxCredentialsFileBytes } from '../definition.ts';
+import type { StoreUrl } from '../parse-store-url.ts';
+import { badCredentialsFailure } from '../settings/setting.ts';
 import { readAzureStoreCredentials } from './azure.ts';
 import { readGoogleStoreCredentials } from './google.ts';
 import { readS3StoreCredentials } from './s3.ts';
@@ -15,7 +15,7 @@ import {
   type ParsedCredentials,
 } from './source.ts';
 
-export { readCaBundle } from '../ca-bundle.ts';
+export { readCaBundle } from './ca-bundle.ts';
 export type { CredentialSource } from './source.ts';
 
 export type StoreUrlNeedingCredentials = Extract<StoreUrl, { kind: 's3' | 'azure' | 'google' | 'sftp' }>;

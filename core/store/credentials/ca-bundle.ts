@@ -1,6 +1,6 @@
 import { X509Certificate } from 'node:crypto';
-import { messageOf, wrongUsageFailure, type Failure } from '../../core/failure.ts';
-import { readTextFile } from '../../core/files/text-file.ts';
+import { messageOf, wrongUsageFailure, type Failure } from '../../failure.ts';
+import { readTextFile } from '../../files/text-file.ts';
 
 /** A system's whole CA bundle is about 250 KiB. */
 const largestBytes = 1024 * 1024;

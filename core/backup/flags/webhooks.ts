@@ -1,8 +1,8 @@
-import { isNotifyUrl } from '../../../core/backup/notify-url.ts';
-import { messageOf, systemErrorCode, wrongUsageFailure, type Failure } from '../../../core/failure.ts';
-import { readTextFile } from '../../../core/files/text-file.ts';
-import { parseVariables } from '../../../core/store/settings/parse-settings.ts';
-import { findPlaceholder } from '../../../core/store/settings/setting.ts';
+import { isNotifyUrl } from '../notify-url.ts';
+import { messageOf, systemErrorCode, wrongUsageFailure, type Failure } from '../../failure.ts';
+import { readTextFile } from '../../files/text-file.ts';
+import { parseVariables } from '../../store/settings/parse-settings.ts';
+import { findPlaceholder } from '../../store/settings/setting.ts';
 
 const mostBytes = 64 * 1024;
 

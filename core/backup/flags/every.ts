@@ -1,5 +1,5 @@
-import { wrongUsageFailure } from '../../../core/failure.ts';
-import { parseDuration } from '../../report/time-flag.ts';
+import { wrongUsageFailure } from '../../failure.ts';
+import { parseDuration } from '../../time-flag.ts';
 
 /**
  * Converts `--every 2h` to a cron expression. The interval must divide an hour or a day evenly: for 50m, cron would

@@ -2,9 +2,9 @@
 import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import * as v from 'valibot';
-import { omitUndefined } from '../../../core/defined.ts';
-import { storeOptions } from '../../../core/store/definition.ts';
-import type { S3KeySettings } from '../../../core/store/s3/s3-keys.ts';
+import { omitUndefined } from '../../defined.ts';
+import { storeOptions } from '../definition.ts';
+import type { S3KeySettings } from '../s3/s3-keys.ts';
 import {
   createSettingLookup,
   configuredEndpoint,
@@ -12,9 +12,9 @@ import {
   isSettingTrue,
   configuredRegion,
   type SettingLookup,
-} from '../../../core/store/s3/s3-server.ts';
-import { badCredentialsFailure, matchingSettings, type Setting } from '../../../core/store/settings/setting.ts';
-import { extractPemCertificates, readCaBundle } from '../ca-bundle.ts';
+} from '../s3/s3-server.ts';
+import { badCredentialsFailure, matchingSettings, type Setting } from '../settings/setting.ts';
+import { extractPemCertificates, readCaBundle } from './ca-bundle.ts';
 import {
   importedOptionNotes,
   describeCredentialSource,

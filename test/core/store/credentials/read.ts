@@ -1,14 +1,14 @@
 import { inspect } from 'node:util';
 import { expect } from '@jest/globals';
 import { Failure, catchFailure } from '../../../../core/failure.ts';
-import type { StoreOptions } from '../../../../core/store/definition.ts';
-import { parseStoreUrl } from '../../../../core/store/parse-store-url.ts';
-import type { SettingValues } from '../../../../core/store/settings/setting.ts';
 import {
   readCredentials,
   type StoreUrlNeedingCredentials,
-} from '../../../../plugin/stores/credentials/read-credentials.ts';
-import type { CredentialSource, ParsedCredentials } from '../../../../plugin/stores/credentials/source.ts';
+} from '../../../../core/store/credentials/read-credentials.ts';
+import type { CredentialSource, ParsedCredentials } from '../../../../core/store/credentials/source.ts';
+import type { StoreOptions } from '../../../../core/store/definition.ts';
+import { parseStoreUrl } from '../../../../core/store/parse-store-url.ts';
+import type { SettingValues } from '../../../../core/store/settings/setting.ts';
 
 /** A file's text, or any combination of file, Secret, environment and flags. */
 export type Input =

@@ -1,15 +1,15 @@
 import { basename, dirname, join } from 'node:path';
-import { systemErrorCode } from '../../../core/failure.ts';
-import { readTextFile } from '../../../core/files/text-file.ts';
-import { maxCredentialsFileBytes } from '../../../core/store/definition.ts';
+import { systemErrorCode } from '../../failure.ts';
+import { readTextFile } from '../../files/text-file.ts';
+import { maxCredentialsFileBytes } from '../definition.ts';
 import {
   findAccessKeySettings,
   accessKeysFromSettings,
   needsAwsToolsFailure,
   selectS3ProfileSection,
   type S3KeySettings,
-} from '../../../core/store/s3/s3-keys.ts';
-import { parseSecret, parseSettings } from '../../../core/store/settings/parse-settings.ts';
+} from '../s3/s3-keys.ts';
+import { parseSecret, parseSettings } from '../settings/parse-settings.ts';
 import {
   badCredentialsFailure,
   matchingSettings,
@@ -17,7 +17,7 @@ import {
   settingsFromValues,
   type SettingsSection,
   type Setting,
-} from '../../../core/store/settings/setting.ts';
+} from '../settings/setting.ts';
 import { resolveS3Options, type Bucket } from './s3-options.ts';
 import { describeCredentialSource, type CredentialInputs, type ParsedCredentials } from './source.ts';
 

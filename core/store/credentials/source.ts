@@ -1,5 +1,5 @@
-import type { StoreCredentials, StoreOptions } from '../../../core/store/definition.ts';
-import type { SettingValues } from '../../../core/store/settings/setting.ts';
+import type { StoreCredentials, StoreOptions } from '../definition.ts';
+import type { SettingValues } from '../settings/setting.ts';
 
 /** Where a store's credentials come from, with the contents. */
 export type CredentialSource =

@@ -1,5 +1,5 @@
-import { omitUndefined } from '../../../core/defined.ts';
-import { findBlobEndpointSetting, azureEndpoint } from '../../../core/store/azure/azure-endpoint.ts';
+import { omitUndefined } from '../../defined.ts';
+import { findBlobEndpointSetting, azureEndpoint } from '../azure/azure-endpoint.ts';
 import {
   azureCredentialsFromEnv,
   azureCredentialsFromSections,
@@ -7,13 +7,9 @@ import {
   parseAzureConfigSections,
   noAzureCredentialsFailure,
   type FoundAzureCredentials,
-} from '../../../core/store/azure/azure-settings.ts';
-import { parseSecret } from '../../../core/store/settings/parse-settings.ts';
-import {
-  badCredentialsFailure,
-  assertNoPlaceholders,
-  findUniqueSetting,
-} from '../../../core/store/settings/setting.ts';
+} from '../azure/azure-settings.ts';
+import { parseSecret } from '../settings/parse-settings.ts';
+import { badCredentialsFailure, assertNoPlaceholders, findUniqueSetting } from '../settings/setting.ts';
 import {
   importedOptionNotes,
   describeCredentialSource,

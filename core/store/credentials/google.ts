@@ -1,16 +1,16 @@
 import { createPrivateKey } from 'node:crypto';
-import { messageOf } from '../../../core/failure.ts';
-import { readTextFile } from '../../../core/files/text-file.ts';
-import { maxCredentialsFileBytes } from '../../../core/store/definition.ts';
-import { parseGoogleKey } from '../../../core/store/google/google-key.ts';
-import { parseSettings } from '../../../core/store/settings/parse-settings.ts';
+import { messageOf } from '../../failure.ts';
+import { readTextFile } from '../../files/text-file.ts';
+import { maxCredentialsFileBytes } from '../definition.ts';
+import { parseGoogleKey } from '../google/google-key.ts';
+import { parseSettings } from '../settings/parse-settings.ts';
 import {
   badCredentialsFailure,
   assertNoPlaceholders,
   settingsFromValues,
   findUniqueSetting,
   type Setting,
-} from '../../../core/store/settings/setting.ts';
+} from '../settings/setting.ts';
 import type { CredentialInputs, ParsedCredentials } from './source.ts';
 
 export async function readGoogleStoreCredentials(reading: CredentialInputs): Promise<ParsedCredentials> {

@@ -1,0 +1,155 @@
+/** Turns the flags of `schedule set`, or the same settings in a declaration, into a schedule. */
+import * as v from 'valibot';
+import { wrongUsageFailure, type Failure } from '../../failure.ts';
+import { storeNamePattern, validateStoreName } from '../../store/store-name.ts';
+import { formatDurationFlag, parseDurationFlag } from '../../time-flag.ts';
+import { CronSchedule } from '../cron.ts';
+import { incrementalIntervalsSeconds, longestWaitSeconds, scheduleSpec, type ScheduleSpec } from '../schedule.ts';
+import { intervalToCron } from './every.ts';
+import { parseRetentionFlags, type RetentionFlags } from './retention-flags.ts';
+import { parseBackupEncodingFlags } from './seal-flags.ts';
+import { resolveWebhookUrls } from './webhooks.ts';
+
+export interface SetFlags extends RetentionFlags {
+  /** Required for a new schedule. For an existing one, any omitted flag keeps its value. */
+  readonly cron?: string;
+  /** A simpler way to give `cron`. */
+  readonly every?: string;
+  readonly store?: string;
+  /** False with --no-increments. */
+  readonly increments?: string | false;
+  readonly timeZone?: string;
+  /** False with --no-drill. */
+  readonly drill?: string | false;
+  /** False with --no-defrag. */
+  readonly defrag?: string | false;
+  readonly jitter?: string;
+  readonly timeout?: string;
+  readonly encryptTo?: readonly string[];
+  /** False with --no-encryption. */
+  readonly encryption?: boolean;
+  readonly keepAll?: boolean;
+  readonly compress?: string;
+  readonly withPki?: boolean;
+  readonly suspend?: boolean;
+  /** False with --no-notify. */
+  readonly notify?: readonly string[] | false;
+}
+
+/**
+ * Merges the flags into the previous schedule, if any.
+ * @throws {Failure} `bad-schedule-name`, `wrong-usage`, `bad-cron`, `bad-time`, `bad-count`, `bad-recipient`; exit code
+ * 2.
+ */
+export async function scheduleSpecFromFlags(
+  name: string,
+  flags: SetFlags,
+  before?: ScheduleSpec,
+): Promise<ScheduleSpec> {
+  if (!storeNamePattern.test(name))
+    throw wrongUsageFailure({
+      reason: 'bad-schedule-name',
+      what: `${JSON.stringify(name)} is not a schedule name`,
+      why: 'a name has lowercase letters, digits and dashes, at most 63',
+      next: 'list the schedules: kubectl etcd schedule list',
+    });
+  const cron = cronOf(flags) ?? before?.cron;
+  const { store = before?.store, timeZone = before?.timeZone, jitter, timeout } = flags;
+  if (cron === undefined || store === undefined) throw withoutTime(name);
+  const zone = timeZone === undefined ? {} : { timeZone };
+  new CronSchedule({ cron, ...zone });
+  const drill = flags.drill === false ? undefined : (flags.drill ?? before?.drill?.cron);
+  if (drill !== undefined) new CronSchedule({ cron: drill, ...zone });
+  const { compress, encryptTo } = await parseBackupEncodingFlags(flags);
+  const merged = {
+    name,
+    cron,
+    ...zone,
+    store: validateStoreName(store),
+    compress: compress ?? before?.compress,
+    encryptTo: encryptTo ?? before?.encryptTo,
+    keep: { ...(flags.keepAll === true ? {} : before?.keep), ...parseRetentionFlags(flags) },
+    jitterSeconds:
+      jitter === undefined ? before?.jitterSeconds : /^0[smh]?$/.test(jitter) ? 0 : parseWaitFlag('--jitter', jitter),
+    limitSeconds: timeout === undefined ? before?.limitSeconds : parseWaitFlag('--timeout', timeout),
+    ...incrementsOf(flags.increments, before),
+    withPki: (flags.withPki ?? before?.withPki) === true ? true : undefined,
+    drill: drill === undefined ? undefined : { cron: drill, ...zone },
+    defrag: flags.defrag === false ? undefined : flags.defrag === undefined ? before?.defrag : freeOf(flags.defrag),
+    notify: flags.notify === false ? undefined : ((await resolveWebhookUrls(flags.notify)) ?? before?.notify),
+    paused: (flags.suspend ?? before?.paused) === true ? true : undefined,
+  };
+  // Drop undefined fields, so that it compares equal to the stored form.
+  const spec = v.safeParse(scheduleSpec, JSON.parse(JSON.stringify(merged)));
+  if (spec.success) return spec.output;
+  // Only limits on length are left. The value isn't shown, because a webhook's URL is a secret.
+  const [issue] = spec.issues;
+  const field = v.getDotPath(issue)?.split('.')[0] ?? '';
+  throw wrongUsageFailure({
+    reason: 'wrong-usage',
+    what: `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} has too many values, or one that is too long`,
+    why: `expected ${issue.expected ?? 'less'}`,
+  });
+}
+
+/** @throws {Failure} `bad-time`, exit code 2. */
+function parseWaitFlag(flag: string, text: string): number {
+  const seconds = parseDurationFlag(flag, text);
+  if (seconds <= longestWaitSeconds) return seconds;
+  throw wrongUsageFailure({
+    reason: 'bad-time',
+    what: `${flag} takes at most ${formatDurationFlag(longestWaitSeconds)}, not "${text}"`,
+  });
+}
+
+/** @throws {Failure} `wrong-usage`, `bad-time`; exit code 2. */
+export function cronOf({ cron, every }: SetFlags): string | undefined {
+  if (every === undefined) return cron;
+  if (cron === undefined) return intervalToCron(every);
+  throw wrongUsageFailure({
+    reason: 'wrong-usage',
+    what: '--every and --cron cannot be used together',
+    next: 'omit one of them',
+  });
+}
+
+type Increments = Pick<ScheduleSpec, 'incrementMinutes' | 'incrementSeconds'>;
+
+/** @throws {Failure} `bad-time`, exit code 2. */
+function incrementsOf(text: SetFlags['increments'], before: Increments | undefined): Increments {
+  if (text === false) return {};
+  if (text === undefined)
+    return { incrementMinutes: before?.incrementMinutes, incrementSeconds: before?.incrementSeconds };
+  const seconds = parseDurationFlag('--increments', text);
+  if (seconds % 60 === 0 && seconds <= 300) return { incrementMinutes: seconds / 60 };
+  const short = incrementalIntervalsSeconds.find((each) => each === seconds);
+  if (short !== undefined) return { incrementMinutes: 1, incrementSeconds: short };
+  throw wrongUsageFailure({
+    reason: 'bad-time',
+    what: `--increments takes 10s, 15s, 20s, 30s or whole minutes up to 5m, not "${text}"`,
+    why:
+      seconds > 300
+        ? 'the API server removes history older than five minutes from etcd, so less frequent backups would miss deletions'
+        : undefined,
+    next: seconds < 60 ? 'use --increments 10s' : 'use --increments 5m',
+  });
+}
+
+/** Parses `--defrag 50%`. @throws {Failure} `bad-share`, exit code 2. */
+function freeOf(text: string): NonNullable<ScheduleSpec['defrag']> {
+  const [, percent = ''] = /^([1-9]\d?)\s?%?$/.exec(text) ?? [];
+  if (percent !== '') return { freePercent: Number(percent) };
+  throw wrongUsageFailure({
+    reason: 'bad-share',
+    what: `--defrag takes a percentage of the database file, not "${text}"`,
+    next: 'for example, --defrag 50% defragments when half of the file is free space',
+  });
+}
+
+function withoutTime(name: string): Failure {
+  return wrongUsageFailure({
+    reason: 'wrong-usage',
+    what: `schedule ${name} does not exist, and a new one needs a time and a store`,
+    next: `kubectl etcd schedule set ${name} --every 2h --store NAME`,
+  });
+}
