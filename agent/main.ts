@@ -1,6 +1,6 @@
 /**
  * The agent's entry point: `keep` (the DaemonSet's pod), `reside` (installation by hand), `serve` (the agent itself), `temporary` (an agent for
- * one command, on a node where none is installed) and `bridge` (the far end of an exec stream). The agent also starts itself as the `relay` of a scratch API server. Each loads only what it needs.
+ * one command, on a node where none is installed), `bridge` (the far end of an exec stream) and `check` (the chart's test). The agent also starts itself as the `relay` of a scratch API server. Each loads only what it needs.
  */
 import { readConfiguration } from './configuration.ts';
 import { logUnhandledRejections } from './serve/stay-alive.ts';
@@ -29,6 +29,13 @@ async function main(command: string): Promise<number> {
     }
     case 'bridge':
       return (await import('./serve/bridge.ts')).bridgeStdioToSocket(configuration.socketPath);
+    case 'check': {
+      const { checkDeclaredBackups } = await import('./declaration/check.ts');
+      const { isWell, text } = await checkDeclaredBackups(configuration.socketPath);
+      if (isWell) process.stdout.write(`${text}\n`);
+      else process.stderr.write(`error: ${text}\n`);
+      return isWell ? 0 : 1;
+    }
     case 'relay':
       return (await import('./backup/open/relay.ts')).runApiServerSocketRelay(process.argv.slice(3));
     case '':

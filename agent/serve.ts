@@ -25,6 +25,7 @@ import { doesEtcdKeepRestarting } from './control-plane/observe.ts';
 import { runKnownGoodConfigLoop } from './control-plane/remember.ts';
 import { controlPlaneRoutes } from './control-plane/routes.ts';
 import { RaftLogPositionTracker } from './data-guard/member-memory.ts';
+import { followDeclaration } from './declaration/start.ts';
 import { DistributionRestoreService } from './distributions/routes.ts';
 import { createHostCommandRunner } from './host/host-commands.ts';
 import { backupDiscoveryRoutes } from './inspect/found-backups/routes.ts';
@@ -105,6 +106,7 @@ export async function runAgentServer(configuration: AgentConfiguration, inPod?: 
       void defrag.finish(ended.signal);
       void runCertificateRenewalLoop({ node, socketPath, installation, operations, say }, ended.signal);
       void runner.keep(ended.signal);
+      void followDeclaration({ configuration, shared: access.shared, backups, say }, ended.signal);
       void runDatabaseCheckLoop(backups, ended.signal);
       void new Notifier(backups).keep(ended.signal);
       const planned = async () => {

@@ -73,6 +73,7 @@ export const stories: readonly Story[] = [
   onLab(three, 'etcd under systemd is restored', 'systemd', 'restore restarts the units'),
   onLab(three, 'doctor needs only a kubeconfig', 'before-install', 'doctor checks all nodes', 'snapshot save asks'),
   onLab(three, 'doctor --fix --ssh works with nothing on the nodes', 'from-nothing', 'all three are repaired over SSH'),
+  onLab(three, 'Helm deploys the agents and their backups', 'chart', 'with Helm', 'helm template'),
 
   onLab(one, 'kubectl works on a snapshot', 'snapshot-open', 'serves a backup'),
   onLab(one, 'undelete brings a namespace back', 'undelete', 'without any backup'),

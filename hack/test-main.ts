@@ -26,7 +26,7 @@ const neverSampled = /^test\/(?:packaging\/windows|e2e\/(?:kubeadm-upgrade|copie
 
 const isSlow = (file: string) => slowFiles.some((pattern) => pattern.test(file));
 const canFetchKubernetes = () => succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
-const needsLocalKubernetes = (file: string) => readSource(file).includes('local-kubernetes.ts');
+const needsCondaForge = (file: string) => /(?:local-kubernetes|fetch-helm)\.ts/.test(readSource(file));
 const isLinux = process.platform === 'linux';
 const node = process.execPath;
 const cores = availableParallelism();
@@ -54,12 +54,13 @@ async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
   await run.check('etcd is fetched', [node, 'test/lab/fetch-etcd.ts']);
   const hasKubernetes = await canFetchKubernetes();
   if (hasKubernetes) await run.check('Kubernetes is fetched', [node, 'test/lab/fetch-kubernetes.ts']);
-  const runsHere = (file: string) => hasKubernetes || !needsLocalKubernetes(file);
+  if (hasKubernetes) await run.check('Helm is fetched', [node, 'test/lab/fetch-helm.ts']);
+  const runsHere = (file: string) => hasKubernetes || !needsCondaForge(file);
   const isLeftToAll = (file: string) => tier !== 'all' && isSlow(file);
   const files = filesOf('integration').filter((file) => !isLeftToAll(file));
   run.skip(
     files.filter((file) => !runsHere(file)),
-    'they need Kubernetes 1.34, and so micromamba',
+    'they need Kubernetes 1.34 or Helm, and so micromamba',
   );
   // Use more workers than cores, so that a test that waits for an election leaves no core idle. With --all, many
   // files run several clusters at once, and a further worker would starve their agents.
@@ -132,7 +133,7 @@ async function usualTier(run: TestRun, tier: Options['tier']): Promise<void> {
   let others = [...slow, ...filesOf('e2e').filter((file) => !stories.includes(file))];
   const sample = async () => {
     const hasKubernetes = await canFetchKubernetes();
-    const runsHere = (file: string) => hasKubernetes || !(needsLocalKubernetes(file) || needsRecentKubernetes(file));
+    const runsHere = (file: string) => hasKubernetes || !(needsCondaForge(file) || needsRecentKubernetes(file));
     const pool = [...others, ...stories].filter((file) => !neverSampled.test(file) && runsHere(file));
     const played = await playSample(run, pool, digestOf(treeOfCommit()));
     others = others.filter((file) => !played.includes(file));

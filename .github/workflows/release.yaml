@@ -1,6 +1,6 @@
-# Pushing a tag runs the tests, then publishes a release: archives for every system, the npm package, and the image for
-# amd64 and arm64. Each has checksums and a provenance attestation, which `gh attestation verify FILE --repo
-# kubectl-etcd/kubectl-etcd` checks. The steps that don't need GitHub are in hack/release.
+# Pushing a tag runs the tests, then publishes a release: archives for every system, the npm package, the image for
+# amd64 and arm64, and the Helm chart. Each has checksums and a provenance attestation, which `gh attestation verify
+# FILE --repo kubectl-etcd/kubectl-etcd` checks. The steps that don't need GitHub are in hack/release.
 # CONTRIBUTING.md describes how to release.
 name: release
 on:
@@ -11,6 +11,7 @@ permissions:
 env:
   TAG: ${{ github.ref_name }}
   IMAGE: ghcr.io/${{ github.repository_owner }}/kubectl-etcd-agent
+  CHARTS: ghcr.io/${{ github.repository_owner }}/charts
 
 jobs:
   test:
@@ -81,6 +82,26 @@ jobs:
         with:
           subject-name: ${{ env.IMAGE }}
           subject-digest: ${{ steps.image.outputs.digest }}
+          push-to-registry: true
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+          path: source
+      # The runner's image has Helm.
+      - id: chart
+        run: |
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          helm package source/manifests/chart --destination chart
+          helm push chart/*.tgz "oci://$CHARTS" 2>&1 | tee pushed
+          digest=$(grep -m1 -oE 'sha256:[0-9a-f]{64}' pushed)
+          echo "digest=$digest" >> "$GITHUB_OUTPUT"
+        shell: bash
+        env:
+          TOKEN: ${{ github.token }}
+      - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
+        with:
+          subject-name: ${{ env.CHARTS }}/kubectl-etcd
+          subject-digest: ${{ steps.chart.outputs.digest }}
           push-to-registry: true
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { declaredVariable } from '../../core/access/declaration.ts';
 import { autoEnrollVariable } from '../../core/access/names.ts';
 import type { Failure } from '../../core/failure.ts';
 import type { AgentConfiguration } from '../configuration.ts';
@@ -15,11 +16,13 @@ import { RevocationSyncTracker } from './missed-revocations.ts';
 import { PeerAgentClient } from './peers.ts';
 import { RelayConnections } from './relays.ts';
 import { accessRoutes } from './routes.ts';
+import { createSharedRegister, type SharedRegister } from './shared-register.ts';
 import { AccessStateStore } from './store.ts';
 
 export interface AccessServices {
   /** The routes served on both the local socket and the TLS port. */
   readonly routes: Routes;
+  readonly shared: SharedRegister;
   readonly close: () => Promise<void>;
 }
 
@@ -112,11 +115,14 @@ export async function createAccessServices(
     if (missed.problem !== undefined) say(`${missed.problem.what}: ${missed.problem.why ?? ''}`);
   });
   const { [autoEnrollVariable]: autoEnroll, KUBECTL_ETCD_CLUSTER_NAME: cluster = '' } = configuration.variables;
+  const isDeclared = configuration.variables[declaredVariable] === 'true';
   // A temporary agent must neither write to etcd nor get the CA.
-  if (autoEnroll === 'true' && configuration.isTemporary !== true) {
+  if ((autoEnroll === 'true' || isDeclared) && configuration.isTemporary !== true) {
     const { runEnrollmentLoop } = await import('./auto-enrollment/auto-enrollment.ts');
+    const { Founder } = await import('./auto-enrollment/founder.ts');
+    const founder = isDeclared ? new Founder({ access, configuration, say }) : undefined;
     const onAttempt = (problem: Failure | undefined) => (whyNotEnrolled = problem);
-    void runEnrollmentLoop({ cluster, etcd, access, peers, say, onAttempt }, ended.signal);
+    void runEnrollmentLoop({ cluster, founder, etcd, access, peers, say, onAttempt }, ended.signal);
   }
   const keeping = runCertRenewalAndSyncLoop({
     access,
@@ -128,6 +134,7 @@ export async function createAccessServices(
   });
   return {
     routes,
+    shared: createSharedRegister({ access, peers }),
     close: async () => {
       ended.abort();
       relays.close();

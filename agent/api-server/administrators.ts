@@ -14,12 +14,19 @@ export interface ClientKeyPair {
  * kubeadm's kubeconfigs. super-admin.conf (on the first node, since 1.29) gets admin rights from its group alone, so it
  * needs no RBAC role in the restored cluster.
  */
-const kubeconfigReaders = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'].map(
-  (file) => (root: HostFilesystem) => pairIn(file, root),
-);
+export const kubeadmKubeconfigs = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
+const kubeconfigReaders = kubeadmKubeconfigs.map((file) => (root: HostFilesystem) => readLogin(file, root));
+
+/** What a kubeconfig says about its first user and its first cluster. */
+export interface KubeconfigLogin extends ClientKeyPair {
+  /** Absent unless the file itself holds the CA. */
+  readonly server?: { readonly url: string; readonly ca: Buffer };
+}
 
 const base64 = v.pipe(v.string(), v.minLength(1));
+const clusterEntry = v.object({ cluster: v.object({ server: v.string(), 'certificate-authority-data': base64 }) });
 const kubeconfig = v.object({
+  clusters: v.fallback(v.array(v.unknown()), []),
   users: v.tupleWithRest(
     [v.object({ user: v.object({ 'client-certificate-data': base64, 'client-key-data': base64 }) })],
     v.unknown(),
@@ -40,13 +47,18 @@ export async function* adminKeyPairs(
   }
 }
 
-async function pairIn(file: string, root: HostFilesystem): Promise<ClientKeyPair | undefined> {
+/** Undefined if the file is missing, or holds no client certificate. */
+export async function readLogin(file: string, root: HostFilesystem): Promise<KubeconfigLogin | undefined> {
   try {
     const read = v.safeParse(kubeconfig, parseBoundedYaml((await root.readTextIfThere(file)) ?? ''));
     if (!read.success) return undefined;
     const { user } = read.output.users[0];
     const [cert, key] = [user['client-certificate-data'], user['client-key-data']];
-    return { cert: Buffer.from(cert, 'base64'), key: Buffer.from(key, 'base64') };
+    const pair = { cert: Buffer.from(cert, 'base64'), key: Buffer.from(key, 'base64') };
+    const [first] = read.output.clusters;
+    if (!v.is(clusterEntry, first)) return pair;
+    const { server: url, 'certificate-authority-data': ca } = first.cluster;
+    return { ...pair, server: { url, ca: Buffer.from(ca, 'base64') } };
   } catch {
     // Unreadable or invalid YAML; another pair may work.
     return undefined;

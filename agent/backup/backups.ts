@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { readCertificate } from '../../core/access/read-certificate.ts';
 import { chooseEncoding, isEncrypted } from '../../core/backup/encoding.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
-import type { RunRecord } from '../../core/backup/node-state.ts';
+import type { BackupState, RunRecord } from '../../core/backup/node-state.ts';
 import { readSchedules, type ScheduleRecord, type BackupEncodingSettings } from '../../core/backup/schedule.ts';
 import type { StoreReference } from '../../core/backup/store-messages.ts';
 import { otherClusterAdvice } from '../../core/backup/verdict.ts';
@@ -79,6 +79,8 @@ export class BackupService {
   readonly parts: BackupDependencies;
   /** Files that scheduled backups have begun writing to a store, and that have no manifest yet. */
   readonly unfinished: PersistentCache;
+  /** Set by the task that follows a declaration. */
+  declaration: BackupState['declaration'];
   /** How backups are read from the member. A simulation replaces these. */
   readonly openSnapshot: typeof openSnapshot = openSnapshot;
   readonly openIncrement: typeof openIncrementalBackupStream = openIncrementalBackupStream;

@@ -1,6 +1,7 @@
 import { access, constants } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import * as v from 'valibot';
+import { declaredFailure } from '../../core/access/declaration.ts';
 import type { BroadcastReply } from '../../core/access/messages.ts';
 import {
   removeByNameRequest,
@@ -69,6 +70,7 @@ export function storeAndScheduleRoutes(
         'stores',
         wanted.name,
         (before) => {
+          refuseIfDeclared('stores', before);
           if (withoutEncryption !== true) refuseLostEncryption(before, wanted);
           return { ...wanted, url };
         },
@@ -84,6 +86,10 @@ export function storeAndScheduleRoutes(
       const known = stores.definitions().map((each) => each.name);
       if (!activeStoresOrSchedules(installation.register().stores).some((each) => each.name === name))
         throw unknownStoreFailure(name, known);
+      refuseIfDeclared(
+        'stores',
+        installation.register().stores?.find((each) => each.name === name),
+      );
       const users = schedules().filter(({ store }) => store === name);
       if (users.length > 0)
         throw inUse(
@@ -118,7 +124,8 @@ export function storeAndScheduleRoutes(
         'schedules',
         schedule.name,
         (before) => {
-          const next = changed(before, schedule, made);
+          refuseIfDeclared('schedules', before);
+          const next = nextScheduleRecord(before, schedule, made);
           unchanged = next === before;
           return next;
         },
@@ -146,7 +153,11 @@ export function storeAndScheduleRoutes(
     asked: IncomingRequest,
   ): Promise<BroadcastReply> {
     const record = { name, removed: true, by: requesterOf(asked, node, by), at: new Date().toISOString() };
-    const { told, unreached } = await installation.put(kind, name, () => record, asked.signal);
+    const change = (before: StoreOrScheduleRecord | undefined) => {
+      refuseIfDeclared(kind, before);
+      return record;
+    };
+    const { told, unreached } = await installation.put(kind, name, change, asked.signal);
     return { told, unreached };
   }
 }
@@ -173,7 +184,7 @@ export function requesterOf({ caller }: IncomingRequest, node: string, by: strin
  * stays due, and counts as missed if no node takes it.
  * @returns `before` itself if nothing changes.
  */
-function changed(
+export function nextScheduleRecord(
   before: StoreOrScheduleRecord | undefined,
   wished: ScheduleSpec,
   made: Pick<ScheduleRecord, 'by' | 'at'>,
@@ -190,6 +201,13 @@ function changed(
   // No backups were due while the schedule was paused.
   const goesOn = paused !== true && cron === wish.cron && timeZone === wish.timeZone;
   return { ...wish, ...made, ...(goesOn ? { since: since ?? at } : {}) };
+}
+
+/** @throws {Failure} `declared`, exit code 5. */
+function refuseIfDeclared(kind: 'stores' | 'schedules', record: StoreOrScheduleRecord | undefined): void {
+  if (record?.['declared'] === undefined) return;
+  const what = `${kind === 'stores' ? 'store' : 'schedule'} ${record.name} cannot be changed with a command`;
+  throw declaredFailure(what, `backups.${kind}.${record.name}`);
 }
 
 /**

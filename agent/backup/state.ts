@@ -57,6 +57,7 @@ export async function backupStateOf(backups: BackupService, runs = shownRuns): P
     ...(newest === undefined ? {} : { newestVerified: newest }),
     ...omitUndefined({
       history: parts.installation.credentials() && backups.history.current,
+      declaration: backups.declaration,
       otherClusterUid: member?.clusterUid === uid ? undefined : member?.clusterUid,
     }),
     ...(openOperation === undefined ? {} : { openOperation }),

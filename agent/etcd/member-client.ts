@@ -13,6 +13,7 @@ import {
   emptyReply,
   rangeReply,
   statusReply,
+  transactionReply,
   type KeyPageReply,
   type MemberListReply,
   type RaisedAlarm,
@@ -168,6 +169,23 @@ export class MemberClient implements Disposable {
   /** Writes one key. Needs a quorum, and is never retried. @param lease the lease to attach the key to. */
   async put(key: string, value: string | Buffer, timeoutMs: number, lease = '0'): Promise<void> {
     await this.#call(emptyReply, 'KV', 'Put', { key: Buffer.from(key), value: Buffer.from(value), lease }, timeoutMs);
+  }
+
+  /**
+   * Writes `key` and deletes `deleted` in one transaction, unless `key` has changed. Needs a quorum.
+   * @param change.seenRevision the revision at which `key` was last written; 0 if it must not exist.
+   * @returns whether the change was made.
+   */
+  async putIfUnchanged(
+    change: { readonly key: string; readonly seenRevision: number; readonly value: string; readonly deleted: string },
+    timeoutMs: number,
+  ): Promise<boolean> {
+    const key = Buffer.from(change.key);
+    const request = {
+      compare: [{ target: 2, key, modRevision: String(change.seenRevision) }],
+      success: [{ put: { key, value: Buffer.from(change.value) } }, { delete: { key: Buffer.from(change.deleted) } }],
+    };
+    return (await this.#call(transactionReply, 'KV', 'Txn', request, timeoutMs)).succeeded;
   }
 
   /** Keys attached to the lease are deleted when it expires or is revoked. @returns the lease's ID. */

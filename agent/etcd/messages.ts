@@ -73,6 +73,11 @@ export const etcdProtoDefinitions = loadProtoDefinitions({
       RangeResponse: { fields: { header, kvs: repeatedField('bytes', 2), more: boolField(3), count: int64Field(4) } },
       PutRequest: { fields: { key: bytesField(1), value: bytesField(2), lease: int64Field(3) } },
       DeleteRangeRequest: { fields: { key: bytesField(1) } },
+      // `target` 2 is the key's mod revision, and the default `result` means "equal".
+      Compare: { fields: { target: messageField('int32', 2), key: bytesField(3), modRevision: int64Field(6) } },
+      RequestOp: { fields: { put: messageField('PutRequest', 2), delete: messageField('DeleteRangeRequest', 3) } },
+      TxnRequest: { fields: { compare: repeatedField('Compare', 1), success: repeatedField('RequestOp', 2) } },
+      TxnResponse: { fields: { header, succeeded: boolField(2) } },
       LeaseGrantRequest: { fields: { ttlSeconds: int64Field(1) } },
       LeaseGrantResponse: { fields: { header, id: int64Field(2) } },
       LeaseRevokeRequest: { fields: { id: int64Field(1) } },
@@ -95,7 +100,7 @@ export const etcdProtoDefinitions = loadProtoDefinitions({
       Cluster: defineService(['MemberList', 'MemberAdd'], ['MemberRemove', 'MemberUpdate', 'MemberPromote']),
       Maintenance: defineService(['Status', 'HashKV', 'Alarm'], ['Defragment', 'MoveLeader']),
       Lease: defineService(['LeaseGrant'], ['LeaseRevoke']),
-      KV: defineService(['Range'], ['Put', 'DeleteRange', 'Compact']),
+      KV: defineService(['Range', 'Txn'], ['Put', 'DeleteRange', 'Compact']),
     },
   },
 });
@@ -173,3 +178,5 @@ export type RaisedAlarm = v.InferOutput<typeof alarmReply>['alarms'][number];
 
 /** For replies whose content is ignored. */
 export const emptyReply = v.object({});
+
+export const transactionReply = v.object({ succeeded: v.boolean() });

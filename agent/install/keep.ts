@@ -1,6 +1,7 @@
 import { readdir, readFile, readlink, realpath, rm, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { declaredVariable } from '../../core/access/declaration.ts';
 import { Failure, messageOf, formatFailureSummary } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { programVersion } from '../../core/version.ts';
@@ -76,6 +77,9 @@ export async function superviseAgent(
     await watch(configuration, kept, told.signal);
   } else if (woken === 'awake')
     await watch(configuration, { residence: await residenceFor(configuration), stays: undefined }, told.signal);
+  const { POD_NAME: name, POD_UID: uid } = process.env;
+  if (configuration.variables[declaredVariable] === 'true' && name !== undefined && uid !== undefined)
+    await (await import('./leave-with-daemonset.ts')).removeAgentIfUndeployed(configuration, { name, uid }, say);
   await bridgesDone();
   if (await isUninstalling(socketPath)) await rm(podIdentityTokenFolder(socketPath), { recursive: true, force: true });
   await rm(uninstallMarkerPath(socketPath), { force: true });

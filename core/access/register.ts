@@ -6,6 +6,7 @@
 import * as v from 'valibot';
 import { clusterName, clusterUid, nodeName } from '../protocol/names.ts';
 import { port, sha256, shortText, isoTimeString } from '../protocol/values.ts';
+import { declarationRecord } from './declaration.ts';
 
 const serial = v.pipe(v.string(), v.regex(/^[0-9a-f]{8,40}$/, 'it is not a serial number'));
 /** A per-record change counter. Not a timestamp, because a clock that once ran ahead would win forever. */
@@ -111,18 +112,20 @@ export const agentRegistry = v.object({
   schedules: v.optional(v.pipe(v.array(storeOrScheduleRecord), v.maxLength(1_000))),
   /** Whether the agents renew the control plane's certificates. Absent means that they don't. */
   autoRenewal: v.optional(v.object({ version, enabled: v.boolean() })),
+  declaration: v.optional(declarationRecord),
 });
 export type AgentRegistry = v.InferOutput<typeof agentRegistry>;
 
 export const emptyRegistry: AgentRegistry = { nodes: [], certificates: [], revocations: [] };
 
-/** The register that users may see, without the stores. Merging it into a full register loses nothing. */
-export const redactedRegistry = v.omit(agentRegistry, ['stores']);
+/** The register that users may see, without any credentials. Merging it into a full register loses nothing. */
+export const redactedRegistry = v.omit(agentRegistry, ['stores', 'declaration']);
 export type RedactedRegistry = v.InferOutput<typeof redactedRegistry>;
 
 export function redactRegistry(whole: AgentRegistry): RedactedRegistry {
   const shown = { ...whole };
   delete shown.stores;
+  delete shown.declaration;
   return shown;
 }
 
@@ -135,6 +138,8 @@ export function mergeRegistries(one: AgentRegistry, other: AgentRegistry): Agent
   const schedules = mergeRecords([...(one.schedules ?? []), ...(other.schedules ?? [])], ({ name }) => name, newer);
   const renewals = [one.autoRenewal, other.autoRenewal].filter((record) => record !== undefined);
   const autoRenewal = mergeRecords(renewals, () => '', newer)[0];
+  const declarations = [one.declaration, other.declaration].filter((record) => record !== undefined);
+  const declaration = mergeRecords(declarations, () => '', newer)[0];
   return {
     ...(cluster === undefined ? {} : { cluster }),
     nodes: mergeRecords([...one.nodes, ...other.nodes], ({ name }) => name, newer),
@@ -148,6 +153,7 @@ export function mergeRegistries(one: AgentRegistry, other: AgentRegistry): Agent
     ...(stores.length === 0 ? {} : { stores }),
     ...(schedules.length === 0 ? {} : { schedules }),
     ...(autoRenewal === undefined ? {} : { autoRenewal }),
+    ...(declaration === undefined ? {} : { declaration }),
   };
 }
 

@@ -164,6 +164,8 @@ export const backupState = v.object({
   isRemote: v.optional(v.boolean()),
   /** Set while this node's member is known to have a damaged database. */
   damage: v.optional(memberDamage),
+  /** Set if Helm or another tool declares the backups. `readAt` is absent unless the node's last attempt to read worked. */
+  declaration: v.optional(v.object({ readAt: v.optional(isoTimeString), problem: v.optional(failureRecord) })),
   /** The files that this node is reading, as `URL NAME`. They must not be deleted. */
   reading: v.array(v.string()),
   /** Schedules from a newer version that this version can't parse. */

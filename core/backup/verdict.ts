@@ -13,6 +13,7 @@ import { currentChecks } from './restorable.ts';
 /** Scripts, alerts and `doctor`'s rules use these names, so they never change. */
 export type BackupProblemKind =
   | 'no-backup-schedule'
+  | 'backup-declaration-ignored'
   | 'backup-of-other-cluster'
   | 'backup-clock-wrong'
   | 'backup-overdue'
@@ -76,7 +77,10 @@ export function judgeBackups(
     .map((schedule) => ({ ...schedule, failures: schedule.failures.filter((run) => !isMended(run)) }));
   const active = schedules.filter(({ paused }) => !paused);
   const problems = [
-    ...(active.length === 0 ? [noSchedule(schedules, only)] : [...otherCluster(states), ...wrongClocks(states, nowMs)]),
+    ...ignoredDeclaration(states),
+    ...(active.length === 0
+      ? [noSchedule(schedules, only, states)]
+      : [...otherCluster(states), ...wrongClocks(states, nowMs)]),
     ...schedules.flatMap((schedule) => problemsOf(schedule, { states, nowMs })),
   ];
   const isProven = active.some(({ recent }) => recent);
@@ -105,9 +109,15 @@ function withoutFuture(state: BackupState, nowMs: number): BackupState {
   };
 }
 
-function noSchedule([suspended]: readonly ScheduleAssessment[], only: string | undefined): BackupProblem {
+function noSchedule(
+  [suspended]: readonly ScheduleAssessment[],
+  only: string | undefined,
+  states: readonly BackupState[],
+): BackupProblem {
   const what = only === undefined ? 'no schedule takes backups' : `schedule ${only} takes no backups`;
   const facts = { kind: 'no-backup-schedule', schedule: null, nodes: [], what } as const;
+  if (states.some(({ declaration }) => declaration !== undefined))
+    return { ...facts, evidence: [], next: ['check backups.schedules in the values that deploy the agents'] };
   if (suspended === undefined)
     return {
       ...facts,
@@ -119,6 +129,26 @@ function noSchedule([suspended]: readonly ScheduleAssessment[], only: string | u
     evidence: [`schedule ${suspended.name} is suspended`],
     next: [{ args: ['schedule', 'set', suspended.name, '--no-suspend'] }],
   };
+}
+
+/** It is enough if one node can read the declaration, because it tells the others. */
+function ignoredDeclaration(states: readonly BackupState[]): BackupProblem[] {
+  const readers = states.filter(({ declaration }) => declaration?.readAt !== undefined);
+  const failed = (readers.length > 0 ? readers : states).flatMap(({ node, declaration }) =>
+    declaration?.problem === undefined ? [] : { node, failure: declaration.problem },
+  );
+  const [first] = failed;
+  if (first === undefined) return [];
+  return [
+    {
+      kind: 'backup-declaration-ignored',
+      schedule: null,
+      nodes: failed.map(({ node }) => node),
+      what: first.failure.what,
+      evidence: [...new Set(failed.flatMap(({ failure }) => failure.why ?? []))],
+      next: cures(failed),
+    },
+  ];
 }
 
 /** If only some members hold another cluster, those have left this one. `status` reports that. */

@@ -6,6 +6,7 @@ import { kubernetesOf } from '../lab/parts.ts';
 import { currentState } from '../lab/state.ts';
 import { checkout } from '../lab/where.ts';
 import { testAll } from '../local/tier.ts';
+import { joinAsControlPlane } from './join.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
@@ -107,10 +108,10 @@ describe('adding a member', () => {
       await stage.lab.happens('wipe', 'cp3');
       if (needsLocalEtcd) {
         done(await past('member', 'remove', 'cp3', ...consent));
-        await joinAsControlPlane('cp3', '--skip-phases=preflight');
+        await joinAsControlPlane(stage, 'cp3', '--skip-phases=preflight');
         done(await stage.install());
       } else {
-        await joinAsControlPlane('cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');
+        await joinAsControlPlane(stage, 'cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');
         done(await stage.install());
         const ran = await past('member', 'replace', 'cp3', ...consent);
         done(ran);
@@ -126,7 +127,7 @@ describe('adding a member', () => {
     async () => {
       await write('/copied');
       await stage.lab.happens('wipe', 'cp3');
-      await joinAsControlPlane('cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');
+      await joinAsControlPlane(stage, 'cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');
       // Follows docs/members.md, without ssh.
       const lab = join(checkout, 'hack/lab');
       const program = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
@@ -186,18 +187,4 @@ describe('adding a member', () => {
     },
     caseMs,
   );
-
-  /** Follows docs/members.md. */
-  async function joinAsControlPlane(node: string, ...flags: readonly string[]): Promise<void> {
-    const key = (
-      await stage.shell('cp1', 'kubeadm certs certificate-key 2>/dev/null || kubeadm alpha certs certificate-key')
-    ).trim();
-    await stage.shell('cp1', `kubeadm init phase upload-certs --upload-certs --certificate-key ${key}`);
-    const join = (await stage.shell('cp1', 'kubeadm token create --ttl 1h --print-join-command')).trim();
-    await stage.shell(
-      node,
-      `${join} --control-plane --certificate-key ${key} --apiserver-advertise-address ${addressOf(node)} --node-name ${node}` +
-        ` --ignore-preflight-errors=all --cri-socket /run/containerd/containerd.sock ${flags.join(' ')}`,
-    );
-  }
 });

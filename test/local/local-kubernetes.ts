@@ -24,9 +24,10 @@ export class LocalKubernetes implements AsyncDisposable {
   readonly #processes: ChildProcess[] = [];
 
   /** Starts etcd and its agent. Call `startApiServer` next. */
-  static async start(members = 1): Promise<LocalKubernetes> {
+  static async start(members = 1, { etcdTls = false, withoutAgents = false } = {}): Promise<LocalKubernetes> {
     const [binaries, etcdDirectory] = [await kubernetesBinaries(), await directoryOfEtcd('3.5')];
-    const cluster = await startLocalCluster({ directory: mkdtempSync('/tmp/kek-'), etcdDirectory, members });
+    const directory = mkdtempSync('/tmp/kek-');
+    const cluster = await startLocalCluster({ directory, etcdDirectory, members, etcdTls, withoutAgents });
     return new LocalKubernetes(cluster, binaries, etcdDirectory);
   }
 

@@ -147,7 +147,9 @@ function variables(): string[] {
 
 /** The objects in manifests/, with their labels, alerts, host paths and variables. */
 function objects(): string[] {
-  const files = filesIn(join(checkout, 'manifests'), '.yaml').filter((file) => !/kustomization|examples/.test(file));
+  const files = filesIn(join(checkout, 'manifests'), '.yaml').filter(
+    (file) => !/kustomization|examples|manifests\/chart/.test(file),
+  );
   return files.flatMap((file) =>
     parseAllDocuments(readFileSync(file, 'utf8')).flatMap((document) => {
       const object = document.toJS() as {

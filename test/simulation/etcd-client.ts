@@ -9,7 +9,8 @@ import { current, operation, outsideWithin } from './programs.ts';
 import type { Etcd } from './raft.ts';
 import { world } from './stage.ts';
 
-type Client = { readonly [Name in keyof MemberClient]: MemberClient[Name] };
+/** Only agents that create their own CA use a transaction, and the simulated ones don't. */
+type Client = Omit<MemberClient, 'putIfUnchanged'>;
 
 const resourceExhausted = 8;
 const failedPrecondition = 9;

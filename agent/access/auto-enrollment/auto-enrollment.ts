@@ -8,6 +8,7 @@ import { localOrRemoteMemberEndpoint, type LocalEtcdAccessor } from '../../serve
 import type { AgentIdentity } from '../access.ts';
 import type { PeerAgentClient } from '../peers.ts';
 import { removeDepartedNodes } from './forget-departed.ts';
+import type { Founder } from './founder.ts';
 import { EnrollmentMailbox, type EnrollmentReply, type EnrollmentRequest } from './mailbox.ts';
 
 /** Short, because Cluster API deletes the old machine a minute or two after the new one has joined. */
@@ -16,6 +17,8 @@ const checkEveryMs = scaledDelayMs(5_000);
 export interface EnrollmentDependencies {
   /** The name given at install. */
   readonly cluster: string;
+  /** Set if the agents create their own CA, because nobody runs `install`. */
+  readonly founder?: Founder | undefined;
   readonly etcd: LocalEtcdAccessor;
   readonly access: AgentIdentity;
   readonly peers: PeerAgentClient;
@@ -26,7 +29,7 @@ export interface EnrollmentDependencies {
 
 /** Asks to be enrolled until this node is, and from then on enrolls others. Runs until `signal`, and never fails. */
 export async function runEnrollmentLoop(parts: EnrollmentDependencies, signal: AbortSignal): Promise<void> {
-  const { access, say } = parts;
+  const { access, founder, say } = parts;
   const { identity, recipient } = await generateAgeIdentity();
   const request = { node: access.node, recipient };
   let lastSaid: string | undefined;
@@ -36,11 +39,12 @@ export async function runEnrollmentLoop(parts: EnrollmentDependencies, signal: A
     if (signal.aborted) return;
     let problem: Failure | undefined;
     try {
-      using mailbox = new EnrollmentMailbox(await localOrRemoteMemberEndpoint(parts.etcd), parts.cluster);
-      if (access.isEnrolled) {
-        await answerRequests(mailbox, parts);
-        await removeDepartedNodes(mailbox.client, parts, signal);
-      } else await askToBeEnrolled(mailbox, { request, identity }, parts);
+      const cluster = parts.cluster || ((await founder?.clusterName(signal)) ?? '');
+      using mailbox = new EnrollmentMailbox(await localOrRemoteMemberEndpoint(parts.etcd), cluster);
+      if (access.isEnrolled) await answerRequests(mailbox, parts);
+      else await askToBeEnrolled(mailbox, { request, identity }, parts);
+      await founder?.round(mailbox, signal);
+      if (access.isEnrolled) await removeDepartedNodes(mailbox.client, parts, signal);
     } catch (thrown) {
       problem = asFailure(thrown, { reason: 'etcd-silent', what: 'etcd does not answer' });
     }

@@ -70,17 +70,35 @@ export class EnrollmentMailbox implements Disposable {
 
   /** The well-formed requests that have no reply yet. */
   async unanswered(): Promise<EnrollmentRequest[]> {
+    const found: EnrollmentRequest[] = [];
+    for (const { asked } of await this.requests())
+      if ((await this.#sealedReplyTo(asked)) === undefined) found.push(asked);
+    return found;
+  }
+
+  /** The well-formed requests, each with the revision at which its node last repeated it. */
+  async requests(): Promise<{ readonly asked: EnrollmentRequest; readonly revision: number }[]> {
     const range = { from: Buffer.from(`${this.#prefix}requests/`), end: Buffer.from(`${this.#prefix}requests0`) };
     const { kvs } = await this.client.keys(
       { ...range, revision: 0, limit: mostRequests, values: true },
       enrollmentTimeoutMs,
     );
-    const found: EnrollmentRequest[] = [];
-    for (const keyValue of kvs) {
+    return kvs.flatMap((keyValue) => {
       const read = v.safeParse(request, valueOf(keyValue).toString());
-      if (read.success && (await this.#sealedReplyTo(read.output)) === undefined) found.push(read.output);
-    }
-    return found;
+      return read.success ? [{ asked: read.output, revision: revisionOf(keyValue) }] : [];
+    });
+  }
+
+  /** The revision at which a node last claimed to have a CA; 0 if none ever has. */
+  async claimRevision(): Promise<number> {
+    const keyValue = await this.client.keyValue(Buffer.from(`${this.#prefix}founder`), enrollmentTimeoutMs);
+    return keyValue === undefined ? 0 : revisionOf(keyValue);
+  }
+
+  /** Records that `node` has a CA, and withdraws its request. @returns false if there was a claim after `seenRevision`. */
+  async claim(node: string, seenRevision: number): Promise<boolean> {
+    const [key, deleted] = [`${this.#prefix}founder`, `${this.#prefix}requests/${node}`];
+    return await this.client.putIfUnchanged({ key, seenRevision, value: node, deleted }, enrollmentTimeoutMs);
   }
 
   /** Encrypts the reply, because it stays in etcd's history and in snapshots. */
@@ -121,6 +139,11 @@ function valueOf(keyValue: Buffer): Buffer {
   const parser = new KeyValueParser();
   const isValid = parser.parse(keyValue, 0, keyValue.length);
   return isValid ? keyValue.subarray(parser.valueStart, parser.valueEnd) : Buffer.alloc(0);
+}
+
+function revisionOf(keyValue: Buffer): number {
+  const parser = new KeyValueParser();
+  return parser.parse(keyValue, 0, keyValue.length) ? parser.modRevision : 0;
 }
 
 /** Copies each chunk, since it is valid only until the next one is requested. */

@@ -13,7 +13,7 @@ export const install = defineCommand({
   name: 'install',
   summary: 'Install an agent on every control-plane node',
   details:
-    "Needs no image, registry or internet access. Run it again after an upgrade, or when a control-plane node has joined: it names nodes that are new and asks before it enrolls them.\n\nAlso writes an access file, which the plugin uses to reach the agents while the API server is down. Anyone who has this file, or can exec into the agents' pods, is root on the control plane.",
+    "Needs no image, registry or internet access. Run it again after an upgrade, or when a control-plane node has joined: it names nodes that are new and asks before it enrolls them. If Helm or another tool has deployed the agents, it leaves their objects alone.\n\nAlso writes an access file, which the plugin uses to reach the agents while the API server is down. Anyone who has this file, or can exec into the agents' pods, is root on the control plane.",
   connect: 'api-server',
   flags: {
     '--name <cluster>': 'Name of the cluster in file names and prompts; default: its name in the kubeconfig',
@@ -56,6 +56,7 @@ export const install = defineCommand({
     done: 'every agent answers and is enrolled',
     degraded:
       'installed, but an agent does not answer or is not enrolled, or the first backup failed or could not be opened',
+    refused: 'refused, for example because a flag would change what Helm has deployed',
   },
   run: async ({ flags, context }: CommandHandlerInput<InstallFlags>) => {
     const { ssh: destinations } = flags;

@@ -19,6 +19,8 @@ export function printInstallResult(
     readonly agents: AgentRolloutStatus;
     readonly access: EnrollmentResult /** The nodes whose port doesn't answer from this machine. */;
     readonly closed: readonly string[];
+    /** Set if another tool has deployed the agents, and so chooses their version. */
+    readonly isDeclared?: boolean;
   },
 ): boolean {
   const { clusterName, access } = outcome;
@@ -32,7 +34,7 @@ export function printInstallResult(
   for (const line of nodeTable(reach, reports)) terminal.print(`${line}\n`);
   for (const [node, report] of reports)
     if (isAgentReport(report))
-      for (const warning of [...notReplacedWarning(report), ...(report.warnings ?? [])])
+      for (const warning of [...notReplacedWarning(report, outcome.isDeclared), ...(report.warnings ?? [])])
         terminal.note(`warning: ${node}: ${warning}`);
   for (const [node, { what, why, next }] of access.failures)
     terminal.note(
@@ -45,9 +47,11 @@ export function printInstallResult(
   return answering.length === reach.nodes.length && access.failures.size === 0;
 }
 
-function notReplacedWarning({ build, version, openOperation }: AgentReport): string[] {
+function notReplacedWarning({ build, version, openOperation }: AgentReport, isDeclared = false): string[] {
   const order = compareBuilds(build ?? version, programBuild);
   if (order === 'same') return [];
+  if (isDeclared)
+    return [`the agent is ${buildOrderText[order]} this plugin; use the chart and the plugin of one release`];
   const next =
     openOperation === undefined
       ? "if you use --image, give each build's image a new tag"

@@ -72,6 +72,10 @@ export async function runInstall(options: {
     flags.image === undefined ? cluster.nodeKinds() : [],
   ]);
   const apiServer = apiServerOf(config);
+  if (present?.declaration !== undefined) {
+    const { joinDeclaredAgents } = await import('./join-declared.ts');
+    return await joinDeclaredAgents({ flags, context, cluster, apiServer, lifeSeconds, progress });
+  }
   const defaultName = defaultClusterName(config.getCurrentCluster()?.name, uid);
   // The DaemonSet may have come with another cluster's snapshot, so the agents' own name comes first.
   const running = connectThroughApi(cluster, {

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, refusalFailure, type ExitCode } from '../../../core/failure.ts';
 import { quotedCommand } from '../../../core/shell.ts';
 import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
 import { withExternalEtcdNodes } from '../../connect/etcd-machines.ts';
@@ -35,6 +35,7 @@ export async function runUninstall(options: {
   const cluster = new KubernetesClusterClient(loadKubeConfig(flags, context), signal);
   using connecting = new Progress(terminal, 'connecting to the agents');
   const reach = connectThroughApi(cluster, await cluster.discover());
+  if ((await cluster.installed())?.declaration !== undefined) throw deployedByAnotherTool();
   const known = await withExternalEtcdNodes({ ...reach, apiServer: apiServerOf(cluster.config) }, signal);
   const all = await withSshConnections(await withSshFallback(known, context), flags.ssh, context);
   const loss = await describeUninstall(all, signal);
@@ -92,4 +93,13 @@ export async function runUninstall(options: {
       `${node}: the agent may still be on the node: ${[what, why].filter(Boolean).join(': ')}\n  there, as root: ${manualRemovalCommands}`,
     );
   return failed.size === 0 ? exitCode.done : exitCode.degraded;
+}
+
+function deployedByAnotherTool(): Failure {
+  return refusalFailure({
+    reason: 'declared',
+    what: 'Helm or another tool has deployed the agents, and would deploy them again',
+    why: 'the agents remove themselves from the nodes when that tool deletes their DaemonSet',
+    next: 'remove them from your Git repository, or: helm uninstall kubectl-etcd -n kubectl-etcd',
+  });
 }

@@ -20,7 +20,7 @@ export const uninstall = defineCommand({
   exits: {
     done: 'removed, or there was nothing to remove',
     degraded: 'removed, but something may be left on the nodes named in the output',
-    refused: 'not confirmed; nothing was changed',
+    refused: 'not confirmed, or Helm or another tool has deployed the agents; nothing was changed',
   },
   run: async ({ flags, context }: CommandHandlerInput<UninstallFlags>) => {
     const { runUninstall } = await import('./run-uninstall.ts');

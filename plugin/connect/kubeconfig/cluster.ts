@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
+import { declarationAnnotation } from '../../../core/access/declaration.ts';
 import { autoEnrollVariable } from '../../../core/access/names.ts';
 import { compareNames } from '../../../core/compare-names.ts';
 import { Failure, catchFailure, messageOf } from '../../../core/failure.ts';
@@ -87,6 +88,8 @@ export interface InstalledSettings {
   /** Time of installation, ISO 8601; undefined or empty if `install` didn't record it. */
   readonly at: string | undefined;
   readonly autoEnroll: boolean;
+  /** Set if Helm or another tool deploys the DaemonSet: the declaration, as YAML. */
+  readonly declaration: string | undefined;
 }
 
 /**
@@ -135,9 +138,7 @@ export class KubernetesClusterClient extends KubernetesApi {
       uid,
       // Agents that already run may be used and updated, whatever the nodes look like.
       unsupported: views.every(({ agent }) => agent === undefined) ? unsupported : undefined,
-      name: pods
-        .map((pod) => pod.metadata?.annotations?.[clusterNameAnnotation])
-        .find((name) => v.is(clusterName, name)),
+      name: await clusterNameOf(pods),
       nodes: views.sort((one, other) => compareNames(one.name, other.name)),
     };
   }
@@ -205,6 +206,7 @@ export class KubernetesClusterClient extends KubernetesApi {
       image: containers[0]?.image,
       at: valueOf('KUBECTL_ETCD_INSTALLED'),
       autoEnroll: valueOf(autoEnrollVariable) === 'true',
+      declaration: template.metadata?.annotations?.[declarationAnnotation],
     };
   }
 
@@ -266,6 +268,15 @@ export class KubernetesClusterClient extends KubernetesApi {
     const path = `/apis/apps/v1/namespaces/${agentNamespace}/daemonsets/${agentDaemonSet}`;
     return await this.get("get the agents' DaemonSet", path, agentsDaemonSet);
   }
+}
+
+/** The name that the agents' pods were given. With kustomize, only the declaration has it. */
+async function clusterNameOf(pods: readonly Pod[]): Promise<string | undefined> {
+  const valuesOf = (annotation: string) => pods.flatMap(({ metadata }) => metadata?.annotations?.[annotation] ?? []);
+  const given = valuesOf(clusterNameAnnotation).find((name) => v.is(clusterName, name));
+  const [declaration] = valuesOf(declarationAnnotation);
+  if (given !== undefined || declaration === undefined) return given;
+  return (await import('../../../core/access/declared-name.ts')).declaredClusterName(declaration);
 }
 
 function nodeView(name: string, node: Node, pods: readonly Pod[]): ClusterNodeInfo {

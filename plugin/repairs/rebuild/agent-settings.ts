@@ -117,8 +117,9 @@ export function settingsIn({
   stores,
   schedules,
   autoRenewal,
+  declaration,
 }: AgentRegistry): AgentRegistry {
-  return { ...emptyRegistry, certificates, revocations, stores, schedules, autoRenewal };
+  return { ...emptyRegistry, certificates, revocations, stores, schedules, autoRenewal, declaration };
 }
 
 /** This cluster's backups that came after the chosen one, newest first. */

@@ -189,3 +189,16 @@ test("a suspended schedule's status doesn't repeat for each node that it is paus
   const lines = formatScheduleStatus(judged, nowMs, { widthColumns: undefined, paint: (_style, text) => text });
   expect(lines).not.toContain('would reject');
 });
+
+test('reports a declaration that the agents ignore, but not a node that cannot read it while another can', () => {
+  const problem = { reason: 'bad-declaration', what: 'the declaration is rejected', why: 'no such store' };
+  const readAt = new Date(nowMs).toISOString();
+  const kinds = (...all: BackupState['declaration'][]) =>
+    judgeBackups(
+      all.map((declaration) => state({ declaration })),
+      nowMs,
+    ).problems.map(({ kind }) => kind);
+  expect(kinds({ readAt, problem }, {})).toEqual(['backup-declaration-ignored']);
+  expect(kinds({ problem }, {})).toEqual(['backup-declaration-ignored']);
+  expect(kinds({ problem }, { readAt })).toEqual([]);
+});

@@ -170,6 +170,12 @@ export const onlyLoaded: Readonly<Record<string, string>> = {
   'plugin/connect/etcd-machines.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'agent/access/auto-enrollment/auto-enrollment.ts':
     'needs a node that is not enrolled; test/integration/auto-enrollment.test.ts covers it',
+  'agent/access/auto-enrollment/founder.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'agent/declaration/follower.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'agent/declaration/check.ts': 'needs an API server; test/integration/declared.test.ts covers it',
+  'agent/install/leave-with-daemonset.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
+  'core/access/declared-name.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
+  'plugin/commands/install/join-declared.ts': 'needs agents in pods; test/e2e/chart.test.ts covers it',
   'agent/install/node-name.ts': 'needs a temporary agent on a real node; test/e2e/from-nothing.test.ts covers it',
   'plugin/connect/kubeconfig/connection.ts':
     'needs a Kubernetes CA on the node; test/e2e/from-nothing.test.ts covers it',

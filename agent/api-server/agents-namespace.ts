@@ -1,0 +1,210 @@
+/** Reads the agents' own Kubernetes objects, with the node's administrator kubeconfig. */
+import { randomUUID } from 'node:crypto';
+import * as v from 'valibot';
+import { declarationAnnotation } from '../../core/access/declaration.ts';
+import { Failure, messageOf } from '../../core/failure.ts';
+import { requestText } from '../../core/http.ts';
+import { decodeJson } from '../../core/protocol/decode.ts';
+import { clientTlsContext } from '../../core/tls-context.ts';
+import type { AgentConfiguration } from '../configuration.ts';
+import { HostFilesystem } from '../host/fs/root.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import { kubeadmKubeconfigs, readLogin } from './administrators.ts';
+import { findApiServer } from './api-server.ts';
+import { statusMessageOf } from './kubernetes-client.ts';
+
+const namespace = 'kubectl-etcd';
+const daemonSetName = 'kubectl-etcd-agent';
+const core = `/api/v1/namespaces/${namespace}`;
+const kubeconfigs = [...kubeadmKubeconfigs, '/etc/rancher/rke2/rke2.yaml', '/etc/rancher/k3s/k3s.yaml'];
+/** Names another kubeconfig on the node. */
+const kubeconfigVariable = 'KUBECTL_ETCD_KUBECONFIG';
+const answerWithinMs = 5_000;
+
+const texts = v.optional(v.record(v.string(), v.string()), {});
+const metadata = v.object({
+  uid: v.string(),
+  resourceVersion: v.string(),
+  generation: v.optional(v.number(), 0),
+  creationTimestamp: v.string(),
+  deletionTimestamp: v.optional(v.string()),
+  managedFields: v.optional(
+    v.array(v.object({ time: v.optional(v.string()), fieldsV1: v.optional(v.record(v.string(), v.unknown()), {}) })),
+    [],
+  ),
+});
+const daemonSet = v.object({
+  metadata,
+  spec: v.object({ template: v.object({ metadata: v.object({ annotations: texts }) }) }),
+  status: v.object({ desiredNumberScheduled: v.optional(v.number(), 0) }),
+});
+const podList = v.object({ items: v.array(v.object({ spec: v.object({ nodeName: v.optional(v.string()) }) })) });
+const nodeObject = v.object({
+  status: v.object({ conditions: v.optional(v.array(v.object({ type: v.string(), status: v.string() })), []) }),
+});
+
+/** One version of an object. */
+export interface ObjectVersion {
+  readonly uid: string;
+  /** Grows with each edit, and goes back with a restore. */
+  readonly counter: number;
+  /** When the content was last written, by the API server's clock. ISO 8601. */
+  readonly at: string;
+  readonly content: string;
+}
+
+export interface AgentsDaemonSet extends ObjectVersion {
+  /** The declaration; empty if the DaemonSet has none. */
+  readonly content: string;
+  readonly isBeingDeleted: boolean;
+  readonly wantedPods: number;
+}
+
+/** A missing object is undefined. Every method throws `declaration-unread` if the API server doesn't answer. */
+export class AgentsNamespace {
+  readonly #node: string;
+  readonly #root: HostFilesystem;
+  readonly #kubeconfigs: readonly string[];
+
+  constructor({ node, hostRoot, variables }: Pick<AgentConfiguration, 'node' | 'hostRoot' | 'variables'>) {
+    this.#node = node;
+    this.#root = new HostFilesystem(hostRoot);
+    const named = variables[kubeconfigVariable] ?? '';
+    this.#kubeconfigs = named === '' ? kubeconfigs : [named];
+  }
+
+  async clusterUid(signal: AbortSignal): Promise<string> {
+    const found = await this.#get('/api/v1/namespaces/kube-system', v.object({ metadata }), signal);
+    if (found === undefined) throw this.#unread('the cluster has no namespace kube-system');
+    return found.metadata.uid;
+  }
+
+  async daemonSet(signal: AbortSignal): Promise<AgentsDaemonSet | undefined> {
+    const found = await this.#get(
+      `/apis/apps/v1/namespaces/${namespace}/daemonsets/${daemonSetName}`,
+      daemonSet,
+      signal,
+    );
+    return (
+      found && {
+        uid: found.metadata.uid,
+        counter: found.metadata.generation,
+        at: writeTimeOf(found.metadata, 'f:spec'),
+        content: found.spec.template.metadata.annotations[declarationAnnotation] ?? '',
+        isBeingDeleted: found.metadata.deletionTimestamp !== undefined,
+        wantedPods: found.status.desiredNumberScheduled,
+      }
+    );
+  }
+
+  /** The content is the JSON of the Secret's decoded values. */
+  async secret(name: string, signal: AbortSignal): Promise<ObjectVersion | undefined> {
+    const path = `${core}/secrets/${encodeURIComponent(name)}`;
+    const found = await this.#get(path, v.object({ metadata, data: texts }), signal);
+    if (found === undefined) return undefined;
+    const values = Object.entries(found.data).map(([key, value]) => [key, Buffer.from(value, 'base64').toString()]);
+    return {
+      uid: found.metadata.uid,
+      counter: Number(found.metadata.resourceVersion) || 0,
+      at: writeTimeOf(found.metadata, 'f:data', 'f:stringData'),
+      content: JSON.stringify(Object.fromEntries(values)),
+    };
+  }
+
+  async isPodBeingDeleted(pod: { readonly name: string; readonly uid: string }, signal: AbortSignal): Promise<boolean> {
+    const found = await this.#get(`${core}/pods/${encodeURIComponent(pod.name)}`, v.object({ metadata }), signal);
+    return found?.metadata.uid === pod.uid && found.metadata.deletionTimestamp !== undefined;
+  }
+
+  async nodesWithPod(signal: AbortSignal): Promise<string[]> {
+    const pods = await this.#get(`${core}/pods?labelSelector=app.kubernetes.io/name=${daemonSetName}`, podList, signal);
+    return [...new Set(pods?.items.flatMap(({ spec }) => spec.nodeName ?? []))];
+  }
+
+  /** Whether a node's kubelet has stopped reporting. */
+  async isNodeDown(name: string, signal: AbortSignal): Promise<boolean> {
+    const found = await this.#get(`/api/v1/nodes/${encodeURIComponent(name)}`, nodeObject, signal);
+    return found?.status.conditions.some(({ type, status }) => type === 'Ready' && status === 'Unknown') === true;
+  }
+
+  /** Posts an Event on the DaemonSet. */
+  async postEvent(
+    event: { readonly type: 'Normal' | 'Warning'; readonly reason: string; readonly message: string },
+    daemonSetUid: string | undefined,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const time = `${new Date().toISOString().slice(0, 19)}Z`;
+    const json = {
+      ...event,
+      message: event.message.slice(0, 1000),
+      metadata: { name: `${daemonSetName}.${randomUUID().slice(0, 8)}` },
+      involvedObject: { apiVersion: 'apps/v1', kind: 'DaemonSet', namespace, name: daemonSetName, uid: daemonSetUid },
+      source: { component: daemonSetName, host: this.#node },
+      firstTimestamp: time,
+      lastTimestamp: time,
+      count: 1,
+    };
+    await this.#send(`${core}/events`, JSON.stringify(json), signal);
+  }
+
+  async #get<Schema extends v.GenericSchema>(path: string, schema: Schema, signal: AbortSignal) {
+    const text = await this.#send(path, undefined, signal);
+    return text === undefined ? undefined : decodeJson(schema, text, { what: `the answer to GET ${path}` });
+  }
+
+  /**
+   * Checks the server's certificate, unlike the agent's health checks. The answers decide where backups go, and any
+   * process on the node could take the port of an API server that is down.
+   */
+  async #send(path: string, body: string | undefined, signal: AbortSignal): Promise<string | undefined> {
+    const root = this.#root;
+    const local = await findApiServer(await readManifests(root), { root, node: this.#node });
+    let why = `the node has no kubeconfig with a CA and a client certificate at ${this.#kubeconfigs.join(', ')}; name one in ${kubeconfigVariable}`;
+    for (const file of this.#kubeconfigs) {
+      const login = await readLogin(file, root);
+      if (login?.server === undefined) continue;
+      const url = new URL(path, local?.place.url ?? login.server.url);
+      // Pods use this name, so every API server's certificate has it.
+      const tls = {
+        servername: 'kubernetes.default.svc',
+        secureContext: clientTlsContext({ ...login, ca: login.server.ca }),
+      };
+      try {
+        const { status, text } = await requestText(url, {
+          ...(body === undefined ? {} : { method: 'POST', headers: { 'content-type': 'application/json' }, body }),
+          ...tls,
+          agent: false,
+          timeout: answerWithinMs,
+          signal,
+        });
+        if (status === 404) return undefined;
+        if (status >= 200 && status < 300) return text;
+        why = `${url.href}: ${status} ${statusMessageOf(text).slice(0, 200)}`;
+      } catch (thrown) {
+        signal.throwIfAborted();
+        why = `${url.origin}: ${messageOf(thrown)}`;
+      }
+    }
+    throw this.#unread(why);
+  }
+
+  #unread(why: string): Failure {
+    return new Failure({
+      reason: 'declaration-unread',
+      what: 'the agent cannot read its declaration from the API server',
+      node: this.#node,
+      why,
+      next: 'check the control plane: kubectl etcd doctor',
+    });
+  }
+}
+
+/** When one of the top-level `fields` was last written. */
+function writeTimeOf(
+  { creationTimestamp, managedFields }: v.InferOutput<typeof metadata>,
+  ...fields: string[]
+): string {
+  const writers = managedFields.filter(({ fieldsV1 }) => fields.some((field) => field in fieldsV1));
+  const times = [creationTimestamp, ...writers.flatMap(({ time }) => time ?? [])];
+  return new Date(Math.max(...times.map((time) => Date.parse(time)))).toISOString();
+}

@@ -1,0 +1,141 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { AgentRegistry } from '../../core/access/register.ts';
+import { asFailure, formatFailureSummary, messageOf, type Failure, type FailureDetails } from '../../core/failure.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import { testStore } from '../../core/store/try-store.ts';
+import { scaledDelayMs } from '../../core/time-scale.ts';
+import type { SharedRegister } from '../access/shared-register.ts';
+import { AgentsNamespace } from '../api-server/agents-namespace.ts';
+import { findApiServer } from '../api-server/api-server.ts';
+import type { BackupService } from '../backup/backups.ts';
+import type { AgentConfiguration } from '../configuration.ts';
+import { readManifests } from '../runtime/manifest-directory.ts';
+import { FirstBackups } from './first-backups.ts';
+import { digestOf } from './follow-object.ts';
+import { reconcile } from './reconcile.ts';
+import type { StoreSettings } from './resolve.ts';
+import { badDeclaration } from './schema.ts';
+
+const readEveryMs = scaledDelayMs(10_000);
+const soonAgainMs = scaledDelayMs(2_000);
+/** A store that has failed its test is tried again after this long. */
+const tryAgainAfterMs = scaledDelayMs(30_000);
+const storeAnswersWithinMs = 30_000;
+/** A short outage of the API server is no problem of the backups. */
+const unreadForMs = 15 * 60_000;
+/** Kubernetes deletes an Event after an hour. */
+const repeatEventAfterMs = 30 * 60_000;
+
+export interface FollowerParts {
+  readonly configuration: AgentConfiguration;
+  readonly shared: SharedRegister;
+  readonly backups: BackupService;
+  readonly say: (line: string) => void;
+  readonly isWanted: () => boolean;
+}
+
+/** Keeps the register's stores and schedules as the DaemonSet declares them. */
+export class DeclarationFollower {
+  readonly #parts: FollowerParts;
+  readonly #api: AgentsNamespace;
+  readonly #first: FirstBackups;
+  #failedStore: { readonly digest: string; readonly failure: Failure; readonly atMs: number } | undefined;
+  #told = { text: '', atMs: 0 };
+
+  constructor(parts: FollowerParts) {
+    this.#parts = parts;
+    this.#api = new AgentsNamespace(parts.configuration);
+    this.#first = new FirstBackups(parts.backups);
+  }
+
+  /** Runs until `signal`, or until it is no longer wanted. */
+  async keep(signal: AbortSignal): Promise<void> {
+    const { shared, backups, say, isWanted } = this.#parts;
+    let [lastSaid, readAtMs] = ['', performance.now()];
+    while (!signal.aborted && isWanted()) {
+      const register = shared.current();
+      let waitMs = register === undefined ? soonAgainMs : readEveryMs;
+      let problem: Pick<FailureDetails, 'what' | 'why'> | undefined;
+      try {
+        // During a restore, etcd may hold data that is about to be rolled back.
+        if (register === undefined || (await backups.held()) !== undefined) backups.declaration = {};
+        else if (!(await this.#round(register, signal))) waitMs = soonAgainMs;
+        problem = backups.declaration?.problem;
+        readAtMs = performance.now();
+      } catch (thrown) {
+        problem = asFailure(thrown, { reason: 'declaration-unread', what: 'cannot follow the declaration' });
+        const matters = register?.declaration?.inForce === undefined || performance.now() - readAtMs > unreadForMs;
+        backups.declaration = matters ? { problem: failureToRecord(problem, backups.node) } : {};
+      }
+      const text = formatFailureSummary(problem);
+      if (text !== lastSaid && text !== '') say(text);
+      lastSaid = text;
+      if (register !== undefined) this.#first.start(register, signal);
+      await sleep(waitMs, undefined, { signal, ref: false }).catch(() => undefined);
+    }
+    backups.declaration = undefined;
+  }
+
+  /** @returns false if the register has changed, so that the next round should follow soon. */
+  async #round(base: AgentRegistry, signal: AbortSignal): Promise<boolean> {
+    const { shared, backups, say } = this.#parts;
+    const readAt = new Date().toISOString();
+    const [clusterUid, daemonSet] = [await this.#api.clusterUid(signal), await this.#api.daemonSet(signal)];
+    const { register, problem } = await reconcile(base, {
+      clusterUid,
+      daemonSet,
+      secret: (name) => this.#api.secret(name, signal),
+      hasPki: () => this.#hasPki(),
+      tryStore: (store) => this.#tryStore(store, signal),
+    });
+    if (register !== base && !(await shared.replace(base, register, signal))) return false;
+    backups.declaration = { readAt, ...(problem && { problem: failureToRecord(problem, backups.node) }) };
+    const post = (type: 'Normal' | 'Warning', reason: string, message: string) =>
+      this.#api
+        .postEvent({ type, reason, message }, daemonSet?.uid, signal)
+        .catch((thrown: unknown) => say(`cannot post an Event: ${messageOf(thrown)}`));
+    const settingsOf = ({ stores, schedules }: AgentRegistry) => digestOf([stores, schedules]);
+    if (register.declaration?.inForce !== undefined && settingsOf(register) !== settingsOf(base)) {
+      const applied = 'the stores and schedules now follow the declaration';
+      say(applied);
+      await post('Normal', 'DeclarationApplied', applied);
+    }
+    const text = problem === undefined ? '' : `${formatFailureSummary(problem)}; ${problem.next ?? ''}`;
+    if (text !== this.#told.text || performance.now() - this.#told.atMs > repeatEventAfterMs) {
+      this.#told = { text, atMs: performance.now() };
+      const reason = problem?.reason === 'bad-declaration' ? 'DeclarationRejected' : 'DeclarationOutdated';
+      if (problem !== undefined) await post('Warning', reason, text);
+    }
+    return register === base;
+  }
+
+  /** As for `schedule set`: installers keep their PKI elsewhere, and back it up themselves. */
+  async #hasPki(): Promise<boolean> {
+    const { node, parts } = this.#parts.backups;
+    const { root } = parts.operations;
+    const manifests = await readManifests(root);
+    const apiServer = await findApiServer(manifests, { root, node });
+    const found = await parts.etcd.find().catch(() => undefined);
+    return (
+      found?.etcd.managedBy === undefined && manifests?.pods.some(({ file }) => file === apiServer?.source) === true
+    );
+  }
+
+  async #tryStore(store: StoreSettings, signal: AbortSignal): Promise<void> {
+    const digest = digestOf(store);
+    const failed = this.#failedStore;
+    if (failed?.digest === digest && performance.now() - failed.atMs < tryAgainAfterMs) throw failed.failure;
+    try {
+      const limited = AbortSignal.any([signal, AbortSignal.timeout(storeAnswersWithinMs)]);
+      await using opened = await this.#parts.backups.stores.open({ definition: store }, limited);
+      await testStore(opened.store, limited);
+    } catch (thrown) {
+      signal.throwIfAborted();
+      const why = formatFailureSummary(asFailure(thrown, { reason: 'store-failed', what: 'the store does not work' }));
+      // The test file has a random name, which would make each failure look like a new one.
+      const failure = badDeclaration(`backups.stores.${store.name}: ${why.replace(/(kubectl-etcd-test)-\w+/g, '$1')}`);
+      this.#failedStore = { digest, failure, atMs: performance.now() };
+      throw failure;
+    }
+  }
+}

@@ -1,0 +1,217 @@
+/** Works out what the register should be, from the DaemonSet and its Secrets. */
+import { isDeepStrictEqual } from 'node:util';
+import * as v from 'valibot';
+import type { DeclarationRecord, FollowedObject } from '../../core/access/declaration.ts';
+import { declaredClusterName } from '../../core/access/declared-name.ts';
+import { unchosenClusterName, upsertClusterRecord, type AgentRegistry } from '../../core/access/register.ts';
+import { omitUndefined } from '../../core/defined.ts';
+import { catchFailure, Failure } from '../../core/failure.ts';
+import { decodeJson } from '../../core/protocol/decode.ts';
+import { quotedCommand } from '../../core/shell.ts';
+import type { ObjectVersion } from '../api-server/agents-namespace.ts';
+import { declaredIn, withDeclared, withoutDeclaration } from './apply.ts';
+import { followObject, isRestored } from './follow-object.ts';
+import { resolveDeclaration, type StoreSettings } from './resolve.ts';
+import { parseDeclaration, secretsNamedIn } from './schema.ts';
+
+/** The register carries the Secrets' contents to every agent, and must stay small. */
+const largestSecretBytes = 64 * 1024;
+
+const applyAgainAdvice =
+  'apply your current values again; to use the restored ones instead, apply them with another backups.revision';
+
+export interface ClusterObjects {
+  readonly clusterUid: string;
+  readonly daemonSet: ObjectVersion | undefined;
+  readonly secret: (name: string) => Promise<ObjectVersion | undefined>;
+  readonly hasPki: () => Promise<boolean>;
+  /** Tries a store whose address or login is new. @throws {Failure} `bad-declaration` if it doesn't work. */
+  readonly tryStore: (store: StoreSettings) => Promise<void>;
+}
+
+export interface Reconciled {
+  /** The given register itself, if nothing changes. */
+  readonly register: AgentRegistry;
+  /** Why the agents don't do what the cluster's objects say. */
+  readonly problem: Failure | undefined;
+}
+
+type Unversioned = Omit<DeclarationRecord, 'version'>;
+
+/** @throws {Failure} if a Secret can't be read. */
+export async function reconcile(register: AgentRegistry, cluster: ClusterObjects): Promise<Reconciled> {
+  const { clusterUid, daemonSet: found } = cluster;
+  const known = register.declaration;
+  if (found === undefined) return { register, problem: notInCluster("the agents' DaemonSet is missing") };
+  if (found.content === '') return { register: released(register), problem: undefined };
+  const otherName = otherClusterNamedIn(found, register, clusterUid);
+  // A reinstalled cluster has a new UID too, but only a restore records it before we do.
+  const isForeign =
+    otherName !== undefined || (known?.clusterUid !== clusterUid && register.cluster?.uid === clusterUid);
+  const misnamed = otherName === undefined ? undefined : ofOtherCluster(otherName, register);
+  const daemonSet = misnamed === undefined ? followObject(known?.daemonSet, found, isForeign) : known?.daemonSet;
+  if (daemonSet === undefined) return { register, problem: misnamed };
+  const texts = [...new Set([daemonSet.accepted, known?.inForce?.text])].filter((text) => text !== undefined);
+  const { secrets, missing } = await followSecrets(texts, known, cluster, isForeign);
+  const isOwnName = otherName === undefined || register.cluster?.formerNames?.includes(otherName) === true;
+  const otherNames = isOwnName ? {} : { otherNames: [...new Set([...(known?.otherNames ?? []), otherName])] };
+  const record: Unversioned = { ...known, ...otherNames, clusterUid, daemonSet, secrets };
+  let rejection: Failure | undefined;
+  // If the newest declaration is rejected, the one in force must still get a rotated Secret.
+  for (const text of texts) {
+    const inForce = text === known?.inForce?.text ? known.inForce : { text, hasPki: await cluster.hasPki() };
+    const applied = await catchFailure(apply(register, { ...record, inForce }, cluster));
+    if (applied instanceof Failure) {
+      rejection ??= applied;
+      continue;
+    }
+    const isCurrent = misnamed === undefined && text === found.content;
+    const next = isCurrent ? withCluster(applied.register, { text, clusterUid }) : applied.register;
+    const problem = misnamed ?? rejection ?? restoredProblem(record, missing) ?? applied.problem;
+    return { register: withRecord(next, { ...record, inForce }), problem };
+  }
+  return { register: withRecord(register, record), problem: misnamed ?? rejection ?? restoredProblem(record, missing) };
+}
+
+/**
+ * The name in a declaration that must be another cluster's, as on a staging copy or in a rehearsal. Following it would
+ * write to that cluster's store. Only an edit of the DaemonSet that the agents already follow renames the cluster.
+ */
+function otherClusterNamedIn(found: ObjectVersion, register: AgentRegistry, clusterUid: string): string | undefined {
+  const { cluster, declaration: known } = register;
+  const name = declaredClusterName(found.content);
+  if (name === undefined || cluster === undefined || [name, unchosenClusterName].includes(cluster.name))
+    return undefined;
+  const isRenamed =
+    known?.clusterUid === clusterUid &&
+    known.daemonSet.last.uid === found.uid &&
+    known.otherNames?.includes(name) !== true;
+  return isRenamed ? undefined : name;
+}
+
+function ofOtherCluster(name: string, { cluster }: AgentRegistry): Failure {
+  return notInCluster(
+    `the declaration is for the cluster ${name}, but this is ${cluster?.name ?? ''}`,
+    `apply this cluster's own values; or, to rename this cluster: ${quotedCommand`kubectl etcd install --name ${name}`}`,
+  );
+}
+
+async function followSecrets(
+  texts: readonly string[],
+  known: DeclarationRecord | undefined,
+  cluster: ClusterObjects,
+  isForeign: boolean,
+) {
+  const secrets: Record<string, FollowedObject> = {};
+  const missing: string[] = [];
+  for (const name of new Set(texts.flatMap(secretsOf).sort())) {
+    const before = Object.hasOwn(known?.secrets ?? {}, name) ? known?.secrets[name] : undefined;
+    const found = await cluster.secret(name);
+    if (found !== undefined && found.content.length <= largestSecretBytes)
+      secrets[name] = followObject(before, found, isForeign);
+    else if (before !== undefined) {
+      secrets[name] = before;
+      missing.push(name);
+    }
+  }
+  return { secrets, missing };
+}
+
+function secretsOf(text: string | undefined): string[] {
+  try {
+    return text === undefined ? [] : secretsNamedIn(parseDeclaration(text));
+  } catch {
+    // `apply` reports it.
+    return [];
+  }
+}
+
+async function apply(
+  register: AgentRegistry,
+  { inForce, daemonSet, secrets }: Unversioned & { readonly inForce: NonNullable<Unversioned['inForce']> },
+  cluster: ClusterObjects,
+): Promise<Reconciled> {
+  const secret = (name: string) => {
+    const content = secrets[name]?.accepted;
+    return content === undefined ? undefined : decodeJson(v.record(v.string(), v.string()), content, { what: name });
+  };
+  const declared = await resolveDeclaration(parseDeclaration(inForce.text), { secret, hasPki: inForce.hasPki });
+  const isNew = inForce.text !== register.declaration?.inForce?.text;
+  const wanted = isNew
+    ? declared
+    : { ...declared, stores: declared.stores.map((store) => withKeptKey(store, register)) };
+  const latestMs = Math.max(...[daemonSet, ...Object.values(secrets)].map(({ acceptedAt }) => Date.parse(acceptedAt)));
+  // No backup is due before this time, so an API server's fast clock must not put it into the future.
+  const next = withDeclared(register, wanted, new Date(Math.min(latestMs, Date.now())).toISOString());
+  for (const store of wanted.stores) {
+    const before = register.stores?.find(({ name }) => name === store.name);
+    const isSame = (['url', 'credentials', 'options'] as const).every((key) =>
+      isDeepStrictEqual(before?.[key], store[key]),
+    );
+    if (!isSame) await cluster.tryStore(store);
+  }
+  const rekeyed = wanted.stores.find((store, at) => store !== declared.stores[at]);
+  return {
+    register: next,
+    problem: rekeyed && notInCluster(`a rebuild has given store ${rekeyed.name} another key`, applyAgainAdvice),
+  };
+}
+
+/** `rebuild` may know of a newer key than the restored declaration. That key stays until the declaration changes. */
+function withKeptKey(store: StoreSettings, register: AgentRegistry): StoreSettings {
+  const keys = declaredIn(register, 'stores').find(({ name }) => name === store.name)?.['encryptTo'];
+  const isOther = v.is(v.array(v.string()), keys) && keys.length > 0 && !isDeepStrictEqual(keys, store.encryptTo);
+  return isOther ? { ...store, encryptTo: keys } : store;
+}
+
+function withCluster(
+  register: AgentRegistry,
+  { text, clusterUid: uid }: { readonly text: string; readonly clusterUid: string },
+) {
+  const { cluster } = register;
+  const { clusterName: name } = parseDeclaration(text);
+  if (cluster?.name === name && cluster.uid === uid) return register;
+  return upsertClusterRecord(register, { name, uid, apiServers: cluster?.apiServers ?? [] });
+}
+
+function withRecord(register: AgentRegistry, record: Unversioned): AgentRegistry {
+  const version = register.declaration?.version ?? 0;
+  if (isDeepStrictEqual({ ...record, version }, register.declaration)) return register;
+  return { ...register, declaration: { ...record, version: version + 1 } };
+}
+
+/** For a DaemonSet that `install` wrote. Remembers the versions seen, so that a restore can't bring one back. */
+function released(register: AgentRegistry): AgentRegistry {
+  if (register.declaration === undefined) return register;
+  const { clusterUid, otherNames, daemonSet } = register.declaration;
+  const { acceptedAt, last, seen } = daemonSet;
+  const forgotten = { acceptedAt, last: { ...last, digest: '' }, seen };
+  return withRecord(withoutDeclaration(register), {
+    clusterUid,
+    ...omitUndefined({ otherNames }),
+    daemonSet: forgotten,
+    secrets: {},
+  });
+}
+
+function restoredProblem({ daemonSet, secrets }: Unversioned, missing: readonly string[]): Failure | undefined {
+  if (isRestored(daemonSet)) return notInCluster('a restore has brought back an older declaration', applyAgainAdvice);
+  const used = secretsOf(daemonSet.accepted);
+  const gone = missing.find((name) => used.includes(name));
+  if (gone !== undefined) return notInCluster(`the Secret ${gone} is missing`, 'create the Secret again');
+  const [old] = Object.entries(secrets).find(([name, secret]) => used.includes(name) && isRestored(secret)) ?? [];
+  if (old === undefined) return undefined;
+  return notInCluster(
+    `a restore has brought back an older version of the Secret ${old}`,
+    'apply the current Secret again',
+  );
+}
+
+function notInCluster(why: string, next = 'apply your current values again'): Failure {
+  return new Failure({
+    reason: 'declaration-outdated',
+    what: 'the agents do not follow the declaration in the cluster',
+    why,
+    next,
+  });
+}

@@ -1,0 +1,113 @@
+/**
+ * The declaration: the chart's `clusterName` and `backups`. Each name is that of a flag of `store add` or
+ * `schedule set`. manifests/chart/values.schema.json describes the same for Helm.
+ */
+import * as v from 'valibot';
+import { maxStoresOrSchedules } from '../../core/access/register.ts';
+import { isNotifyUrl } from '../../core/backup/notify-url.ts';
+import { storeOrScheduleName } from '../../core/backup/schedule.ts';
+import { Failure, messageOf } from '../../core/failure.ts';
+import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
+import { describeIssue } from '../../core/protocol/decode.ts';
+import { clusterName } from '../../core/protocol/names.ts';
+import { storeOptions } from '../../core/store/definition.ts';
+
+/** A flag's argument. YAML makes a number of `7`. */
+const argument = v.exactOptional(v.pipe(v.union([v.pipe(v.string(), v.nonEmpty()), v.number()]), v.transform(String)));
+const onOrOff = v.exactOptional(v.boolean());
+const secretName = v.exactOptional(
+  v.pipe(v.string(), v.regex(/^[a-z0-9][-a-z0-9.]{0,252}$/, 'it is not the name of a Secret')),
+);
+const encryption = {
+  encryptTo: v.exactOptional(v.array(v.string('it is not a public key'), 'it is not a list')),
+  encryption: onOrOff,
+};
+const unknownSetting = ({ expected, received }: v.BaseIssue<unknown>) =>
+  expected === 'never' ? 'there is no such setting' : received === 'undefined' ? 'it is missing' : 'it is not a map';
+const settings = <Entries extends v.ObjectEntries>(entries: Entries) => v.strictObject(entries, unknownSetting);
+const byName = <Schema extends v.GenericSchema>(schema: Schema) =>
+  v.optional(v.pipe(v.record(storeOrScheduleName, schema), v.maxEntries(maxStoresOrSchedules)), {});
+
+const { hostKeys: hostKey, ...serverOptions } = storeOptions.entries;
+
+export const declaredStore = settings({
+  url: v.string(),
+  existingSecret: secretName,
+  nodeCredentialsFile: v.exactOptional(v.pipe(v.string(), v.startsWith('/', 'it is not an absolute path'))),
+  ...serverOptions,
+  hostKey,
+  ...encryption,
+  compress: argument,
+});
+export type DeclaredStore = v.InferOutput<typeof declaredStore>;
+
+export const declaredSchedule = settings({
+  store: argument,
+  every: argument,
+  cron: argument,
+  increments: argument,
+  timeZone: argument,
+  compress: argument,
+  withPki: onOrOff,
+  keepLast: argument,
+  keepHourly: argument,
+  keepDaily: argument,
+  keepWeekly: argument,
+  keepMonthly: argument,
+  maxAge: argument,
+  maxSize: argument,
+  drill: argument,
+  defrag: argument,
+  notify: v.exactOptional(
+    v.array(v.pipe(v.string(), v.check(isNotifyUrl, 'it is neither a URL nor exec://PROGRAM')), 'it is not a list'),
+  ),
+  notifySecret: secretName,
+  jitter: argument,
+  timeout: argument,
+  suspend: onOrOff,
+});
+export type DeclaredSchedule = v.InferOutput<typeof declaredSchedule>;
+
+export const declaredBackups = settings({
+  ...encryption,
+  stores: byName(declaredStore),
+  schedules: byName(declaredSchedule),
+  /** Means nothing. Changing it makes a declaration that a restore has brought back count as a new one. */
+  revision: argument,
+});
+
+/** Ignores the chart's other values, so that kustomize can use the same file. */
+const declaration = v.object({ clusterName, backups: declaredBackups }, unknownSetting);
+export type Declaration = v.InferOutput<typeof declaration>;
+
+/** @throws {Failure} `bad-declaration`. */
+export function parseDeclaration(text: string): Declaration {
+  let value: unknown;
+  try {
+    value = parseBoundedYaml(text);
+  } catch (thrown) {
+    throw badDeclaration(`it is not YAML: ${messageOf(thrown)}`);
+  }
+  const read = v.safeParse(declaration, value);
+  if (read.success) return read.output;
+  throw badDeclaration(describeIssue(read.issues));
+}
+
+export function secretsNamedIn({ backups: { stores, schedules } }: Declaration): string[] {
+  return [
+    ...Object.values(stores).flatMap(({ existingSecret }) => existingSecret ?? []),
+    ...Object.values(schedules).flatMap(({ notifySecret }) => notifySecret ?? []),
+  ];
+}
+
+export function badDeclaration(
+  why: string,
+  advice = 'correct the values or the Secret, and apply them again',
+): Failure {
+  return new Failure({
+    reason: 'bad-declaration',
+    what: 'the declaration of the backups is rejected',
+    why,
+    next: advice,
+  });
+}

@@ -1,0 +1,47 @@
+/** Removes an agent that was deployed from Git when its DaemonSet is deleted, since nobody will run `uninstall`. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { messageOf } from '../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../core/poll.ts';
+import { agentRemovalReply } from '../../core/protocol/messages.ts';
+import { agentApiPath } from '../../core/protocol/paths.ts';
+import { AgentsNamespace } from '../api-server/agents-namespace.ts';
+import type { AgentConfiguration } from '../configuration.ts';
+import { isSocketListening } from '../runtime/socket.ts';
+import { askAgentOnSocket } from './ask-agent.ts';
+
+/** A tool that replaces the DaemonSet deletes it first. */
+const replacedWithinMs = 5_000;
+/** The kubelet waits 30 s. */
+const doneWithinMs = 25_000;
+
+/** Call when the keeper's pod is told to stop. Never fails: if in doubt, the agent stays. */
+export async function removeAgentIfUndeployed(
+  configuration: AgentConfiguration,
+  pod: { readonly name: string; readonly uid: string },
+  say: (line: string) => void,
+): Promise<void> {
+  const { socketPath } = configuration;
+  const api = new AgentsNamespace(configuration);
+  const signal = AbortSignal.timeout(doneWithinMs);
+  // The kubelet also stops this pod after a restore of a snapshot that lacks the DaemonSet. But such a snapshot lacks
+  // the pod too, whereas a deleted pod stays in the API until it has ended.
+  const isUndeployed = async () =>
+    (await api.daemonSet(signal))?.isBeingDeleted !== false && (await api.isPodBeingDeleted(pod, signal));
+  try {
+    if (!(await isUndeployed())) return;
+    await sleep(replacedWithinMs);
+    if (!(await isUndeployed())) return;
+    // The agent may be restarting.
+    await pollUntil({ timeoutMs: doneWithinMs, intervalMs: 200, signal }, async () =>
+      (await isSocketListening(socketPath)) ? undefined : keepPolling,
+    );
+    await askAgentOnSocket(
+      socketPath,
+      { method: 'DELETE', path: agentApiPath.agent, schema: agentRemovalReply },
+      signal,
+    );
+    say('the DaemonSet was deleted, so the agent is removed from this node');
+  } catch (thrown) {
+    say(`the agent stays on this node: ${messageOf(thrown)}`);
+  }
+}

@@ -1,0 +1,45 @@
+/** Where a declaration of stores and schedules is found, and what the agents remember of it. See agent/declaration/DESIGN.md. */
+import * as v from 'valibot';
+import { refusalFailure, type Failure } from '../failure.ts';
+import { nonNegativeInt, shortText } from '../protocol/values.ts';
+
+/** The annotation of the DaemonSet's pod template that holds the declaration, as YAML. */
+export const declarationAnnotation = 'kubectl-etcd.io/declaration';
+/** `true` in the agents' environment makes them create their own CA, enroll each other and follow the declaration. */
+export const declaredVariable = 'KUBECTL_ETCD_DECLARED';
+
+/** The refusal of a command that would change what the declaration sets. @param values where to change it instead. */
+export function declaredFailure(what: string, values: string): Failure {
+  return refusalFailure({
+    reason: 'declared',
+    what,
+    why: `Helm or another tool has declared it, in the annotation ${declarationAnnotation} of the agents' pods`,
+    next: `change ${values} in the values that deploy the agents, and apply them`,
+  });
+}
+
+/** The versions that the agents have seen of one Kubernetes object: their DaemonSet, or a Secret. */
+const followedObject = v.object({
+  /** The content of the last real edit, and when that was written. It outlasts a restore of an older version. */
+  accepted: v.optional(v.string()),
+  acceptedAt: shortText,
+  /** The version that the cluster had at the last look. */
+  last: v.object({ id: shortText, uid: shortText, counter: nonNegativeInt, digest: shortText }),
+  /** The IDs and digests of earlier versions, oldest first. */
+  seen: v.array(shortText),
+});
+export type FollowedObject = v.InferOutput<typeof followedObject>;
+
+/** Part of the register. It holds the contents of Secrets, so only agents may see it. */
+export const declarationRecord = v.object({
+  version: v.pipe(v.number(), v.safeInteger(), v.minValue(1)),
+  /** The UID of kube-system at the last look. */
+  clusterUid: shortText,
+  /** The names in other clusters' declarations, which came with their snapshots. */
+  otherNames: v.optional(v.array(shortText)),
+  daemonSet: followedObject,
+  secrets: v.record(v.string(), followedObject),
+  /** The last declaration that was valid. `hasPki` is recorded so that all agents derive the same schedules. */
+  inForce: v.optional(v.object({ text: v.string(), hasPki: v.boolean() })),
+});
+export type DeclarationRecord = v.InferOutput<typeof declarationRecord>;

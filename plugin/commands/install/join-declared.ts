@@ -1,0 +1,94 @@
+/** `install` on a cluster whose agents Helm or another tool has deployed: writes an access file, and applies no object. */
+import { declaredFailure } from '../../../core/access/declaration.ts';
+import { accessState } from '../../../core/access/messages.ts';
+import { accessApiPaths } from '../../../core/access/paths.ts';
+import type { ApiServerRecord } from '../../../core/access/register.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { keepPolling, pollUntil } from '../../../core/poll.ts';
+import { fetchAgentReports } from '../../cluster/ask-agent.ts';
+import { askEachAgent } from '../../connect/agent/ask-agents.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { fetchEnrolledName } from '../../connect/enrolled-name.ts';
+import type { KubernetesClusterClient } from '../../connect/kubeconfig/cluster.ts';
+import { connectThroughApi } from '../../connect/reach-through-api.ts';
+import type { AgentFlags } from '../../deliver/agent-flags.ts';
+import { probeClosedAgentPorts } from '../../deliver/closed-ports.ts';
+import { enrollNodesAndSaveAccessFile } from '../../deliver/enroll/enroll-and-save.ts';
+import type { ConfirmationFlags } from '../../report/ask.ts';
+import type { Progress } from '../../report/progress.ts';
+import { confirmNewNodes } from './confirm-new-nodes.ts';
+import type { DryRunFlags } from './dry-run.ts';
+import { printInstallResult } from './outcome.ts';
+import type { BackupFlags } from './set-up-backups.ts';
+
+type Flags = AgentFlags &
+  BackupFlags &
+  ConfirmationFlags &
+  DryRunFlags & { readonly image?: string; readonly autoEnroll?: boolean };
+
+/** Agents that can enroll themselves have done so by then. Creating a CA while they do would make two. */
+const enrolledWithinMs = 45_000;
+
+/** @throws {Failure} `declared` for a flag that would change the DaemonSet or the backups. */
+export async function joinDeclaredAgents(options: {
+  readonly flags: Flags;
+  readonly context: CommandContext;
+  readonly cluster: KubernetesClusterClient;
+  readonly apiServer: ApiServerRecord;
+  readonly lifeSeconds: number;
+  readonly progress: Progress;
+}): Promise<ExitCode> {
+  const { flags, context, cluster, apiServer, lifeSeconds, progress } = options;
+  const { terminal, signal } = context;
+  const { name: declaredName } = await cluster.discover();
+  refuseDeclaredFlags(flags, declaredName);
+  const leftAlone = 'Helm or another tool has deployed the agents, so install leaves their objects alone.';
+  if (flags.dryRun === true) {
+    progress.end();
+    terminal.note(`${leftAlone} It would only write an access file.`);
+    return exitCode.done;
+  }
+  progress.wait('waiting for the agents to enroll');
+  const reach = await pollUntil({ timeoutMs: enrolledWithinMs, intervalMs: 1_000, signal }, async (hasTimedOut) => {
+    const found = connectThroughApi(cluster, await cluster.discover());
+    const states = await askEachAgent(found, { target: accessApiPaths.state, schema: accessState }, signal);
+    const isEnrolled = [...states.values()].every(
+      (state) => !(state instanceof Failure) && state.authority !== undefined,
+    );
+    return isEnrolled || hasTimedOut() ? found : keepPolling;
+  });
+  const reports = await fetchAgentReports(reach, reach.nodes, signal);
+  const clusterName = flags.name ?? (await fetchEnrolledName(reach, declaredName, signal)) ?? reach.cluster.name;
+  const confirmNew = confirmNewNodes(flags, context, clusterName);
+  const access = await enrollNodesAndSaveAccessFile({ reach, clusterName, apiServer, lifeSeconds, confirmNew, signal });
+  const closed = await probeClosedAgentPorts(access.file.access, signal);
+  progress.end();
+  const isComplete = printInstallResult(terminal, {
+    clusterName,
+    agents: { reach, reports },
+    access,
+    closed,
+    isDeclared: true,
+  });
+  terminal.note(leftAlone);
+  return isComplete ? exitCode.done : exitCode.degraded;
+}
+
+function refuseDeclaredFlags(flags: Flags, declaredName: string | undefined): void {
+  const rows = [
+    ['--name', flags.name === declaredName ? undefined : flags.name, 'clusterName'],
+    ['--image', flags.image, 'image'],
+    ['--port', flags.port, 'port'],
+    ['--metrics', flags.metrics, 'metrics'],
+    ['--backup-to', flags.backupTo, 'backups'],
+  ] as const;
+  for (const [flag, given, value] of rows)
+    if (given !== undefined) throw declaredFailure(`${flag} would change a declared setting`, value);
+  if (flags.autoEnroll === false)
+    throw new Failure({
+      reason: 'declared',
+      what: 'agents that Helm or another tool has deployed always enroll new nodes',
+      next: 'leave out --no-auto-enroll',
+      exit: exitCode.refused,
+    });
+}

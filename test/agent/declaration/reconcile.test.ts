@@ -1,0 +1,289 @@
+import { describe, expect, test } from '@jest/globals';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
+import fc from 'fast-check';
+import * as v from 'valibot';
+import type { ObjectVersion } from '../../../agent/api-server/agents-namespace.ts';
+import { reconcile } from '../../../agent/declaration/reconcile.ts';
+import { badDeclaration } from '../../../agent/declaration/schema.ts';
+import {
+  activeStoresOrSchedules,
+  agentRegistry,
+  emptyRegistry,
+  mergeRegistries,
+  redactRegistry,
+  upsertClusterRecord,
+  upsertStoreOrSchedule,
+  type AgentRegistry,
+} from '../../../core/access/register.ts';
+import { scheduleSpecFromFlags } from '../../../core/backup/flags/schedule-flags.ts';
+import { formatFailureSummary } from '../../../core/failure.ts';
+import { withOnlyRecipients } from '../../../plugin/repairs/rebuild/agent-settings.ts';
+
+const newKey = async () => identityToRecipient(await generateIdentity());
+const keys = [await newKey(), await newKey(), await newKey()] as const;
+const store = { url: 's3://etcd/prod', existingSecret: 's3' };
+const schedule = { store: 'main', every: '2h', keepDaily: 7 };
+const values = (backups: object = {}, clusterName = 'prod') => ({
+  clusterName,
+  backups: { encryptTo: [keys[0]], stores: { main: store }, schedules: { main: schedule }, ...backups },
+});
+const login = (id: string) => ({ AWS_ACCESS_KEY_ID: id, AWS_SECRET_ACCESS_KEY: `hidden-${id}` });
+
+interface Etcd {
+  readonly clusterUid: string;
+  readonly daemonSet?: ObjectVersion | undefined;
+  readonly secret?: ObjectVersion | undefined;
+}
+
+/** The objects in etcd, which a test may save and put back, and the register that follows them. */
+class Cluster {
+  etcd: Etcd;
+  register: AgentRegistry;
+  clockMs = Date.parse('2024-01-01T00:00:00Z');
+  isStoreDown = false;
+  problem = '';
+
+  constructor(name = 'prod') {
+    this.etcd = { clusterUid: `uid-${name}` };
+    this.register = upsertClusterRecord(emptyRegistry, { name, uid: this.etcd.clusterUid, apiServers: [] });
+    this.write('secret', login('first')).write('daemonSet', values({}, name));
+  }
+
+  write(object: 'daemonSet' | 'secret', content: object | string): this {
+    this.clockMs += 60_000;
+    const { uid = `${this.etcd.clusterUid}-${this.clockMs}`, counter = 0 } = this.etcd[object] ?? {};
+    const text = typeof content === 'string' ? content : JSON.stringify(content);
+    const version = { uid, counter: counter + 1, at: new Date(this.clockMs).toISOString(), content: text };
+    this.etcd = { ...this.etcd, [object]: version };
+    return this;
+  }
+
+  /** Reconciles twice, and expects that the second time changes nothing. */
+  async follow(etcd = this.etcd): Promise<this> {
+    this.etcd = etcd;
+    const objects = {
+      clusterUid: etcd.clusterUid,
+      daemonSet: etcd.daemonSet,
+      secret: (name: string) => Promise.resolve(name === 's3' ? etcd.secret : undefined),
+      hasPki: () => Promise.resolve(true),
+      tryStore: () => (this.isStoreDown ? Promise.reject(badDeclaration('the store is down')) : Promise.resolve()),
+    };
+    const { register, problem } = await reconcile(this.register, objects);
+    this.register = v.parse(agentRegistry, JSON.parse(JSON.stringify(mergeRegistries(this.register, register))));
+    this.problem = formatFailureSummary(problem);
+    expect((await reconcile(this.register, objects)).register).toBe(this.register);
+    return this;
+  }
+
+  get inForce() {
+    const [main] = activeStoresOrSchedules(this.register.stores);
+    const read = v.object({ encryptTo: v.array(v.string()), credentials: v.object({ accessKeyId: v.string() }) });
+    const found = main && v.parse(read, main);
+    return { key: found?.encryptTo[0], login: found?.credentials.accessKeyId, problem: this.problem };
+  }
+}
+
+const following = (name?: string) => new Cluster(name).follow();
+const containing = (text: string): unknown => expect.stringContaining(text);
+
+test('a declared schedule equals the one that the flags make', async () => {
+  const { register, inForce } = await following();
+  const flags = { store: 'main', every: '2h', keepDaily: '7', withPki: true };
+  expect(register.schedules).toMatchObject([await scheduleSpecFromFlags('main', flags)]);
+  expect(inForce).toEqual({ key: keys[0], login: 'first', problem: '' });
+  expect(JSON.stringify(redactRegistry(register))).not.toContain('hidden-');
+});
+
+test('agents that follow it at the same time write the same register', async () => {
+  expect((await following()).register).toEqual((await following()).register);
+});
+
+test.each<[object, string]>([
+  [{ encryptTo: [] }, 'backups.stores.main: backups contain every Secret'],
+  [{ encryption: false }, 'encryptTo and encryption: false cannot be used together'],
+  [{ encryptTo: ['age1wrong'] }, 'backups.stores.main: '],
+  [{ stores: { main: { ...store, existingSecret: 'other' } } }, 'there is no Secret other'],
+  [{ stores: { main: { url: '/var/backups' } } }, 'node:///DIR'],
+  [{ stores: { main: { url: 'sftp://u@host/dir' } } }, 'hostKey'],
+  [{ stores: {} }, 'store must name one of backups.stores'],
+  [
+    { schedules: { main: { ...schedule, keepDayly: 7 } } },
+    'backups.schedules.main.keepDayly: there is no such setting',
+  ],
+  [{ schedules: { main: { ...schedule, keepDaily: 0 } } }, 'keepDaily takes a number from 1'],
+  [{ schedules: { main: { ...schedule, every: '50m' } } }, 'every takes an interval'],
+  [{ schedules: { main: { ...schedule, notify: ['/etc/hostname'] } } }, 'neither a URL'],
+])('rejects %j, and still gives the last good declaration a rotated Secret', async (change, why) => {
+  const cluster = await following();
+  await cluster.write('daemonSet', values(change)).write('secret', login('second')).follow();
+  expect(cluster.inForce).toEqual({ key: keys[0], login: 'second', problem: containing(why) });
+});
+
+test('rejects text that is not YAML, or has no backups', async () => {
+  const cluster = await following();
+  for (const text of ['{', 'clusterName: prod']) {
+    await cluster.write('daemonSet', text).follow();
+    expect(cluster.inForce).toEqual({ key: keys[0], login: 'first', problem: containing('rejected') });
+  }
+});
+
+test('a store that is down delays a new login, but not a new key', async () => {
+  const cluster = await following();
+  cluster.isStoreDown = true;
+  await cluster.write('daemonSet', values({ encryptTo: [keys[1]] })).follow();
+  await cluster.write('secret', login('second')).follow();
+  expect(cluster.inForce).toEqual({ key: keys[1], login: 'first', problem: containing('the store is down') });
+  cluster.isStoreDown = false;
+  expect((await cluster.follow()).inForce).toEqual({ key: keys[1], login: 'second', problem: '' });
+});
+
+test('a Secret cannot name a server or a program', async () => {
+  const cluster = await following();
+  await cluster.write('secret', { ...login('second'), AWS_ENDPOINT_URL: 'https://s3.example' }).follow();
+  expect(cluster.inForce).toMatchObject({ login: 'first', problem: containing('names a server') });
+  await cluster.write('secret', { ...login('second'), AWS_REGION: 'cn-north-1' }).follow();
+  expect(cluster.register.stores?.[0]?.['options']).toEqual({});
+  const notifying = {
+    stores: { main: { url: 'node:///b' } },
+    schedules: { main: { ...schedule, notifySecret: 's3' } },
+  };
+  await cluster.write('daemonSet', values(notifying)).write('secret', { url: 'exec://true' }).follow();
+  expect(cluster.problem).toContain('must be the URL of a webhook');
+  await cluster.write('secret', { url: 'https://hooks.example/a\n' }).follow();
+  expect(cluster.register.schedules?.[0]?.['notify']).toEqual(['https://hooks.example/a']);
+});
+
+test('takes over a schedule of the same name without its key, and removes only what it declared', async () => {
+  const cluster = new Cluster();
+  const byHand = {
+    cron: '0 0 * * *',
+    store: 'main',
+    keep: {},
+    encryptTo: [keys[2]],
+    by: 'anna',
+    at: '2020-01-01T00:00:00Z',
+  };
+  for (const name of ['main', 'own'])
+    cluster.register = upsertStoreOrSchedule(cluster.register, 'schedules', { name, ...byHand });
+  expect((await cluster.follow()).register.schedules?.[0]).not.toHaveProperty('encryptTo');
+  await cluster.write('daemonSet', values({ stores: {}, schedules: {} })).follow();
+  expect(cluster.problem).toContain('schedule own uses it');
+  await cluster.write('daemonSet', values({ schedules: {} })).follow();
+  expect(activeStoresOrSchedules(cluster.register.schedules).map(({ name }) => name)).toEqual(['own']);
+});
+
+test('an edit renames the cluster, also after a clock has run ahead', async () => {
+  const cluster = new Cluster();
+  cluster.clockMs += 1e12;
+  await cluster.write('daemonSet', values()).follow();
+  cluster.clockMs -= 1e12;
+  await cluster.write('daemonSet', values({}, 'prod-eu1')).follow();
+  expect([cluster.register.cluster?.name, cluster.problem]).toEqual(['prod-eu1', '']);
+});
+
+describe('a restore', () => {
+  async function restored(): Promise<Cluster> {
+    const cluster = await following();
+    const snapshot = cluster.etcd;
+    await cluster
+      .write('daemonSet', values({ encryptTo: [keys[1]] }))
+      .write('secret', login('second'))
+      .follow();
+    return await cluster.follow(snapshot);
+  }
+  const kept = { key: keys[1], login: 'second' };
+
+  test('revives neither a key nor a login, even after a restart of the pods', async () => {
+    const cluster = await restored();
+    expect(cluster.inForce).toEqual({ ...kept, problem: containing('older declaration') });
+    expect((await cluster.write('daemonSet', values()).follow()).inForce).toMatchObject(kept);
+    await cluster.write('daemonSet', values({ encryptTo: [keys[1]] })).follow();
+    expect(cluster.inForce).toEqual({ ...kept, problem: containing('older version of the Secret s3') });
+    expect((await cluster.write('secret', login('second')).follow()).inForce).toEqual({ ...kept, problem: '' });
+  });
+
+  test('is overruled by a new revision', async () => {
+    const cluster = await restored();
+    expect((await cluster.write('daemonSet', values({ revision: 2 })).follow()).inForce.key).toBe(keys[0]);
+  });
+
+  test('of a snapshot without the DaemonSet or the Secret changes nothing', async () => {
+    const cluster = await following();
+    const { etcd, register } = cluster;
+    expect((await cluster.follow({ ...etcd, daemonSet: undefined })).problem).toContain('DaemonSet is missing');
+    expect((await cluster.follow({ ...etcd, secret: undefined })).problem).toContain('Secret s3 is missing');
+    expect(cluster.register).toEqual(register);
+  });
+
+  test("of install's DaemonSet hands the settings to the commands, and a second restore doesn't take them back", async () => {
+    const cluster = await following();
+    const snapshot = cluster.etcd;
+    await cluster.write('daemonSet', '').follow();
+    expect((await cluster.follow(snapshot)).register.stores?.[0]).not.toHaveProperty('declared');
+    expect(cluster.inForce).toEqual({ key: keys[0], login: 'first', problem: containing('older declaration') });
+  });
+
+  test("of production's snapshot never makes a staging copy follow production", async () => {
+    const [staging, production] = [await following('staging'), new Cluster()];
+    production.write('daemonSet', values({ encryptTo: [keys[2]] })).write('secret', login('production'));
+    const own = { key: keys[0], login: 'first' };
+    expect((await staging.follow(production.etcd)).inForce).toEqual({
+      ...own,
+      problem: containing('for the cluster prod'),
+    });
+    staging.clockMs += 3_600_000;
+    expect((await staging.write('daemonSet', values({ encryptTo: [keys[1]] })).follow()).inForce).toMatchObject(own);
+    await staging.write('daemonSet', values({ revision: 2 }, 'staging')).follow();
+    production.clockMs += 7_200_000;
+    await staging.follow(production.write('daemonSet', values({ encryptTo: [keys[1]] })).etcd);
+    expect([staging.register.cluster?.name, staging.inForce]).toMatchObject(['staging', own]);
+  });
+
+  test('in a rehearsal, whose agents know no declaration, sets up no backups', async () => {
+    const rehearsal = await new Cluster('prod-rehearsal').follow(new Cluster().etcd);
+    expect(rehearsal.register.stores).toBeUndefined();
+  });
+
+  test('by rebuild keeps the key that rebuild chose, until the declaration changes', async () => {
+    const cluster = await following();
+    cluster.register = withOnlyRecipients(cluster.register, [keys[2]]);
+    await cluster.write('secret', login('second')).follow();
+    expect(cluster.inForce).toEqual({ key: keys[2], login: 'second', problem: containing('another key') });
+    expect((await cluster.write('daemonSet', values({ revision: 2 })).follow()).inForce).toMatchObject({
+      key: keys[0],
+      problem: '',
+    });
+  });
+
+  test('never changes the key, and an edit always does, in any order', async () => {
+    const step = fc.oneof(fc.record({ key: fc.constantFrom(...keys) }), fc.record({ snapshot: fc.nat() }));
+    const play = async (steps: readonly ({ key: string } | { snapshot: number })[]) => {
+      const cluster = await following();
+      const snapshots = [cluster.etcd];
+      let wanted: string = keys[0];
+      for (const each of steps) {
+        if ('snapshot' in each) await cluster.follow(snapshots[each.snapshot % snapshots.length]);
+        // Applying what the cluster already has writes nothing.
+        else if (cluster.etcd.daemonSet?.content.includes(each.key) === false) {
+          snapshots.push((await cluster.write('daemonSet', values({ encryptTo: [each.key] })).follow()).etcd);
+          wanted = each.key;
+        }
+        expect(cluster.inForce.key).toBe(wanted);
+      }
+    };
+    await fc.assert(fc.asyncProperty(fc.array(step, { maxLength: 10 }), play), { numRuns: 30 });
+  });
+});
+
+test('a reinstalled cluster on the same machines gets its new UID recorded', async () => {
+  const cluster = await following();
+  cluster.etcd = { clusterUid: 'new' };
+  await cluster
+    .write('secret', login('second'))
+    .write('daemonSet', values({ encryptTo: [keys[1]] }))
+    .follow();
+  expect([cluster.register.cluster?.uid, cluster.inForce]).toEqual([
+    'new',
+    { key: keys[1], login: 'second', problem: '' },
+  ]);
+});

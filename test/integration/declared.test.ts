@@ -1,0 +1,219 @@
+/**
+ * Real agents follow the chart's DaemonSet on a real API server, with a real etcd. There are no kubelets, so the test
+ * creates the nodes and pods, and starts the agents. The cases build on each other (@sequence).
+ */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { AgentsNamespace } from '../../agent/api-server/agents-namespace.ts';
+import { attempt } from '../lab/command.ts';
+import { helmProgram } from '../lab/fetch-helm.ts';
+import { checkout } from '../lab/where.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { freePort } from '../local/free-ports.ts';
+import { agentProgram } from '../local/local-cluster.ts';
+import { eventually, LocalKubernetes } from '../local/local-kubernetes.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
+
+const nodes = ['n1', 'n2', 'n3'];
+const inNamespace = ['-n', 'kubectl-etcd'];
+const recipient = await identityToRecipient(await generateIdentity());
+const caseMs = 120_000;
+
+let kubernetes: LocalKubernetes;
+const pathOf = (...parts: string[]) => join(kubernetes.directory, ...parts);
+const read = (...parts: string[]) => readFileSync(pathOf(...parts), 'utf8');
+function write(name: string, content: object): string {
+  writeFileSync(pathOf(name), JSON.stringify(content), { mode: 0o600 });
+  return pathOf(name);
+}
+
+/** An administrator's kubeconfig as kubeadm writes it. @param ca the file that vouches for the API server. */
+function kubeconfigWith(ca: string): string {
+  const data = (path: string) => btoa(read(path));
+  const cluster = { server: /https:[^"]+/.exec(read('kubeconfig'))?.[0], 'certificate-authority-data': data(ca) };
+  const user = { 'client-certificate-data': data('n1/pki/peer.crt'), 'client-key-data': data('n1/pki/peer.key') };
+  return write(`admin-${ca.length}.conf`, { clusters: [{ cluster }], users: [{ user }] });
+}
+
+async function helm(...argv: string[]) {
+  const env = { KUBECONFIG: pathOf('kubeconfig'), HOME: pathOf('helm') };
+  return await attempt([await helmProgram(), ...argv, ...inNamespace], { env });
+}
+
+async function deploy(schedules: object): Promise<void> {
+  const backups = { encryptTo: [recipient], stores: { main: { url: `node://${pathOf('store')}` } }, schedules };
+  const values = write('values.yaml', { clusterName: 'prod', namespace: { create: true }, backups });
+  const chart = join(checkout, 'manifests/chart');
+  done(await helm('upgrade', '--install', 'kubectl-etcd', chart, '--create-namespace', '-f', values));
+}
+
+async function startFreshAgents(...names: readonly string[]): Promise<void> {
+  const { cluster } = kubernetes;
+  for (const name of names) await cluster.killAgent(name);
+  for (const name of names) rmSync(pathOf(name, 'state'), { recursive: true, force: true });
+  const environment = { KUBECTL_ETCD_DECLARED: 'true', KUBECTL_ETCD_KUBECONFIG: kubeconfigWith('certs/apiserver.crt') };
+  await Promise.all(names.map((name) => cluster.restartAgent(name, environment)));
+}
+
+const hasCa = (node: string) => existsSync(pathOf(node, 'state/access/ca.crt'));
+async function theOnlyCa(): Promise<string> {
+  await eventually(() => expect(nodes.filter(hasCa)).toEqual(nodes));
+  const [one = '', ...others] = new Set(nodes.map((node) => read(node, 'state/access/ca.crt')));
+  expect(others).toEqual([]);
+  return one;
+}
+
+const stored = () => readdirSync(pathOf('store')).filter((name) => name.endsWith('.db.zst.age'));
+const check = () => attempt([agentProgram, 'check'], { env: { KUBECTL_ETCD_SOCKET: pathOf('n1/agent.sock') } });
+const plugin = (...argv: string[]) => runPlugin([...argv, '--access', pathOf('n1/agent.sock')], {});
+
+beforeAll(async () => {
+  kubernetes = await LocalKubernetes.start(3, { etcdTls: true, withoutAgents: true });
+  const pki = (name: string) => pathOf('n1/pki', name);
+  const defaults = { enforce: 'restricted', 'enforce-version': 'latest' };
+  const configuration = {
+    apiVersion: 'pod-security.admission.config.k8s.io/v1',
+    kind: 'PodSecurityConfiguration',
+    defaults,
+  };
+  const admission = { apiVersion: 'apiserver.config.k8s.io/v1', kind: 'AdmissionConfiguration' };
+  await kubernetes.startApiServer(
+    `--etcd-cafile=${pki('ca.crt')}`,
+    `--etcd-certfile=${pki('peer.crt')}`,
+    `--etcd-keyfile=${pki('peer.key')}`,
+    `--client-ca-file=${pki('ca.crt')}`,
+    '--allow-privileged',
+    `--admission-control-config-file=${write('admission.json', { ...admission, plugins: [{ name: 'PodSecurity', configuration }] })}`,
+  );
+}, 2 * caseMs);
+afterAll(() => kubernetes[Symbol.asyncDispose]());
+
+test(
+  "the chart's pods are admitted where Pod Security restricts every namespace by default",
+  async () => {
+    await deploy({ main: { every: '1d' } });
+    const text = await kubernetes.kubectl(
+      ...inNamespace,
+      'get',
+      'daemonset',
+      '-o',
+      'jsonpath={.items[0].spec.template}',
+    );
+    const { metadata, spec } = JSON.parse(text) as Record<string, object>;
+    const objects = nodes.flatMap((name) => [
+      { apiVersion: 'v1', kind: 'Node', metadata: { name } },
+      { apiVersion: 'v1', kind: 'Pod', metadata: { ...metadata, name }, spec: { ...spec, nodeName: name } },
+    ]);
+    await kubernetes.create('kubectl-etcd', ...objects);
+  },
+  caseMs,
+);
+
+test(
+  'agents that start at once create one CA, and take a backup',
+  async () => {
+    await startFreshAgents(...nodes);
+    await theOnlyCa();
+    expect(done(await check()).stdout).toContain('Newest verified backup: prod-');
+    expect(stored()).not.toEqual([]);
+  },
+  caseMs,
+);
+
+test(
+  'commands refuse to change what is declared, and say where to change it',
+  async () => {
+    expect(expectCode(await plugin('schedule', 'set', 'main', '--every', '1h'), 5).stderr).toContain(
+      'backups.schedules.main',
+    );
+    expect(expectCode(await plugin('schedule', 'remove', 'main'), 5).stderr).toContain('backups.schedules.main');
+    const overwrite = ['store', 'add', 'main', `node://${pathOf('other')}`, '--overwrite'];
+    expect(expectCode(await plugin(...overwrite), 5).stderr).toContain('backups.stores.main');
+  },
+  caseMs,
+);
+
+test(
+  'a value that only the agents can check is reported, and the schedule stays',
+  async () => {
+    await deploy({ main: { cron: '61 * * * *' } });
+    const reason = /backups\.schedules\.main: .*61/;
+    expect(expectCode(await check(), 1).stderr).toMatch(reason);
+    await eventually(async () => expect(await kubernetes.kubectl(...inNamespace, 'get', 'events')).toMatch(reason));
+    expect(expectCode(await plugin('schedule', 'status'), 3).stdout).toMatch(reason);
+    expect(read('n1/state/access/register.json')).toContain('"cron": "0 0 * * *"');
+  },
+  caseMs,
+);
+
+test(
+  'a rotated Secret reaches every agent',
+  async () => {
+    await deploy({ main: { every: '1d', notifySecret: 'webhook' } });
+    const origin = `http://127.0.0.1:${await freePort()}`;
+    for (const url of [`${origin}/first`, `${origin}/second`]) {
+      const secret = { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'webhook' }, stringData: { url } };
+      await kubernetes.kubectl(...inNamespace, 'apply', '-f', write('secret.json', secret));
+      await eventually(() => {
+        for (const node of nodes)
+          expect(JSON.parse(read(node, 'state/access/register.json'))).toMatchObject({
+            schedules: [{ notify: [url] }],
+          });
+      });
+    }
+  },
+  caseMs,
+);
+
+test(
+  'removing the schedule deletes no backup',
+  async () => {
+    const before = stored();
+    await deploy({});
+    expect(expectCode(await check(), 1).stderr).toContain('no schedule takes backups');
+    expect(stored()).toEqual(before);
+  },
+  caseMs,
+);
+
+test("an agent reads nothing from a server that the cluster's CA doesn't vouch for", async () => {
+  const variables = { KUBECTL_ETCD_KUBECONFIG: kubeconfigWith('n1/pki/ca.crt') };
+  const api = new AgentsNamespace({ node: 'n1', hostRoot: '/', variables });
+  await expect(api.daemonSet(AbortSignal.timeout(10_000))).rejects.toMatchObject({
+    why: expect.stringMatching(/certificate/),
+  });
+});
+
+testAll(
+  'new nodes wait for a silent node that may have the CA, even if they are the majority',
+  async () => {
+    const authority = await theOnlyCa();
+    const down = { status: { conditions: [{ type: 'Ready', status: 'Unknown' }] } };
+    await kubernetes.kubectl('patch', 'node', 'n1', '--subresource=status', '-p', JSON.stringify(down));
+    kubernetes.cluster.member('n1').agent.kill('SIGSTOP');
+    const waits = () => nodes.slice(1).map((node) => read(node, 'agent.log').split('listening on').at(-1));
+    await startFreshAgents('n2', 'n3');
+    await eventually(() => expect(waits()).toEqual(Array(2).fill(expect.stringContaining('n1 may have the CA'))));
+    expect(nodes.filter(hasCa)).toEqual(['n1']);
+    kubernetes.cluster.member('n1').agent.kill('SIGCONT');
+    expect(await theOnlyCa()).toBe(authority);
+  },
+  caseMs,
+);
+
+testAll(
+  'backups go on after all machines are replaced at once',
+  async () => {
+    const [authority, before] = [await theOnlyCa(), stored()];
+    await deploy({ main: { every: '1d' } });
+    await startFreshAgents(...nodes);
+    expect(await theOnlyCa()).not.toBe(authority);
+    done(await check());
+    expect(stored().length).toBeGreaterThan(before.length);
+    expect(stored()).toEqual(expect.arrayContaining(before));
+  },
+  caseMs,
+);

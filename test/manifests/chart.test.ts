@@ -1,0 +1,139 @@
+/** Lints the chart, and checks what Helm makes of it. */
+import { beforeAll, expect, test } from '@jest/globals';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { parse, parseAllDocuments } from 'yaml';
+import { parseDeclaration } from '../../agent/declaration/schema.ts';
+import { declarationAnnotation } from '../../core/access/declaration.ts';
+import { installationObjects } from '../../plugin/commands/install/objects.ts';
+import { attempt } from '../lab/command.ts';
+import { helmProgram } from '../lab/fetch-helm.ts';
+import { checkout } from '../lab/where.ts';
+import { done } from '../local/expect-code.ts';
+
+interface Pod {
+  metadata: { labels: Record<string, string>; annotations: Record<string, string> };
+  spec: { containers: { image: string; env: { name: string; value?: string; valueFrom?: object }[] }[] };
+}
+interface Rendered {
+  kind: string;
+  metadata: { name: string; labels: Record<string, string> };
+  spec?: { template: Pod };
+}
+
+const chart = join(checkout, 'manifests/chart');
+const recipient = await identityToRecipient(await generateIdentity());
+/** The example in the docs. */
+const example = /```yaml\n([^`]*)```/.exec(readFileSync(join(checkout, 'docs/gitops.md'), 'utf8'))?.[1] ?? '';
+const values = example.replace('age1...', recipient);
+
+beforeAll(helmProgram, 120_000);
+
+async function helm(command: 'lint' | 'template', ...argv: readonly string[]) {
+  const folder = mkdtempSync('/tmp/kubectl-etcd-chart-');
+  try {
+    writeFileSync(join(folder, 'values.yaml'), values);
+    const own = ['-n', 'kubectl-etcd', '-f', join(folder, 'values.yaml')];
+    return await attempt([await helmProgram(), command, chart, ...own, ...argv], { env: { HOME: folder } });
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
+}
+
+async function rendered(...argv: readonly string[]): Promise<Rendered[]> {
+  const { stdout } = done(await helm('template', ...argv));
+  return parseAllDocuments(stdout).map((document) => document.toJS() as Rendered);
+}
+
+const podOf = (objects: readonly Rendered[]) => objects.find(({ kind }) => kind === 'DaemonSet')?.spec?.template;
+
+test('passes helm lint, and renders the same every time', async () => {
+  done(await helm('lint', '--strict'));
+  expect(await rendered()).toEqual(await rendered());
+});
+
+test('the agents understand the declaration', async () => {
+  const { clusterName, backups } = parseDeclaration(
+    podOf(await rendered())?.metadata.annotations[declarationAnnotation] ?? '',
+  );
+  expect({ clusterName, backups }).toEqual({
+    clusterName: 'prod-eu1',
+    backups: {
+      encryptTo: [recipient],
+      stores: { main: { url: 's3://etcd-backups/prod-eu1', existingSecret: 's3-credentials' } },
+      schedules: { main: { store: 'main', every: '2h', keepDaily: '7', drill: '0 5 * * 0' } },
+    },
+  });
+});
+
+test("has install's objects, plus what the kustomize component adds", async () => {
+  const component = parse(readFileSync(join(checkout, 'manifests/declared/kustomization.yaml'), 'utf8')) as {
+    patches: { patch: string }[];
+  };
+  const added = podOf([parse(component.patches[0]?.patch ?? '') as Rendered])?.spec.containers[0]?.env ?? [];
+  const ofInstall = JSON.parse(JSON.stringify(installationObjects({ clusterName: 'prod-eu1' }))) as Rendered[];
+  podOf(ofInstall)?.spec.containers[0]?.env.push(...added);
+  const ofChart = await rendered('--skip-tests', '--set', 'monitoring.enabled=false,namespace.create=true');
+  const bookkeeping = /^helm\.sh\/|^argocd\.|\/(?:instance|managed-by|template|declaration)$/;
+  const comparable = (objects: readonly Rendered[]): unknown =>
+    JSON.parse(
+      JSON.stringify(Object.fromEntries(objects.map((object) => [object.kind, object])), (key, value: unknown) => {
+        if (key !== 'env') return bookkeeping.test(key) ? undefined : value;
+        const variables = (value as { name: string }[]).filter(({ name }) => !/_(?:AUTO_ENROLL|INSTALLED)$/.test(name));
+        return Object.fromEntries(variables.map((variable) => [variable.name, variable]));
+      }),
+    );
+  expect(comparable(ofChart)).toEqual(comparable(ofInstall));
+});
+
+test('monitoring opens the metrics, and is left out only where the operator is known to be missing', async () => {
+  const objects = await rendered('--set', 'metrics=:2388,monitoring.labels.release=prometheus');
+  const monitor = objects.find(({ kind }) => kind === 'PodMonitor');
+  expect(monitor?.metadata.labels['release']).toBe('prometheus');
+  expect(JSON.stringify(monitor)).toContain('$1:2388');
+  expect(podOf(await rendered())?.spec.containers[0]?.env).toContainEqual({
+    name: 'KUBECTL_ETCD_METRICS',
+    value: ':2382',
+  });
+  const rules = parse(readFileSync(join(checkout, 'manifests/monitoring/prometheusrule.yaml'), 'utf8')) as Rendered;
+  expect((await rendered()).find(({ kind }) => kind === 'PrometheusRule')?.spec).toEqual(rules.spec);
+  expect((await rendered('--api-versions', 'apps/v1/DaemonSet')).map(({ kind }) => kind)).not.toContain('PodMonitor');
+});
+
+test("takes the usual values, which can't replace the label that the plugin looks for", async () => {
+  const given = {
+    image: { repository: 'registry.example/agent', tag: 'v9' },
+    imagePullSecrets: [{ name: 'pull' }],
+    commonLabels: { team: 'platform', 'app.kubernetes.io/name': 'other' },
+    tolerations: [{ key: 'dedicated', operator: 'Exists' }],
+    resources: { requests: { cpu: '1' } },
+  };
+  const objects = await rendered('--set-json', JSON.stringify(given));
+  const { imagePullSecrets, tolerations, resources } = given;
+  expect(podOf(objects)).toMatchObject({
+    metadata: { labels: { team: 'platform', 'app.kubernetes.io/name': 'kubectl-etcd-agent' } },
+    spec: { imagePullSecrets, tolerations, containers: [{ image: 'registry.example/agent:v9', resources }] },
+  });
+  expect(objects.filter(({ metadata }) => metadata.labels['team'] !== 'platform')).toEqual([]);
+});
+
+test('unencrypted backups need a value of their own', async () => {
+  expect((await helm('template', '--set-json', 'backups.encryptTo=[]')).stderr).toContain('backups.encryption: false');
+  done(await helm('template', '--set-json', 'backups.encryptTo=[],backups.encryption=false'));
+});
+
+test.each([
+  ['clusterName=', 'set clusterName'],
+  ['backups.encryptTo={AGE-SECRET-KEY-1}', 'encryptTo'],
+  ['backups.encryption=false', 'cannot be used together'],
+  ['backups.stores.main.url=/var/backups', 'url'],
+  ['backups.schedules.main.keepDayly=7', 'keepDayly'],
+  ['backups.schedules.main.keepDaily=0', 'keepDaily'],
+  ['backups.schedules.main.every=50m', 'every'],
+  ['backups.schedules.main.cron=0 3 * * *', 'either every or cron'],
+  ['backups.schedules.main.store=other', 'must name one of backups.stores'],
+  ['metrics=none', 'Prometheus can reach'],
+])('rejects %s', async (value, why) => {
+  expect(await helm('template', '--set', value)).toMatchObject({ code: 1, stderr: expect.stringContaining(why) });
+});
