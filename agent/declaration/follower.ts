@@ -5,13 +5,16 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { testStore } from '../../core/store/try-store.ts';
 import { scaledDelayMs } from '../../core/time-scale.ts';
 import type { SharedRegister } from '../access/shared-register.ts';
-import { AgentsNamespace } from '../api-server/agents-namespace.ts';
+import { AgentsNamespace, type ObjectVersion } from '../api-server/agents-namespace.ts';
 import { findApiServer } from '../api-server/api-server.ts';
 import type { BackupService } from '../backup/backups.ts';
 import type { AgentConfiguration } from '../configuration.ts';
+import { MemberClient } from '../etcd/member-client.ts';
 import { readManifests } from '../runtime/manifest-directory.ts';
+import { localOrRemoteMemberEndpoint } from '../serve/routes.ts';
 import { FirstBackups } from './first-backups.ts';
 import { digestOf } from './follow-object.ts';
+import { FollowedMark } from './followed-mark.ts';
 import { reconcile } from './reconcile.ts';
 import type { StoreSettings } from './resolve.ts';
 import { badDeclaration } from './schema.ts';
@@ -40,6 +43,7 @@ export class DeclarationFollower {
   readonly #api: AgentsNamespace;
   readonly #first: FirstBackups;
   #failedStore: { readonly digest: string; readonly failure: Failure; readonly atMs: number } | undefined;
+  #markProblem = '';
   #told = { text: '', atMs: 0 };
 
   constructor(parts: FollowerParts) {
@@ -86,8 +90,15 @@ export class DeclarationFollower {
       daemonSet,
       secret: (name) => this.#api.secret(name, signal),
       hasPki: () => this.#hasPki(),
+      isFromOtherEtcd: async (found) => {
+        using etcd = await this.#etcd();
+        return await new FollowedMark(etcd, clusterUid, found).isFromOtherEtcd();
+      },
       tryStore: (store) => this.#tryStore(store, signal),
     });
+    // Before the schedules are saved, so that the first backup has the mark.
+    if (daemonSet !== undefined && register.declaration?.daemonSet.accepted === daemonSet.content)
+      await this.#mark(clusterUid, daemonSet);
     if (register !== base && !(await shared.replace(base, register, signal))) return false;
     backups.declaration = { readAt, ...(problem && { problem: failureToRecord(problem, backups.node) }) };
     const post = (type: 'Normal' | 'Warning', reason: string, message: string) =>
@@ -107,6 +118,23 @@ export class DeclarationFollower {
       if (problem !== undefined) await post('Warning', reason, text);
     }
     return register === base;
+  }
+
+  async #etcd(): Promise<MemberClient> {
+    return new MemberClient(await localOrRemoteMemberEndpoint(this.#parts.backups.parts.etcd));
+  }
+
+  /** Never fails: a new key must not wait for it, and each round tries again. */
+  async #mark(clusterUid: string, daemonSet: ObjectVersion): Promise<void> {
+    let problem = '';
+    try {
+      using etcd = await this.#etcd();
+      await new FollowedMark(etcd, clusterUid, daemonSet).write();
+    } catch (thrown) {
+      problem = `cannot record in etcd that the declaration is followed: ${messageOf(thrown)}`;
+    }
+    if (problem !== '' && problem !== this.#markProblem) this.#parts.say(problem);
+    this.#markProblem = problem;
   }
 
   /** As for `schedule set`: installers keep their PKI elsewhere, and back it up themselves. */

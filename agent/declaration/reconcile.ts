@@ -25,6 +25,8 @@ export interface ClusterObjects {
   readonly daemonSet: ObjectVersion | undefined;
   readonly secret: (name: string) => Promise<ObjectVersion | undefined>;
   readonly hasPki: () => Promise<boolean>;
+  /** Whether agents have followed this DaemonSet, with this `backups.revision`, in another etcd cluster. */
+  readonly isFromOtherEtcd: (daemonSet: ObjectVersion) => Promise<boolean>;
   /** Tries a store whose address or login is new. @throws {Failure} `bad-declaration` if it doesn't work. */
   readonly tryStore: (store: StoreSettings) => Promise<void>;
 }
@@ -49,6 +51,9 @@ export async function reconcile(register: AgentRegistry, cluster: ClusterObjects
   const isForeign =
     otherName !== undefined || (known?.clusterUid !== clusterUid && register.cluster?.uid === clusterUid);
   const misnamed = otherName === undefined ? undefined : ofOtherCluster(otherName, register);
+  const isFirstLook = known === undefined || (known.clusterUid !== clusterUid && !isForeign);
+  if (misnamed === undefined && isFirstLook && (await cluster.isFromOtherEtcd(found)))
+    return { register, problem: cameWithSnapshot() };
   const daemonSet = misnamed === undefined ? followObject(known?.daemonSet, found, isForeign) : known?.daemonSet;
   if (daemonSet === undefined) return { register, problem: misnamed };
   const texts = [...new Set([daemonSet.accepted, known?.inForce?.text])].filter((text) => text !== undefined);
@@ -93,6 +98,13 @@ function ofOtherCluster(name: string, { cluster }: AgentRegistry): Failure {
   return notInCluster(
     `the declaration is for the cluster ${name}, but this is ${cluster?.name ?? ''}`,
     `apply this cluster's own values; or, to rename this cluster: ${quotedCommand`kubectl etcd install --name ${name}`}`,
+  );
+}
+
+function cameWithSnapshot(): Failure {
+  return notInCluster(
+    'a restore has brought back a declaration that other agents followed; its key may be retired, and its store may belong to another cluster',
+    'apply the current Secrets of this cluster, and then its values with another backups.revision',
   );
 }
 

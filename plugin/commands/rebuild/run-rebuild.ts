@@ -124,9 +124,12 @@ export async function runRebuild({
       await finishWorkers(rebuild, { reach, logins, context });
     throw thrown;
   }
+  if (settings === undefined && flags.rehearse !== true) terminal.note(declarationWaits);
   return await finishRebuild(rebuild, { reach, logins, context });
 }
 
+const declarationWaits =
+  'If you deploy the agents from Git, they ignore the restored values until you apply your current ones with another backups.revision.';
 const nothingToEncrypt = '--encrypt-to has no effect, because the agents start without stores and schedules';
 
 function keysMayExist(signs: readonly string[]): Failure {

@@ -3,6 +3,7 @@ import { generateIdentity, identityToRecipient } from 'age-encryption';
 import fc from 'fast-check';
 import * as v from 'valibot';
 import type { ObjectVersion } from '../../../agent/api-server/agents-namespace.ts';
+import { FollowedMark } from '../../../agent/declaration/followed-mark.ts';
 import { reconcile } from '../../../agent/declaration/reconcile.ts';
 import { badDeclaration } from '../../../agent/declaration/schema.ts';
 import {
@@ -33,6 +34,7 @@ interface Etcd {
   readonly clusterUid: string;
   readonly daemonSet?: ObjectVersion | undefined;
   readonly secret?: ObjectVersion | undefined;
+  readonly mark?: string;
 }
 
 /** The objects in etcd, which a test may save and put back, and the register that follows them. */
@@ -40,6 +42,7 @@ class Cluster {
   etcd: Etcd;
   register: AgentRegistry;
   clockMs = Date.parse('2024-01-01T00:00:00Z');
+  etcdId = 'first';
   isStoreDown = false;
   problem = '';
 
@@ -58,6 +61,22 @@ class Cluster {
     return this;
   }
 
+  markOf(daemonSet: ObjectVersion): FollowedMark {
+    const { mark, clusterUid } = this.etcd;
+    // etcd's KeyValue message: field 1 is the key, and field 5 the value.
+    const keyValue = (key: Buffer) =>
+      mark === undefined ? undefined : Buffer.from([0x0a, key.length, ...key, 0x2a, mark.length, ...Buffer.from(mark)]);
+    const etcd = {
+      status: () => Promise.resolve({ header: { clusterId: this.etcdId } }),
+      keyValue: (key: Buffer) => Promise.resolve(keyValue(key)),
+      put: (_: string, value: string | Buffer) => {
+        this.etcd = { ...this.etcd, mark: value.toString() };
+        return Promise.resolve();
+      },
+    };
+    return new FollowedMark(etcd, clusterUid, daemonSet);
+  }
+
   /** Reconciles twice, and expects that the second time changes nothing. */
   async follow(etcd = this.etcd): Promise<this> {
     this.etcd = etcd;
@@ -66,10 +85,13 @@ class Cluster {
       daemonSet: etcd.daemonSet,
       secret: (name: string) => Promise.resolve(name === 's3' ? etcd.secret : undefined),
       hasPki: () => Promise.resolve(true),
+      isFromOtherEtcd: (found: ObjectVersion) => this.markOf(found).isFromOtherEtcd(),
       tryStore: () => (this.isStoreDown ? Promise.reject(badDeclaration('the store is down')) : Promise.resolve()),
     };
     const { register, problem } = await reconcile(this.register, objects);
     this.register = v.parse(agentRegistry, JSON.parse(JSON.stringify(mergeRegistries(this.register, register))));
+    if (etcd.daemonSet !== undefined && register.declaration?.daemonSet.accepted === etcd.daemonSet.content)
+      await this.markOf(etcd.daemonSet).write();
     this.problem = formatFailureSummary(problem);
     expect((await reconcile(this.register, objects)).register).toBe(this.register);
     return this;
@@ -286,4 +308,34 @@ test('a reinstalled cluster on the same machines gets its new UID recorded', asy
     'new',
     { key: keys[1], login: 'second', problem: '' },
   ]);
+});
+
+describe('agents that have never followed a declaration', () => {
+  async function onSnapshot(name: string, etcdId = 'second'): Promise<Cluster> {
+    const cluster = new Cluster(name);
+    cluster.etcdId = etcdId;
+    return await cluster.follow((await following()).etcd);
+  }
+
+  test.each(['prod', 'kubernetes'])(
+    'and are named %s leave a restored one alone until its revision changes',
+    async (name) => {
+      const copy = await onSnapshot(name);
+      await copy.write('daemonSet', values({ schedules: { main: { every: '1h' } } })).follow();
+      expect([copy.register.cluster?.name, copy.register.stores]).toEqual([name, undefined]);
+      expect(copy.problem).toContain('other agents followed');
+      await copy.write('daemonSet', values({ encryptTo: [keys[1]], revision: 2 })).follow();
+      expect(copy.inForce).toEqual({ key: keys[1], login: 'first', problem: '' });
+    },
+  );
+
+  test('follow it if only the machines are new', async () => {
+    expect((await onSnapshot('prod', 'first')).inForce).toMatchObject({ key: keys[0], problem: '' });
+  });
+
+  test('follow a new DaemonSet, as after a reinstall or an adoption', async () => {
+    const cluster = await onSnapshot('prod');
+    cluster.etcd = { ...cluster.etcd, daemonSet: undefined };
+    expect((await cluster.write('daemonSet', values()).follow()).inForce).toMatchObject({ key: keys[0], problem: '' });
+  });
 });
