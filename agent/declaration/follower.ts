@@ -42,7 +42,8 @@ export class DeclarationFollower {
   readonly #parts: FollowerParts;
   readonly #api: AgentsNamespace;
   readonly #first: FirstBackups;
-  #failedStore: { readonly digest: string; readonly failure: Failure; readonly atMs: number } | undefined;
+  /** By the digest of the store's settings. */
+  readonly #failedStores = new Map<string, { readonly failure: Failure; readonly atMs: number }>();
   #markProblem = '';
   #told = { text: '', atMs: 0 };
 
@@ -151,8 +152,10 @@ export class DeclarationFollower {
 
   async #tryStore(store: StoreSettings, signal: AbortSignal): Promise<void> {
     const digest = digestOf(store);
-    const failed = this.#failedStore;
-    if (failed?.digest === digest && performance.now() - failed.atMs < tryAgainAfterMs) throw failed.failure;
+    for (const [each, { atMs }] of this.#failedStores)
+      if (performance.now() - atMs >= tryAgainAfterMs) this.#failedStores.delete(each);
+    const failed = this.#failedStores.get(digest);
+    if (failed !== undefined) throw failed.failure;
     try {
       const limited = AbortSignal.any([signal, AbortSignal.timeout(storeAnswersWithinMs)]);
       await using opened = await this.#parts.backups.stores.open({ definition: store }, limited);
@@ -162,7 +165,7 @@ export class DeclarationFollower {
       const why = formatFailureSummary(asFailure(thrown, { reason: 'store-failed', what: 'the store does not work' }));
       // The test file has a random name, which would make each failure look like a new one.
       const failure = badDeclaration(`backups.stores.${store.name}: ${why.replace(/(kubectl-etcd-test)-\w+/g, '$1')}`);
-      this.#failedStore = { digest, failure, atMs: performance.now() };
+      this.#failedStores.set(digest, { failure, atMs: performance.now() });
       throw failure;
     }
   }

@@ -39,6 +39,8 @@ export interface Reconciled {
 }
 
 type Unversioned = Omit<DeclarationRecord, 'version'>;
+type InForce = NonNullable<DeclarationRecord['inForce']>;
+type Applied = Reconciled & { readonly inForce: InForce };
 
 /** @throws {Failure} if a Secret can't be read. */
 export async function reconcile(register: AgentRegistry, cluster: ClusterObjects): Promise<Reconciled> {
@@ -64,12 +66,11 @@ export async function reconcile(register: AgentRegistry, cluster: ClusterObjects
   let rejection: Failure | undefined;
   // If the newest declaration is rejected, the one in force must still get a rotated Secret.
   for (const text of texts) {
-    const inForce = text === known?.inForce?.text ? known.inForce : { text, hasPki: await cluster.hasPki() };
-    const applied = await catchFailure(apply(register, { ...record, inForce }, cluster));
-    if (applied instanceof Failure) {
-      rejection ??= applied;
-      continue;
-    }
+    const hasPki = text === known?.inForce?.text ? known.inForce.hasPki : await cluster.hasPki();
+    const { applied, failure } = await applyWithWorkingSecrets(register, { text, hasPki }, record, cluster);
+    rejection ??= failure;
+    if (applied === undefined) continue;
+    const { inForce } = applied;
     const isCurrent = misnamed === undefined && text === found.content;
     const next = isCurrent ? withCluster(applied.register, { text, clusterUid }) : applied.register;
     const problem = misnamed ?? rejection ?? restoredProblem(record, missing) ?? applied.problem;
@@ -138,13 +139,44 @@ function secretsOf(text: string | undefined): string[] {
   }
 }
 
+/** Gives a Secret that doesn't work its last working content, so that it holds up neither the values nor other Secrets. */
+async function applyWithWorkingSecrets(
+  register: AgentRegistry,
+  declaration: Omit<InForce, 'secrets'>,
+  record: Unversioned,
+  cluster: ClusterObjects,
+): Promise<{ readonly applied: Applied | undefined; readonly failure: Failure | undefined }> {
+  const attempt = (secrets: ReadonlyMap<string, string>) =>
+    catchFailure(apply(register, { ...declaration, secrets: Object.fromEntries(secrets) }, record, cluster));
+  const names = secretsOf(declaration.text);
+  const newest = new Map(
+    Object.entries(record.secrets).flatMap(([name, { accepted }]) =>
+      accepted !== undefined && names.includes(name) ? [[name, accepted] as const] : [],
+    ),
+  );
+  const first = await attempt(newest);
+  if (!(first instanceof Failure)) return { applied: first, failure: undefined };
+  const before = new Map(Object.entries(record.inForce?.secrets ?? {}));
+  let working = new Map([...newest].map(([name, content]) => [name, before.get(name) ?? content]));
+  const rotated = [...newest].filter(([name, content]) => working.get(name) !== content);
+  let best = rotated.length === 0 ? first : await attempt(working);
+  // With one rotated Secret, this would repeat the first attempt.
+  for (const [name, content] of rotated.length > 1 ? rotated : []) {
+    const secrets = new Map(working).set(name, content);
+    const outcome = await attempt(secrets);
+    if (!(outcome instanceof Failure)) [working, best] = [secrets, outcome];
+  }
+  return { applied: best instanceof Failure ? undefined : best, failure: first };
+}
+
 async function apply(
   register: AgentRegistry,
-  { inForce, daemonSet, secrets }: Unversioned & { readonly inForce: NonNullable<Unversioned['inForce']> },
+  inForce: InForce,
+  { daemonSet, secrets }: Unversioned,
   cluster: ClusterObjects,
-): Promise<Reconciled> {
+): Promise<Applied> {
   const secret = (name: string) => {
-    const content = secrets[name]?.accepted;
+    const content = Object.hasOwn(inForce.secrets, name) ? inForce.secrets[name] : undefined;
     return content === undefined ? undefined : decodeJson(v.record(v.string(), v.string()), content, { what: name });
   };
   const declared = await resolveDeclaration(parseDeclaration(inForce.text), { secret, hasPki: inForce.hasPki });
@@ -165,6 +197,7 @@ async function apply(
   const rekeyed = wanted.stores.find((store, at) => store !== declared.stores[at]);
   return {
     register: next,
+    inForce,
     problem: rekeyed && notInCluster(`a rebuild has given store ${rekeyed.name} another key`, applyAgainAdvice),
   };
 }

@@ -39,7 +39,10 @@ export const declarationRecord = v.object({
   otherNames: v.optional(v.array(shortText)),
   daemonSet: followedObject,
   secrets: v.record(v.string(), followedObject),
-  /** The last declaration that was valid. `hasPki` is recorded so that all agents derive the same schedules. */
-  inForce: v.optional(v.object({ text: v.string(), hasPki: v.boolean() })),
+  /**
+   * The last declaration that was valid, with the last working content of each Secret. `hasPki` is recorded so that all
+   * agents derive the same schedules.
+   */
+  inForce: v.optional(v.object({ text: v.string(), hasPki: v.boolean(), secrets: v.record(v.string(), v.string()) })),
 });
 export type DeclarationRecord = v.InferOutput<typeof declarationRecord>;

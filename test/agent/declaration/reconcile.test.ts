@@ -34,6 +34,7 @@ interface Etcd {
   readonly clusterUid: string;
   readonly daemonSet?: ObjectVersion | undefined;
   readonly secret?: ObjectVersion | undefined;
+  readonly otherSecret?: ObjectVersion | undefined;
   readonly mark?: string;
 }
 
@@ -52,7 +53,7 @@ class Cluster {
     this.write('secret', login('first')).write('daemonSet', values({}, name));
   }
 
-  write(object: 'daemonSet' | 'secret', content: object | string): this {
+  write(object: 'daemonSet' | 'secret' | 'otherSecret', content: object | string): this {
     this.clockMs += 60_000;
     const { uid = `${this.etcd.clusterUid}-${this.clockMs}`, counter = 0 } = this.etcd[object] ?? {};
     const text = typeof content === 'string' ? content : JSON.stringify(content);
@@ -83,10 +84,13 @@ class Cluster {
     const objects = {
       clusterUid: etcd.clusterUid,
       daemonSet: etcd.daemonSet,
-      secret: (name: string) => Promise.resolve(name === 's3' ? etcd.secret : undefined),
+      secret: (name: string) => Promise.resolve({ s3: etcd.secret, spare: etcd.otherSecret }[name]),
       hasPki: () => Promise.resolve(true),
       isFromOtherEtcd: (found: ObjectVersion) => this.markOf(found).isFromOtherEtcd(),
-      tryStore: () => (this.isStoreDown ? Promise.reject(badDeclaration('the store is down')) : Promise.resolve()),
+      tryStore: (tried: object) =>
+        this.isStoreDown || JSON.stringify(tried).includes('hidden-wrong')
+          ? Promise.reject(badDeclaration('the store is down'))
+          : Promise.resolve(),
     };
     const { register, problem } = await reconcile(this.register, objects);
     this.register = v.parse(agentRegistry, JSON.parse(JSON.stringify(mergeRegistries(this.register, register))));
@@ -157,6 +161,21 @@ test('a store that is down delays a new login, but not a new key', async () => {
   expect(cluster.inForce).toEqual({ key: keys[1], login: 'first', problem: containing('the store is down') });
   cluster.isStoreDown = false;
   expect((await cluster.follow()).inForce).toEqual({ key: keys[1], login: 'second', problem: '' });
+});
+
+test("a bad Secret delays neither a new key nor another store's login", async () => {
+  const stores = { main: store, spare: { url: 's3://etcd/spare', existingSecret: 'spare' } };
+  const cluster = await new Cluster()
+    .write('otherSecret', login('first'))
+    .write('daemonSet', values({ stores }))
+    .follow();
+  await cluster.write('otherSecret', login('wrong')).follow();
+  await cluster.write('daemonSet', values({ stores, encryptTo: [keys[1]] })).follow();
+  expect(cluster.inForce).toEqual({ key: keys[1], login: 'first', problem: containing('the store is down') });
+  await cluster.write('secret', login('second')).follow();
+  expect(cluster.inForce).toEqual({ key: keys[1], login: 'second', problem: containing('the store is down') });
+  expect(cluster.register.stores?.[1]).toMatchObject({ encryptTo: [keys[1]], credentials: { accessKeyId: 'first' } });
+  expect((await cluster.write('otherSecret', login('third')).follow()).problem).toBe('');
 });
 
 test('a Secret cannot name a server or a program', async () => {
