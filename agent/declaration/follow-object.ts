@@ -11,7 +11,7 @@ export function digestOf(value: unknown): string {
 }
 
 /**
- * @param isForeign set if etcd now holds another cluster's data.
+ * @param isForeign set if this version must not count, such as when etcd now holds another cluster's data.
  * @returns `known` itself if the object is unchanged.
  */
 export function followObject(

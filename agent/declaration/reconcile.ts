@@ -12,6 +12,7 @@ import type { ObjectVersion } from '../api-server/agents-namespace.ts';
 import { declaredIn, withDeclared, withoutDeclaration } from './apply.ts';
 import { followObject, isRestored } from './follow-object.ts';
 import { resolveDeclaration, type StoreSettings } from './resolve.ts';
+import { keepsRecipients, revivesRecipients } from './restored-values.ts';
 import { parseDeclaration, secretsNamedIn } from './schema.ts';
 
 /** The register carries the Secrets' contents to every agent, and must stay small. */
@@ -39,6 +40,7 @@ export interface Reconciled {
 }
 
 type Unversioned = Omit<DeclarationRecord, 'version'>;
+type FollowedDaemonSet = DeclarationRecord['daemonSet'];
 type InForce = NonNullable<DeclarationRecord['inForce']>;
 type Applied = Reconciled & { readonly inForce: InForce };
 
@@ -56,7 +58,7 @@ export async function reconcile(register: AgentRegistry, cluster: ClusterObjects
   const isFirstLook = known === undefined || (known.clusterUid !== clusterUid && !isForeign);
   if (misnamed === undefined && isFirstLook && (await cluster.isFromOtherEtcd(found)))
     return { register, problem: cameWithSnapshot() };
-  const daemonSet = misnamed === undefined ? followObject(known?.daemonSet, found, isForeign) : known?.daemonSet;
+  const daemonSet = misnamed === undefined ? followDaemonSet(register, found, isForeign) : known?.daemonSet;
   if (daemonSet === undefined) return { register, problem: misnamed };
   const texts = [...new Set([daemonSet.accepted, known?.inForce?.text])].filter((text) => text !== undefined);
   const { secrets, missing } = await followSecrets(texts, known, cluster, isForeign);
@@ -77,6 +79,23 @@ export async function reconcile(register: AgentRegistry, cluster: ClusterObjects
     return { register: withRecord(next, { ...record, inForce }), problem };
   }
   return { register: withRecord(register, record), problem: misnamed ?? rejection ?? restoredProblem(record, missing) };
+}
+
+/** While the cluster has restored values, an edit that keeps their retired recipients doesn't count. */
+function followDaemonSet(register: AgentRegistry, found: ObjectVersion, isForeign: boolean): FollowedDaemonSet {
+  const known = register.declaration?.daemonSet;
+  const next = followObject(known, found, isForeign);
+  if (next === known) return known;
+  if (next.last.digest === known?.last.digest) return next;
+  if (isRestored(next)) return { ...next, restored: found.content };
+  if (
+    known?.restored !== undefined &&
+    known.last.uid === found.uid &&
+    revivesRecipients(found.content, known.restored, register)
+  )
+    return followObject(known, found, true);
+  const { accepted, acceptedAt, last, seen } = next;
+  return { accepted, acceptedAt, last, seen };
 }
 
 /**
@@ -180,10 +199,11 @@ async function apply(
     return content === undefined ? undefined : decodeJson(v.record(v.string(), v.string()), content, { what: name });
   };
   const declared = await resolveDeclaration(parseDeclaration(inForce.text), { secret, hasPki: inForce.hasPki });
-  const isNew = inForce.text !== register.declaration?.inForce?.text;
-  const wanted = isNew
-    ? declared
-    : { ...declared, stores: declared.stores.map((store) => withKeptKey(store, register)) };
+  const earlier = register.declaration?.inForce?.text;
+  const stores = declared.stores.map((store) =>
+    earlier !== undefined && keepsRecipients(inForce.text, earlier, store.name) ? withKeptKey(store, register) : store,
+  );
+  const wanted = { ...declared, stores };
   const latestMs = Math.max(...[daemonSet, ...Object.values(secrets)].map(({ acceptedAt }) => Date.parse(acceptedAt)));
   // No backup is due before this time, so an API server's fast clock must not put it into the future.
   const next = withDeclared(register, wanted, new Date(Math.min(latestMs, Date.now())).toISOString());
@@ -202,7 +222,7 @@ async function apply(
   };
 }
 
-/** `rebuild` may know of a newer key than the restored declaration. That key stays until the declaration changes. */
+/** `rebuild` may know of a newer key than the restored declaration. It stays until the declared key or revision changes. */
 function withKeptKey(store: StoreSettings, register: AgentRegistry): StoreSettings {
   const keys = declaredIn(register, 'stores').find(({ name }) => name === store.name)?.['encryptTo'];
   const isOther = v.is(v.array(v.string()), keys) && keys.length > 0 && !isDeepStrictEqual(keys, store.encryptTo);
@@ -230,7 +250,7 @@ function released(register: AgentRegistry): AgentRegistry {
   if (register.declaration === undefined) return register;
   const { clusterUid, otherNames, daemonSet } = register.declaration;
   const { acceptedAt, last, seen } = daemonSet;
-  const forgotten = { acceptedAt, last: { ...last, digest: '' }, seen };
+  const forgotten = { acceptedAt, last: { ...last, id: '', digest: '' }, seen };
   return withRecord(withoutDeclaration(register), {
     clusterUid,
     ...omitUndefined({ otherNames }),

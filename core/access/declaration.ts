@@ -37,7 +37,8 @@ export const declarationRecord = v.object({
   clusterUid: shortText,
   /** The names in other clusters' declarations, which came with their snapshots. */
   otherNames: v.optional(v.array(shortText)),
-  daemonSet: followedObject,
+  /** `restored` is the declaration that a restore has brought back, until an edit replaces it. */
+  daemonSet: v.object({ ...followedObject.entries, restored: v.optional(v.string()) }),
   secrets: v.record(v.string(), followedObject),
   /**
    * The last declaration that was valid, with the last working content of each Secret. `hasPki` is recorded so that all

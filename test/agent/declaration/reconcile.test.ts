@@ -243,6 +243,18 @@ describe('a restore', () => {
     expect((await cluster.write('secret', login('second')).follow()).inForce).toEqual({ ...kept, problem: '' });
   });
 
+  test('is not endorsed by an unrelated edit, even a bad one', async () => {
+    const cluster = await restored();
+    const hourly = { schedules: { main: { every: '1h' } } };
+    for (const edit of [values(hourly), '{', values({ typo: 1 }), values({ encryptTo: keys }), values(hourly)]) {
+      await cluster.write('daemonSet', edit).follow();
+      expect(cluster.inForce).toEqual({ ...kept, problem: containing('older declaration') });
+    }
+    await cluster.write('daemonSet', values({ ...hourly, encryptTo: [keys[2]] })).follow();
+    expect(cluster.inForce.key).toBe(keys[2]);
+    expect((await cluster.write('daemonSet', values()).follow()).inForce.key).toBe(keys[0]);
+  });
+
   test('is overruled by a new revision', async () => {
     const cluster = await restored();
     expect((await cluster.write('daemonSet', values({ revision: 2 })).follow()).inForce.key).toBe(keys[0]);
@@ -261,6 +273,7 @@ describe('a restore', () => {
     const snapshot = cluster.etcd;
     await cluster.write('daemonSet', '').follow();
     expect((await cluster.follow(snapshot)).register.stores?.[0]).not.toHaveProperty('declared');
+    expect((await cluster.write('daemonSet', values()).follow()).register.stores?.[0]).not.toHaveProperty('declared');
     expect(cluster.inForce).toEqual({ key: keys[0], login: 'first', problem: containing('older declaration') });
   });
 
@@ -285,11 +298,13 @@ describe('a restore', () => {
     expect(rehearsal.register.stores).toBeUndefined();
   });
 
-  test('by rebuild keeps the key that rebuild chose, until the declaration changes', async () => {
+  test('by rebuild keeps the key that rebuild chose, until the declared key or revision changes', async () => {
     const cluster = await following();
     cluster.register = withOnlyRecipients(cluster.register, [keys[2]]);
     await cluster.write('secret', login('second')).follow();
     expect(cluster.inForce).toEqual({ key: keys[2], login: 'second', problem: containing('another key') });
+    await cluster.write('daemonSet', values({ schedules: { main: { every: '1h' } } })).follow();
+    expect(cluster.inForce).toMatchObject({ key: keys[2], problem: containing('another key') });
     expect((await cluster.write('daemonSet', values({ revision: 2 })).follow()).inForce).toMatchObject({
       key: keys[0],
       problem: '',
