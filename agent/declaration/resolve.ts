@@ -11,8 +11,12 @@ import { decode } from '../../core/protocol/decode.ts';
 import { extractPemCertificates } from '../../core/store/credentials/ca-bundle.ts';
 import { readCredentials } from '../../core/store/credentials/read-credentials.ts';
 import { storeDefinition, type StoreDefinition, type StoreOptions } from '../../core/store/definition.ts';
+import { parseGoogleKey } from '../../core/store/google/google-key.ts';
 import { parseStoreUrl, type StoreUrl } from '../../core/store/parse-store-url.ts';
 import { badDeclaration, type Declaration, type DeclaredSchedule, type DeclaredStore } from './schema.ts';
+
+/** Older keys have the second one. */
+const googleTokenUrls = ['https://oauth2.googleapis.com/token', 'https://accounts.google.com/o/oauth2/token'];
 
 const storeSettings = v.omit(storeDefinition, ['version', 'by', 'at', 'removed']);
 export type StoreSettings = Omit<StoreDefinition, 'version' | 'by' | 'at' | 'removed'>;
@@ -112,6 +116,12 @@ async function loginIn(
   // Ignoring this one would send the login to the provider's own servers.
   if (read.options.endpoint !== undefined)
     throw new Error(`the Secret ${name} names a server, but only the values may: set endpoint there`);
+  const key = read.credentials.kind === 'google' ? parseGoogleKey(read.credentials.key) : undefined;
+  const tokenUrl = key?.type === 'service_account' ? key.token_uri : undefined;
+  if (tokenUrl !== undefined && options.endpoint === undefined && !googleTokenUrls.includes(tokenUrl))
+    throw new Error(
+      `the token_uri in the Secret ${name} is not Google's, which is allowed only if the values set endpoint`,
+    );
   return read.credentials;
 }
 

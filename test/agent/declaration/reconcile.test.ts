@@ -1,6 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import fc from 'fast-check';
+import { generateKeyPairSync } from 'node:crypto';
 import * as v from 'valibot';
 import type { ObjectVersion } from '../../../agent/api-server/agents-namespace.ts';
 import { FollowedMark } from '../../../agent/declaration/followed-mark.ts';
@@ -192,6 +193,24 @@ test('a Secret cannot name a server or a program', async () => {
   expect(cluster.problem).toContain('must be the URL of a webhook');
   await cluster.write('secret', { url: 'https://hooks.example/a\n' }).follow();
   expect(cluster.register.schedules?.[0]?.['notify']).toEqual(['https://hooks.example/a']);
+});
+
+test("a Google key in a Secret may name only Google's token server, unless the values set an endpoint", async () => {
+  const pem = generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({ type: 'pkcs8', format: 'pem' });
+  const problemWith = async (url: string, server = {}) => {
+    const key = {
+      type: 'service_account',
+      client_email: 'etcd@prod.iam.gserviceaccount.com',
+      private_key: pem,
+      token_uri: url,
+    };
+    const cluster = new Cluster().write('secret', { 'key.json': JSON.stringify(key) });
+    const stores = { main: { ...store, url: 'gs://etcd/prod', ...server } };
+    return (await cluster.write('daemonSet', values({ stores })).follow()).problem;
+  };
+  expect(await problemWith('https://oauth2.googleapis.com/token')).toBe('');
+  expect(await problemWith('https://tokens.example/token')).toContain("is not Google's");
+  expect(await problemWith('https://tokens.example/token', { endpoint: 'https://storage.example' })).toBe('');
 });
 
 test('takes over a schedule of the same name without its key, and removes only what it declared', async () => {
