@@ -49,7 +49,8 @@ export async function reconcile(register: AgentRegistry, cluster: ClusterObjects
   const { clusterUid, daemonSet: found } = cluster;
   const known = register.declaration;
   if (found === undefined) return { register, problem: notInCluster("the agents' DaemonSet is missing") };
-  if (found.content === '') return { register: released(register), problem: undefined };
+  if (found.content === '' && !isBeforeDeclaration(found, known))
+    return { register: released(register), problem: undefined };
   const otherName = otherClusterNamedIn(found, register, clusterUid);
   // A reinstalled cluster has a new UID too, but only a restore records it before we do.
   const isForeign =
@@ -245,6 +246,13 @@ function withRecord(register: AgentRegistry, record: Unversioned): AgentRegistry
   return { ...register, declaration: { ...record, version: version + 1 } };
 }
 
+/** Whether a DaemonSet without a declaration is older than the one in force, so that a restore has brought it back. */
+function isBeforeDeclaration({ uid, counter, at }: ObjectVersion, known: DeclarationRecord | undefined): boolean {
+  if (known?.inForce === undefined) return false;
+  const { acceptedAt, last } = known.daemonSet;
+  return at < acceptedAt && !(uid === last.uid && counter > last.counter);
+}
+
 /** For a DaemonSet that `install` wrote. Remembers the versions seen, so that a restore can't bring one back. */
 function released(register: AgentRegistry): AgentRegistry {
   if (register.declaration === undefined) return register;
@@ -260,6 +268,11 @@ function released(register: AgentRegistry): AgentRegistry {
 }
 
 function restoredProblem({ daemonSet, secrets }: Unversioned, missing: readonly string[]): Failure | undefined {
+  if (daemonSet.restored === '')
+    return notInCluster(
+      'a restore has brought back a DaemonSet without a declaration',
+      'delete it: kubectl -n kubectl-etcd delete daemonset kubectl-etcd-agent; then deploy your current values again, or run: kubectl etcd install',
+    );
   if (isRestored(daemonSet)) return notInCluster('a restore has brought back an older declaration', applyAgainAdvice);
   const used = secretsOf(daemonSet.accepted);
   const gone = missing.find((name) => used.includes(name));

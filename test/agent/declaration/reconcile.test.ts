@@ -296,6 +296,18 @@ describe('a restore', () => {
     expect(cluster.inForce).toEqual({ key: keys[0], login: 'first', problem: containing('older declaration') });
   });
 
+  test.each(['', values()])('of a snapshot from before Helm warns, until the DaemonSet is replaced', async (next) => {
+    const cluster = new Cluster();
+    const snapshot = cluster.write('daemonSet', '').etcd;
+    cluster.etcd = { ...snapshot, daemonSet: undefined };
+    await cluster.write('daemonSet', values()).follow();
+    expect((await cluster.follow(snapshot)).register.stores?.[0]).toHaveProperty('declared');
+    expect(cluster.problem).toContain('without a declaration');
+    cluster.etcd = { ...snapshot, daemonSet: undefined };
+    await cluster.write('daemonSet', next).follow();
+    expect([cluster.problem, cluster.register.stores?.[0]?.['declared'] === undefined]).toEqual(['', next === '']);
+  });
+
   test("of production's snapshot never makes a staging copy follow production", async () => {
     const [staging, production] = [await following('staging'), new Cluster()];
     production.write('daemonSet', values({ encryptTo: [keys[2]] })).write('secret', login('production'));
