@@ -35,13 +35,15 @@ export class Founder {
   /** Call after each request. @throws {Failure} `not-enrolled` while another node may have a CA. */
   async round(mailbox: EnrollmentMailbox, signal: AbortSignal): Promise<void> {
     const { access, api, say } = this.#parts;
-    // Read before the requests: a node that claims after this either fails our claim, or is no longer asking.
-    const claimed = await mailbox.claimRevision();
     if (access.isEnrolled) {
+      const uid = access.register.cluster?.uid;
       // The CA came from `install`, or a restore has removed the claim.
-      if (claimed === 0) await mailbox.claim(access.node, 0);
+      if (uid !== undefined && (await mailbox.claimRevision(uid)) === 0) await mailbox.claim(uid, access.node, 0);
       return;
     }
+    const uid = await api.clusterUid(signal);
+    // Read before the requests: a node that claims after this either fails our claim, or is no longer asking.
+    const claimed = await mailbox.claimRevision(uid);
     const asking = await this.#askingNodes(mailbox);
     if (!asking.includes(access.node)) return;
     const daemonSet = await api.daemonSet(signal);
@@ -56,8 +58,8 @@ export class Founder {
         throw waitingFor(`the agent of ${node} may have the CA, but has not answered`);
     const unguarded = await mailbox.whyUnguarded();
     if (unguarded !== undefined) throw unguarded;
-    const [name, uid] = [await this.clusterName(signal), await api.clusterUid(signal)];
-    if (!(await mailbox.claim(access.node, claimed))) return;
+    const name = await this.clusterName(signal);
+    if (!(await mailbox.claim(uid, access.node, claimed))) return;
     const register = upsertClusterRecord(emptyRegistry, { name, uid, apiServers: [] });
     await access.adopt({ ...createCertificateAuthority({ clusterName: name }), register });
     say('automatic enrollment: no node had a CA, so this node has created it');

@@ -90,14 +90,14 @@ export class EnrollmentMailbox implements Disposable {
   }
 
   /** The revision at which a node last claimed to have a CA; 0 if none ever has. */
-  async claimRevision(): Promise<number> {
-    const keyValue = await this.client.keyValue(Buffer.from(`${this.#prefix}founder`), enrollmentTimeoutMs);
+  async claimRevision(clusterUid: string): Promise<number> {
+    const keyValue = await this.client.keyValue(Buffer.from(claimKey(clusterUid)), enrollmentTimeoutMs);
     return keyValue === undefined ? 0 : revisionOf(keyValue);
   }
 
   /** Records that `node` has a CA, and withdraws its request. @returns false if there was a claim after `seenRevision`. */
-  async claim(node: string, seenRevision: number): Promise<boolean> {
-    const [key, deleted] = [`${this.#prefix}founder`, `${this.#prefix}requests/${node}`];
+  async claim(clusterUid: string, node: string, seenRevision: number): Promise<boolean> {
+    const [key, deleted] = [claimKey(clusterUid), `${this.#prefix}requests/${node}`];
     return await this.client.putIfUnchanged({ key, seenRevision, value: node, deleted }, enrollmentTimeoutMs);
   }
 
@@ -133,6 +133,11 @@ export class EnrollmentMailbox implements Disposable {
     const lease = await this.client.grantLease(leaseSeconds, enrollmentTimeoutMs);
     await this.client.put(`${this.#prefix}${key}`, value, enrollmentTimeoutMs, lease);
   }
+}
+
+/** Not under the cluster's name, which a reinstall may change while a node with the old CA is off. */
+function claimKey(clusterUid: string): string {
+  return `kubectl-etcd/founder/${clusterUid}`;
 }
 
 function valueOf(keyValue: Buffer): Buffer {
