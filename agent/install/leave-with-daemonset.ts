@@ -1,13 +1,18 @@
 /** Removes an agent that was deployed from Git when its DaemonSet is deleted, since nobody will run `uninstall`. */
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { activeStoresOrSchedules, type AgentRegistry } from '../../core/access/register.ts';
 import { messageOf } from '../../core/failure.ts';
 import { keepPolling, pollUntil } from '../../core/poll.ts';
 import { agentRemovalReply } from '../../core/protocol/messages.ts';
 import { agentApiPath } from '../../core/protocol/paths.ts';
+import { AccessStateStore } from '../access/store.ts';
 import { AgentsNamespace } from '../api-server/agents-namespace.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { isSocketListening } from '../runtime/socket.ts';
 import { askAgentOnSocket } from './ask-agent.ts';
+import { agentAccessStateFolder } from './places.ts';
+import { isUninstalling } from './uninstall-marker.ts';
 
 /** A tool that replaces the DaemonSet deletes it first. */
 const replacedWithinMs = 5_000;
@@ -20,7 +25,7 @@ export async function removeAgentIfUndeployed(
   pod: { readonly name: string; readonly uid: string },
   say: (line: string) => void,
 ): Promise<void> {
-  const { socketPath } = configuration;
+  const { socketPath, stateDirectory, variables } = configuration;
   const api = new AgentsNamespace(configuration);
   const signal = AbortSignal.timeout(doneWithinMs);
   // The kubelet also stops this pod after a restore of a snapshot that lacks the DaemonSet. But such a snapshot lacks
@@ -28,9 +33,12 @@ export async function removeAgentIfUndeployed(
   const isUndeployed = async () =>
     (await api.daemonSet(signal))?.isBeingDeleted !== false && (await api.isPodBeingDeleted(pod, signal));
   try {
-    if (!(await isUndeployed())) return;
+    if ((await isUninstalling(socketPath)) || !(await isUndeployed())) return;
     await sleep(replacedWithinMs);
     if (!(await isUndeployed())) return;
+    const { register } = await new AccessStateStore(join(stateDirectory, agentAccessStateFolder)).read();
+    if (!belongsToDaemonSet(register, variables['KUBECTL_ETCD_CLUSTER_NAME']))
+      return say('the agent stays on this node, because its keys and settings did not come from this DaemonSet');
     // The agent may be restarting.
     await pollUntil({ timeoutMs: doneWithinMs, intervalMs: 200, signal }, async () =>
       (await isSocketListening(socketPath)) ? undefined : keepPolling,
@@ -44,4 +52,16 @@ export async function removeAgentIfUndeployed(
   } catch (thrown) {
     say(`the agent stays on this node: ${messageOf(thrown)}`);
   }
+}
+
+/**
+ * Whether the agent follows the deleted DaemonSet's declaration, or has nothing to lose. Otherwise, the DaemonSet came
+ * with another cluster's snapshot, or its adoption of the agent has failed.
+ * @param nameInPod the cluster's name according to the keeper's pod.
+ */
+export function belongsToDaemonSet(register: AgentRegistry, nameInPod = ''): boolean {
+  const { cluster, declaration, certificates, stores, schedules } = register;
+  if (declaration?.inForce !== undefined)
+    return nameInPod === cluster?.name || declaration.otherNames?.includes(nameInPod) !== true;
+  return [certificates, activeStoresOrSchedules(stores), activeStoresOrSchedules(schedules)].flat().length === 0;
 }

@@ -30,6 +30,7 @@ import { validateClusterName, installationObjects, podTemplateLabelValue } from 
 import { printInstallResult } from './outcome.ts';
 import { checkBackupFlags, setUpBackups, type BackupFlags } from './set-up-backups.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
+import { isForeignDeclaration } from './whose-declaration.ts';
 
 export interface InstallFlags extends AgentFlags, BackupFlags, ConfirmationFlags, DryRunFlags {
   readonly image?: string;
@@ -72,16 +73,20 @@ export async function runInstall(options: {
     flags.image === undefined ? cluster.nodeKinds() : [],
   ]);
   const apiServer = apiServerOf(config);
-  if (present?.declaration !== undefined) {
+  const running = connectThroughApi(cluster, {
+    ...discovered,
+    nodes: nodes.filter(({ agent }) => agent?.ready === true),
+  });
+  const declaration = present?.declaration;
+  if (
+    declaration !== undefined &&
+    !(await isForeignDeclaration(declaration, { reach: running, newName: flags.name }, signal))
+  ) {
     const { joinDeclaredAgents } = await import('./join-declared.ts');
     return await joinDeclaredAgents({ flags, context, cluster, apiServer, lifeSeconds, progress });
   }
   const defaultName = defaultClusterName(config.getCurrentCluster()?.name, uid);
   // The DaemonSet may have come with another cluster's snapshot, so the agents' own name comes first.
-  const running = connectThroughApi(cluster, {
-    ...discovered,
-    nodes: nodes.filter(({ agent }) => agent?.ready === true),
-  });
   const ownName = flags.name ?? (await fetchEnrolledName(running, present?.name, signal));
   let clusterName = validateClusterName(
     ownName ?? present?.name ?? (await nameFromOutage(apiServer, uid)) ?? defaultName,
@@ -116,6 +121,9 @@ export async function runInstall(options: {
   // Deliver through the old pods first, so that every node has the program before any agent is replaced.
   courier?.setOut(nodes);
   await courier?.allBack(progress);
+  // Applying would keep the fields that the other cluster's tool has set, including its declaration.
+  if (declaration !== undefined)
+    for (const object of installationObjects(choices)) if (object.kind === 'DaemonSet') await cluster.remove(object);
   const install = async (at: string) => {
     const objects = installationObjects({ ...choices, clusterName, installedAt: at });
     for (const object of objects) await cluster.apply(object);

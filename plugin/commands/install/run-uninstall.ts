@@ -15,6 +15,7 @@ import { confirmUninstall, describeUninstall } from './confirm-uninstall.ts';
 import { installationObjects } from './objects.ts';
 import { manualRemovalCommands, removeInstalledAgents } from './remove-residents.ts';
 import { parseTimeoutFlag } from './timeout-flag.ts';
+import { isForeignDeclaration } from './whose-declaration.ts';
 
 export interface UninstallFlags extends ConfirmationFlags {
   readonly timeout: string;
@@ -35,7 +36,9 @@ export async function runUninstall(options: {
   const cluster = new KubernetesClusterClient(loadKubeConfig(flags, context), signal);
   using connecting = new Progress(terminal, 'connecting to the agents');
   const reach = connectThroughApi(cluster, await cluster.discover());
-  if ((await cluster.installed())?.declaration !== undefined) throw deployedByAnotherTool();
+  const declaration = (await cluster.installed())?.declaration;
+  if (declaration !== undefined && !(await isForeignDeclaration(declaration, { reach }, signal)))
+    throw deployedByAnotherTool();
   const known = await withExternalEtcdNodes({ ...reach, apiServer: apiServerOf(cluster.config) }, signal);
   const all = await withSshConnections(await withSshFallback(known, context), flags.ssh, context);
   const loss = await describeUninstall(all, signal);
