@@ -58,6 +58,13 @@ export async function superviseAgent(
   const { node, socketPath } = configuration;
   const told = new AbortController();
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => told.abort());
+  const leaveIfUndeployed = async (isInPod: boolean) => {
+    const { POD_NAME: name, POD_UID: uid } = process.env;
+    if (configuration.variables[declaredVariable] !== 'true' || name === undefined || uid === undefined) return;
+    await (
+      await import('./leave-with-daemonset.ts')
+    ).removeAgentIfUndeployed(configuration, { name, uid, isInPod }, say);
+  };
   if (woken === undefined) {
     await rm(uninstallMarkerPath(socketPath), { force: true });
     let kept: Kept;
@@ -72,14 +79,14 @@ export async function superviseAgent(
         .filter(Boolean)
         .join('; ');
       say(`the agent runs in this pod, because it cannot run on ${node} itself: ${why}`);
-      return await serveHere(why);
+      const exit = told.signal.aborted ? 0 : await serveHere(why);
+      await leaveIfUndeployed(true);
+      return exit;
     }
     await watch(configuration, kept, told.signal);
   } else if (woken === 'awake')
     await watch(configuration, { residence: await residenceFor(configuration), stays: undefined }, told.signal);
-  const { POD_NAME: name, POD_UID: uid } = process.env;
-  if (configuration.variables[declaredVariable] === 'true' && name !== undefined && uid !== undefined)
-    await (await import('./leave-with-daemonset.ts')).removeAgentIfUndeployed(configuration, { name, uid }, say);
+  await leaveIfUndeployed(false);
   await bridgesDone();
   if (await isUninstalling(socketPath)) await rm(podIdentityTokenFolder(socketPath), { recursive: true, force: true });
   await rm(uninstallMarkerPath(socketPath), { force: true });

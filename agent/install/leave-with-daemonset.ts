@@ -12,6 +12,7 @@ import type { AgentConfiguration } from '../configuration.ts';
 import { isSocketListening } from '../runtime/socket.ts';
 import { askAgentOnSocket } from './ask-agent.ts';
 import { agentAccessStateFolder } from './places.ts';
+import { removeEndedAgent } from './remove.ts';
 import { isUninstalling } from './uninstall-marker.ts';
 
 /** A tool that replaces the DaemonSet deletes it first. */
@@ -19,10 +20,13 @@ const replacedWithinMs = 5_000;
 /** The kubelet waits 30 s. */
 const doneWithinMs = 25_000;
 
-/** Call when the keeper's pod is told to stop. Never fails: if in doubt, the agent stays. */
+/**
+ * Call when the keeper's pod is told to stop. Never fails: if in doubt, the agent stays.
+ * @param pod.isInPod set if the agent ran in this pod, and has therefore ended.
+ */
 export async function removeAgentIfUndeployed(
   configuration: AgentConfiguration,
-  pod: { readonly name: string; readonly uid: string },
+  pod: { readonly name: string; readonly uid: string; readonly isInPod: boolean },
   say: (line: string) => void,
 ): Promise<void> {
   const { socketPath, stateDirectory, variables } = configuration;
@@ -39,15 +43,18 @@ export async function removeAgentIfUndeployed(
     const { register } = await new AccessStateStore(join(stateDirectory, agentAccessStateFolder)).read();
     if (!belongsToDaemonSet(register, variables['KUBECTL_ETCD_CLUSTER_NAME']))
       return say('the agent stays on this node, because its keys and settings did not come from this DaemonSet');
-    // The agent may be restarting.
-    await pollUntil({ timeoutMs: doneWithinMs, intervalMs: 200, signal }, async () =>
-      (await isSocketListening(socketPath)) ? undefined : keepPolling,
-    );
-    await askAgentOnSocket(
-      socketPath,
-      { method: 'DELETE', path: agentApiPath.agent, schema: agentRemovalReply },
-      signal,
-    );
+    if (pod.isInPod && !(await isSocketListening(socketPath))) await removeEndedAgent(configuration, say);
+    else {
+      // The agent may be restarting.
+      await pollUntil({ timeoutMs: doneWithinMs, intervalMs: 200, signal }, async () =>
+        (await isSocketListening(socketPath)) ? undefined : keepPolling,
+      );
+      await askAgentOnSocket(
+        socketPath,
+        { method: 'DELETE', path: agentApiPath.agent, schema: agentRemovalReply },
+        signal,
+      );
+    }
     say('the DaemonSet was deleted, so the agent is removed from this node');
   } catch (thrown) {
     say(`the agent stays on this node: ${messageOf(thrown)}`);

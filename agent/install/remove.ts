@@ -1,5 +1,6 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
+import { messageOf } from '../../core/failure.ts';
 import { apiServerFolder, scratchClustersFolder } from '../api-server/api-server-program.ts';
 import type { AgentConfiguration } from '../configuration.ts';
 import { knownGoodConfigFolder } from '../control-plane/working-versions.ts';
@@ -7,7 +8,7 @@ import { lastKnownMemberFile, withMemberRecordLock } from '../data-guard/known-m
 import { toolsFolder } from '../etcd-tools/keep-tools.ts';
 import { damageMarkerFileName } from '../host/damage-mark.ts';
 import { etcdVersionFileName } from '../operation/keep-tools.ts';
-import { closedOperationsFileName } from '../operation/store.ts';
+import { closedOperationsFileName, OperationStore } from '../operation/store.ts';
 import { etcdInstanceCacheFile } from '../setups/other-etcds.ts';
 import {
   agentAccessStateFolder,
@@ -41,6 +42,22 @@ export async function removeInstalledAgent(configuration: AgentConfiguration): P
   ];
   await removeFrom(stateDirectory, installed);
   return await removeCachedState(stateDirectory);
+}
+
+/**
+ * Removes an agent that ran in its pod and has ended, and the service that a failed installation may have left.
+ * @throws if an operation is open.
+ */
+export async function removeEndedAgent(configuration: AgentConfiguration, say: (line: string) => void): Promise<void> {
+  const open = await new OperationStore(configuration).open();
+  if (open !== undefined) throw new Error(`operation ${open.plan.id} is not finished`);
+  try {
+    await (await chooseSupervisor(configuration)).clear({ stop: true });
+  } catch (thrown) {
+    // There may never have been a service. The keys must go either way.
+    say(`no service was removed: ${messageOf(thrown)}`);
+  }
+  await removeInstalledAgent({ ...configuration, residence: undefined });
 }
 
 /**

@@ -21,8 +21,8 @@ export interface AgentSupervisor {
   readonly settle: (anew: boolean) => Promise<void>;
   /** Restarts the installed agent without changing it. */
   readonly restart: () => Promise<void>;
-  /** Removes the unit or manifest. The running agent then exits by itself. */
-  readonly clear: () => Promise<void>;
+  /** Removes the unit or manifest. The running agent then exits by itself, unless `stop` ends it first. */
+  readonly clear: (options?: { readonly stop: boolean }) => Promise<void>;
 }
 
 export interface SupervisorOptions {
@@ -76,7 +76,8 @@ function unitResidence(parts: SupervisorOptions): AgentSupervisor {
     restart: async () => {
       await run(['systemctl', 'restart', unitName]);
     },
-    clear: async () => {
+    clear: async (options) => {
+      if (options?.stop === true) await run(['systemctl', 'stop', unitName]);
       // Don't reload: systemd must still know not to restart the agent when it exits.
       await run(['systemctl', 'disable', '--quiet', '--no-reload', unitName]);
       await rm(unit, { force: true });

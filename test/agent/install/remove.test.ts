@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { readConfiguration } from '../../../agent/configuration.ts';
-import { removeInstalledAgent } from '../../../agent/install/remove.ts';
+import { removeEndedAgent, removeInstalledAgent } from '../../../agent/install/remove.ts';
 
 let work: string;
 beforeEach(() => {
@@ -42,4 +42,18 @@ test.each([
   });
   expect(await removeInstalledAgent(configuration)).toEqual(kept);
   expect(existsSync(stateDirectory)).toBe(kept.length > 0);
+});
+
+test('an agent that ran in its pod loses its keys, although the node has no service', async () => {
+  const stateDirectory = join(work, 'var/lib/kubectl-etcd');
+  mkdirSync(join(stateDirectory, 'access'), { recursive: true });
+  writeFileSync(join(stateDirectory, 'access/ca.key'), 'x');
+  const configuration = readConfiguration({
+    NODE_NAME: 'cp1',
+    KUBECTL_ETCD_HOST_ROOT: work,
+    KUBECTL_ETCD_STATE: stateDirectory,
+    KUBECTL_ETCD_SOCKET: join(work, 'run/agent.sock'),
+  });
+  await removeEndedAgent(configuration, () => undefined);
+  expect(existsSync(join(stateDirectory, 'access'))).toBe(false);
 });
