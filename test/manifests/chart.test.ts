@@ -125,15 +125,49 @@ test('unencrypted backups need a value of their own', async () => {
 
 test.each([
   ['clusterName=', 'set clusterName'],
-  ['backups.encryptTo={AGE-SECRET-KEY-1}', 'encryptTo'],
+  ['port=2379', 'etcd itself uses'],
   ['backups.encryption=false', 'cannot be used together'],
   ['backups.stores.main.url=/var/backups', 'url'],
   ['backups.schedules.main.keepDayly=7', 'keepDayly'],
   ['backups.schedules.main.keepDaily=0', 'keepDaily'],
-  ['backups.schedules.main.every=50m', 'every'],
+  ['backups.schedules.main.every=50m', 'every takes an interval that divides evenly'],
+  ['backups.schedules.main.drill=weekly', 'drill takes a cron expression'],
+  ['backups.schedules.main.jitter=5', 'jitter takes a duration'],
   ['backups.schedules.main.cron=0 3 * * *', 'either every or cron'],
   ['backups.schedules.main.store=other', 'must name one of backups.stores'],
   ['metrics=none', 'Prometheus can reach'],
 ])('rejects %s', async (value, why) => {
   expect(await helm('template', '--set', value)).toMatchObject({ code: 1, stderr: expect.stringContaining(why) });
+});
+
+test.each([
+  ['backups.encryptTo={AGE-SECRET-KEY-1HIDDEN}', 'backups.encryptTo takes public keys'],
+  ['backups.stores.main.encryptTo={AGE-SECRET-KEY-1HIDDEN}', 'main.encryptTo takes public keys'],
+  ['backups.stores.main.url=s3://AK:HIDDEN@bucket/prod', 'url must not contain a password'],
+  ['backups.stores.main.url=s3://AK:HIDDEN/x@bucket/prod', 'url must not contain a password'],
+  ['backups.stores.main.endpoint=ftp://me:HIDDEN@s3.example', 'endpoint must not contain a password'],
+  ['backups.schedules.main.notify={https://me:HIDDEN@chat.example}', 'notifySecret'],
+])('rejects %s without printing it', async (value, why) => {
+  const { code, stdout, stderr } = await helm('template', '--set', value);
+  expect({ code, stderr }).toEqual({ code: 1, stderr: expect.stringContaining(why) });
+  expect(stdout + stderr).not.toContain('HIDDEN');
+});
+
+test('takes a jitter of 0, a single host key, and URLs with a user or a port', async () => {
+  const store = { url: 'sftp://me@host.example:2222/a@b', hostKey: 'ssh-ed25519 AAAA' };
+  const main = { jitter: 0, notify: ['http://10.0.0.1:8080/a@b'] };
+  const objects = await rendered(
+    '--set-json',
+    JSON.stringify({ backups: { stores: { main: store }, schedules: { main } } }),
+  );
+  expect(parseDeclaration(podOf(objects)?.metadata.annotations[declarationAnnotation] ?? '').backups).toMatchObject({
+    stores: { main: { ...store, hostKey: [store.hostKey] } },
+    schedules: { main: { ...main, jitter: '0' } },
+  });
+});
+
+test('accepts the namespace default only without a cluster', async () => {
+  done(await helm('template', '-n', 'default'));
+  const { stderr } = await helm('template', '-n', 'default', '--api-versions', 'apps/v1/DaemonSet');
+  expect(stderr).toContain('add --namespace kubectl-etcd');
 });

@@ -15,14 +15,23 @@
 {{- if ne $address "none" }}{{ $address }}{{ end -}}
 {{- end -}}
 
-{{/*
-Nonempty if the cluster is known to lack the Prometheus operator, which must not keep the backups from starting. Only
-a real cluster lists kinds, so `helm template` renders everything.
-*/}}
-{{- define "kubectl-etcd.lacksOperator" -}}
-{{- with .Capabilities.APIVersions -}}
-{{- if and (.Has "apps/v1/DaemonSet") (not (.Has "monitoring.coreos.com/v1")) }}true{{ end -}}
+{{/* Empty for `helm lint` and `helm template`: only a real cluster lists kinds. */}}
+{{- define "kubectl-etcd.hasCluster" -}}
+{{- if .Capabilities.APIVersions.Has "apps/v1/DaemonSet" }}true{{ end -}}
 {{- end -}}
+
+{{/* Nonempty if the cluster is known to lack the Prometheus operator, which must not keep the backups from starting. */}}
+{{- define "kubectl-etcd.lacksOperator" -}}
+{{- if and (include "kubectl-etcd.hasCluster" .) (not (.Capabilities.APIVersions.Has "monitoring.coreos.com/v1")) }}true{{ end -}}
+{{- end -}}
+
+{{/* What the agents follow. They read `hostKey` as a list. */}}
+{{- define "kubectl-etcd.declaration" -}}
+{{- $backups := deepCopy .Values.backups -}}
+{{- range $backups.stores -}}
+  {{- if kindIs "string" .hostKey }}{{ $_ := set . "hostKey" (list .hostKey) }}{{ end -}}
+{{- end -}}
+{{- toYaml (dict "clusterName" .Values.clusterName "backups" $backups) -}}
 {{- end -}}
 
 {{/* What the agent's pod and the test's pod have in common. */}}
@@ -49,16 +58,62 @@ imagePullSecrets:
 {{- end }}
 {{- end -}}
 
+{{/* Takes a path and a list of keys. The schema's error would print the value, which may be a private key. */}}
+{{- define "kubectl-etcd.validateKeys" -}}
+{{- range .keys -}}
+  {{- if not (regexMatch "^age1[0-9a-z]{58,}$" .) -}}
+    {{- fail (printf "%s.encryptTo takes public keys (age1...), never a private key. To print the public key: age-keygen -y key.txt" $.path) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a path, a URL, its allowed schemes, and the setting for secrets. Never prints the URL. */}}
+{{- define "kubectl-etcd.validateUrl" -}}
+{{- /* A secret key may contain a slash, but a port followed by a path is no password. */ -}}
+{{- $hasSlash := and (regexMatch "://[^/@:\\[]*:.*@" .url) (not (regexMatch "://[^/@:]*:[0-9]+/" .url)) -}}
+{{- if or $hasSlash (regexMatch "://[^/]*:[^/]*@" .url) -}}
+  {{- fail (printf "%s must not contain a password, because anyone who can read the pods would see it: use %s" .path .secret) -}}
+{{- else if not (regexMatch (printf "^(%s)://.+" (join "|" .schemes)) .url) -}}
+  {{- fail (printf "%s must be a URL that starts with one of %s://" .path (join "://, " .schemes)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a path and a schedule. The schema's error would show only the regular expression. */}}
+{{- define "kubectl-etcd.validateTimes" -}}
+{{- $every := list "^((1|2|3|4|5|6|10|12|15|20|30|60|120)(m|min)|(1|2|3|4|6|8|12|24)h|1d)$" "an interval that divides evenly into an hour or a day, such as 30m, 2h or 1d (for other times, use cron)" -}}
+{{- $cron := list "^\\s*(@[a-z]+|\\S+(\\s+\\S+){4})\\s*$" "a cron expression, such as \"0 5 * * 0\" for Sundays at 05:00" -}}
+{{- $duration := list "^([0-9]+(\\.[0-9]+)?(ms|min|[smhdwy]))+$" "a duration such as 90s, 5m, 1h30m or 15d" -}}
+{{- $jitter := list (printf "^0$|%s" (first $duration)) (last $duration) -}}
+{{- range $key, $form := dict "every" $every "cron" $cron "drill" $cron "increments" $duration "maxAge" $duration "timeout" $duration "jitter" $jitter -}}
+  {{- $value := toString (get $.schedule $key) -}}
+  {{- if and (hasKey $.schedule $key) (not (regexMatch (first $form) $value)) -}}
+    {{- fail (printf "%s.%s takes %s, not %q" $.path $key (last $form) $value) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The mistakes that values.schema.json cannot describe, or not in plain words. */}}
 {{- define "kubectl-etcd.validate" -}}
-{{- /* `helm lint` and `helm template` use the namespace "default". */ -}}
-{{- if not (has .Release.Namespace (list "kubectl-etcd" "default")) -}}
+{{- /* Whoever may write Secrets in the release's namespace can alter Helm's records. Offline, Helm assumes "default". */ -}}
+{{- $isOfflineDefault := and (eq .Release.Namespace "default") (not (include "kubectl-etcd.hasCluster" .)) -}}
+{{- if not (or (eq .Release.Namespace "kubectl-etcd") $isOfflineDefault) -}}
   {{- fail "the agents run in the namespace kubectl-etcd: add --namespace kubectl-etcd" -}}
 {{- end -}}
+{{- if has (int .Values.port) (list 2379 2380 2381) -}}
+  {{- fail "port: etcd itself uses the ports 2379 to 2381; choose another, such as 2378" -}}
+{{- end -}}
 {{- $backups := .Values.backups -}}
+{{- include "kubectl-etcd.validateKeys" (dict "path" "backups" "keys" $backups.encryptTo) -}}
 {{- $stores := $backups.stores | default dict -}}
 {{- $encrypts := dict -}}
 {{- range $name, $store := $stores -}}
+  {{- $path := printf "backups.stores.%s" $name -}}
+  {{- include "kubectl-etcd.validateKeys" (dict "path" $path "keys" $store.encryptTo) -}}
+  {{- range $key, $schemes := dict "url" (list "s3" "azure" "gs" "sftp" "exec" "node") "endpoint" (list "https" "http") -}}
+    {{- if hasKey $store $key -}}
+      {{- include "kubectl-etcd.validateUrl" (dict "path" (printf "%s.%s" $path $key) "url" (get $store $key) "schemes" $schemes "secret" "existingSecret") -}}
+    {{- end -}}
+  {{- end -}}
   {{- $own := ternary $store $backups (or (hasKey $store "encryptTo") (hasKey $store "encryption")) -}}
   {{- $isOff := eq (toString $own.encryption) "false" -}}
   {{- if and $isOff $own.encryptTo -}}
@@ -69,6 +124,11 @@ imagePullSecrets:
   {{- $_ := set $encrypts $name (not $isOff) -}}
 {{- end -}}
 {{- range $name, $schedule := $backups.schedules -}}
+  {{- $path := printf "backups.schedules.%s" $name -}}
+  {{- include "kubectl-etcd.validateTimes" (dict "path" $path "schedule" $schedule) -}}
+  {{- range $schedule.notify -}}
+    {{- include "kubectl-etcd.validateUrl" (dict "path" (printf "%s.notify" $path) "url" . "schemes" (list "https" "http" "exec") "secret" "notifySecret") -}}
+  {{- end -}}
   {{- $store := $schedule.store | default (ternary (keys $stores | join "") "" (eq (len $stores) 1)) -}}
   {{- if not (hasKey $stores $store) -}}
     {{- fail (printf "backups.schedules.%s: store must name one of backups.stores" $name) -}}

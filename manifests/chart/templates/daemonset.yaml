@@ -23,7 +23,7 @@ spec:
         {{- $labels := dict "app.kubernetes.io/name" "kubectl-etcd-agent" "app.kubernetes.io/version" (trimPrefix "v" .Chart.AppVersion) }}
         {{- toYaml (merge $labels .Values.podLabels .Values.commonLabels) | nindent 8 }}
       annotations:
-        {{- $declaration := toYaml (dict "clusterName" $name "backups" .Values.backups) }}
+        {{- $declaration := include "kubectl-etcd.declaration" . }}
         {{- $annotations := dict "kubectl-etcd.io/cluster-name" $name "kubectl-etcd.io/declaration" $declaration }}
         {{- toYaml (merge $annotations .Values.podAnnotations) | nindent 8 }}
     spec:
