@@ -42,7 +42,7 @@ export async function removeAgentIfUndeployed(
     if (!(await isUndeployed())) return;
     const { register } = await new AccessStateStore(join(stateDirectory, agentAccessStateFolder)).read();
     if (!belongsToDaemonSet(register, variables['KUBECTL_ETCD_CLUSTER_NAME']))
-      return say('the agent stays on this node, because its keys and settings did not come from this DaemonSet');
+      throw new Error('its keys and settings did not come from this DaemonSet');
     if (pod.isInPod && !(await isSocketListening(socketPath))) await removeEndedAgent(configuration, say);
     else {
       // The agent may be restarting.
