@@ -8,7 +8,7 @@ const stores = [{ version: 1, name: 'main' }];
 const certificates = [{ serial: '01', name: 'anna@laptop', issuedAt: at, expiresAt: at, issuedBy: 'cp1' }];
 const daemonSet = { acceptedAt: at, last: { id: '', uid: '', counter: 1, digest: '' }, seen: [] };
 const rejected = { version: 1, clusterUid: '', otherNames: ['prod'], daemonSet, secrets: {} };
-const followed = { ...rejected, inForce: { text: '', hasPki: false } };
+const followed = { ...rejected, inForce: { text: '', hasPki: false, secrets: {} } };
 
 test.each<[agent: string, leaves: boolean, register: Partial<AgentRegistry>, nameInPod: string]>([
   ['that is not enrolled', true, {}, 'staging'],
