@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import { defaultAgentPort } from '../../../core/access/names.ts';
 
-const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|AUTO_ENROLL|INSTALLED|CLUSTER_NAME)$/;
+const setByInstall = /^KUBECTL_ETCD_(?:PORT|METRICS|AUTO_ENROLL|DECLARED|INSTALLED|CLUSTER_NAME)$/;
 
 const container = v.object({
   env: v.nullish(v.array(v.object({ name: v.string(), value: v.nullish(v.string(), '') })), []),
@@ -11,7 +11,7 @@ const daemonSet = v.object({
 });
 
 /**
- * The environment variables that the new agents take from the snapshot's DaemonSet: those that `install` set. A port
+ * The environment variables that the new agents take from the snapshot's DaemonSet: those that `install` or the chart set. A port
  * other than the default is left out, because it must be requested with `--port`.
  */
 export function extractAgentEnvVars(object: unknown): Record<string, string> {

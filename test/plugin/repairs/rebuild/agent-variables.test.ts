@@ -28,3 +28,8 @@ test("the rebuilt agents get every variable that the DaemonSet's pod passes on, 
 test("the rebuilt agents get no variables if the DaemonSet can't be read", () => {
   expect(extractAgentEnvVars(undefined)).toEqual({});
 });
+
+test('the rebuilt agents of a cluster that is deployed from Git follow its declaration', () => {
+  const variables = { KUBECTL_ETCD_DECLARED: 'true' };
+  expect(extractAgentEnvVars(daemonSet(variables))).toEqual(variables);
+});
