@@ -111,7 +111,11 @@ export async function findTrustedBackup(
     return { download, identities, [Symbol.asyncDispose]: () => kept.disposeAsync() };
   };
   const cluster = () => tryGetClusterHistory(parts);
-  const how = { differentCluster: flags.differentCluster, isForRestore: options.isForRestore };
+  const how = {
+    differentCluster: flags.differentCluster,
+    isForRestore: options.isForRestore,
+    isAutomatic: parts.context.isNested,
+  };
   const stored = await catchFailure(
     findStoredSnapshot(stores, place.name, { cluster, trust, terminal, signal, ...how }),
   );

@@ -57,6 +57,8 @@ export interface Doubt {
   readonly why: string;
   /** The backup that the user may want instead. */
   readonly other: Backup | undefined;
+  /** A user who asks for `latest` may well mean this backup, as when going forward again after a restore. */
+  readonly mayBeMeant?: boolean;
 }
 
 /**
@@ -75,14 +77,16 @@ export function doubtAbout(
   const less = links[0]?.manifest.holdsLess;
   const larger = own.find(({ name }) => name === less?.than);
   if (larger !== undefined) return { why: `it holds far less than ${larger.name}: ${less?.why}`, other: larger };
-  const { operation, revision = Infinity } = history?.timeline ?? {};
-  if (history !== undefined && isOfEarlierTimeline(head, history) && head.revision > revision)
-    return {
-      why: `operation ${operation} has undone its last writes, by restoring revision ${revision}`,
-      other: own.find(({ manifest }) => manifest.revision === revision),
-    };
   const newer = copies.find(({ manifest }) => mayContinue(manifest, head, cluster));
-  return newer && { why: `${newer.name} is newer, but the agents that answer did not write it`, other: newer };
+  if (newer !== undefined)
+    return { why: `${newer.name} is newer, but the agents that answer did not write it`, other: newer };
+  const { operation, revision = Infinity } = history?.timeline ?? {};
+  if (history === undefined || !isOfEarlierTimeline(head, history) || head.revision <= revision) return undefined;
+  return {
+    why: `operation ${operation} has undone its last writes, by restoring revision ${revision}`,
+    other: own.find(({ manifest }) => manifest.revision === revision),
+    mayBeMeant: true,
+  };
 }
 
 /**

@@ -29,6 +29,8 @@ export interface LatestOptions {
   readonly beforeMs?: number;
   /** Refuse a doubtful choice, instead of warning about it. A time in `beforeMs` is the user's own choice. */
   readonly isForRestore?: boolean | undefined;
+  /** `doctor` has asked for `latest`, and not the user. */
+  readonly isAutomatic?: boolean | undefined;
   readonly trust: SignatureChecker;
 }
 
@@ -93,7 +95,9 @@ export function latestSnapshotOf(
     }
     const copies = own.filter((each) => whyNot(each) === writtenByCopy);
     const doubt = doubtAbout(links, { own: counted, copies, cluster });
-    if (doubt !== undefined && isForRestore && beforeMs === Infinity) throw whichLatestRefusal(one, doubt);
+    const isRefused =
+      isForRestore && beforeMs === Infinity && (doubt?.mayBeMeant !== true || options.isAutomatic === true);
+    if (doubt !== undefined && isRefused) throw whichLatestRefusal(one, doubt);
     if (doubt !== undefined) terminal.note(`warning: ${one.name} may not be the backup that you want: ${doubt.why}`);
     for (const [node, { what }] of unreached) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
     const broken = brokenBackupsBetween(one.timeMs, beforeMs, entries, cluster);

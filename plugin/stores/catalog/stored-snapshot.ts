@@ -119,7 +119,7 @@ export async function findStoredSnapshot(
     terminal,
     signal,
     ...how
-  }: Pick<LatestOptions, 'differentCluster' | 'isForRestore'> & {
+  }: Pick<LatestOptions, 'differentCluster' | 'isForRestore' | 'isAutomatic'> & {
     readonly cluster: () => Promise<ClusterSelector>;
     readonly trust: SignatureChecker;
     readonly terminal: Pick<Terminal, 'note'>;

@@ -93,7 +93,7 @@ test('a shrunken backup is refused for a restore, and warned about otherwise', a
   expect(await latest(backups.slice(1), cluster.history)).toEqual(['empty 3']);
 });
 
-test('a backup that a restore has undone is not the latest', async () => {
+test('doctor does not pick a backup that a restore has undone, and a user who asks for it is warned', async () => {
   const cluster = new WritingCluster();
   const backups = [cluster.backUp('good', 0, { revision: 50 }), cluster.backUp('ruined', 1, { revision: 70 })];
   const restored = (revision: number) => ({
@@ -102,7 +102,9 @@ test('a backup that a restore has undone is not the latest', async () => {
   });
   expect(await latest(backups, restored(70))).toEqual(['ruined']);
   cluster.history = restored(50);
-  expect(await latest(backups, cluster.history)).toEqual(['which-latest', containing('r-abcd has undone')]);
+  const undone = containing('r-abcd has undone');
+  expect(await latest(backups, cluster.history, { isAutomatic: true })).toEqual(['which-latest', undone]);
+  expect(await latest(backups, cluster.history)).toEqual(['ruined', undone]);
   expect(await latest([...backups, cluster.backUp('restored', 2, { revision: 51 })], cluster.history)).toEqual([
     'restored',
   ]);
@@ -166,7 +168,7 @@ test('a snapshot that the plugin has saved after a restore is not undone by it',
   const saved = new WritingCluster().backUp('saved', 5, { revision: 70, lineage: undefined, schedule: undefined });
   const restoredAt = (at: string) => ({ ...new WritingCluster().history, timeline: { number: 2, revision: 50, at } });
   expect(await latest([saved], restoredAt('2027-01-01T04:00:00Z'))).toEqual(['saved']);
-  expect((await latest([saved], restoredAt('2027-01-01T06:00:00Z')))[0]).toBe('which-latest');
+  expect(await latest([saved], restoredAt('2027-01-01T06:00:00Z'))).toEqual(['saved', containing('has undone')]);
 });
 
 test('the backups that a rebuild has left behind are no second history, unless their cluster went on', async () => {
